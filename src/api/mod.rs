@@ -6,6 +6,7 @@
 
 pub mod access;
 pub mod audit;
+mod body;
 pub mod connection;
 mod consistency;
 pub mod convert;

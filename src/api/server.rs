@@ -35,7 +35,7 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic_health::pb::health_server::HealthServer;
 
-use super::access::AccessLayer;
+use super::access::{ANONYMOUS_REQUEST_BYTES_MAX, AccessLayer};
 use super::connection::Connection;
 use super::grpc::access::AccessApi;
 use super::grpc::audit::AuditApi;
@@ -173,6 +173,9 @@ where
 
 fn routes(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Result<Routes, ServeError> {
     macro_rules! limited {
+        (anonymous $server:ident, $api:expr) => {
+            $server::new($api).max_decoding_message_size(ANONYMOUS_REQUEST_BYTES_MAX)
+        };
         ($server:ident, $api:expr) => {
             $server::new($api).max_decoding_message_size(limits.request_bytes_max)
         };
@@ -183,7 +186,7 @@ fn routes(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Result
     };
     let mut routes = Routes::builder();
     routes
-        .add_service(limited!(HealthServer, health))
+        .add_service(limited!(anonymous HealthServer, health))
         .add_service(reflection().build_v1()?)
         .add_service(reflection().build_v1alpha()?)
         .add_service(limited!(RegistryServiceServer, RegistryApi::new(backend.clone())))
@@ -193,8 +196,8 @@ fn routes(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Result
         .add_service(limited!(DeviceDataServiceServer, DeviceDataApi::new(backend.clone())))
         .add_service(limited!(BrokerDataServiceServer, BrokerDataApi::new(backend.clone())))
         .add_service(limited!(OperationServiceServer, OperationApi::new(backend.clone())))
-        .add_service(limited!(ApiEndpointServiceServer, EndpointApi))
-        .add_service(limited!(IamTokenServiceServer, IamTokenApi::new(backend.clone())))
+        .add_service(limited!(anonymous ApiEndpointServiceServer, EndpointApi))
+        .add_service(limited!(anonymous IamTokenServiceServer, IamTokenApi::new(backend.clone())))
         .add_service(limited!(RuleServiceServer, RuleApi::new(backend.clone())))
         .add_service(limited!(RetainedServiceServer, RetainedApi::new(backend.clone())))
         .add_service(limited!(MessageServiceServer, MessageApi::new(backend.clone())))

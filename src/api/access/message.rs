@@ -1,10 +1,12 @@
 //! The request of a call, read before its handler sees it.
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use http_body_util::Full;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 use tonic::Status;
 use tonic::body::Body;
+
+use crate::api::body::collect;
 
 /// Bytes in front of a message: whether it is compressed, and its length.
 const HEAD_BYTES: usize = 5;
@@ -13,19 +15,13 @@ const HEAD_BYTES: usize = 5;
 /// handler will say.
 ///
 /// # Errors
-/// OUT_OF_RANGE if it has more than `bytes_max` bytes, CANCELLED if it does not come to an end.
+/// Those of [`collect`].
 pub async fn read(
     body: Body,
     request: &MessageDescriptor,
     bytes_max: usize,
 ) -> Result<(Option<DynamicMessage>, Body), Status> {
-    let bytes = match Limited::new(body, bytes_max.saturating_add(HEAD_BYTES)).collect().await {
-        Ok(body) => body.to_bytes(),
-        Err(error) if error.is::<LengthLimitError>() => {
-            return Err(Status::out_of_range(format!("a request may have {bytes_max} bytes")));
-        }
-        Err(_) => return Err(Status::cancelled("the request was cut off")),
-    };
+    let bytes = collect(body, bytes_max.saturating_add(HEAD_BYTES)).await?;
     let message = content(&bytes).and_then(|content| DynamicMessage::decode(request.clone(), content).ok());
     Ok((message, Body::new(Full::new(bytes))))
 }

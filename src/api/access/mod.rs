@@ -45,6 +45,9 @@ use crate::domain::token::{Action, ApiToken, TokenHash};
 /// Longest secret that is looked at, in bytes; longer ones are refused unread.
 pub const SECRET_BYTES_MAX: usize = 4096;
 
+/// Size of a request to a method that needs no token.
+pub const ANONYMOUS_REQUEST_BYTES_MAX: usize = 32 * 1024;
+
 /// The authenticated caller of a method; the layer puts it into the request's extensions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {

@@ -17,7 +17,9 @@ use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures::future::BoxFuture;
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use futures::stream;
+use http_body_util::StreamBody;
+use hyper::body::Frame;
 use prost::Message as _;
 use tokio::time::timeout;
 use tonic::Status;
@@ -28,6 +30,8 @@ use tonic::codegen::http::{HeaderValue, Method, Request, Response, Uri, Version}
 use tower::{Layer, Service};
 
 use self::routes::{Found, ROUTES};
+use super::access::{ANONYMOUS_REQUEST_BYTES_MAX, needs_token};
+use super::body::collect;
 use super::error::ApiError;
 
 /// Messages beyond this size are converted on a thread that nobody else waits for: those of this runtime renew leases.
@@ -112,21 +116,13 @@ where
         }
     };
     let (mut parts, body) = request.into_parts();
-    let body = match Limited::new(body, bytes_max).collect().await {
-        Ok(body) => body.to_bytes(),
-        Err(error) if error.is::<LengthLimitError>() => {
-            let text = format!("the body of a request may have {bytes_max} bytes");
-            return failure::response(&Status::out_of_range(text));
-        }
-        // Nobody is left to read an answer.
-        Err(_) => return failure::response(&Status::cancelled("the request was cut off")),
-    };
     let query = parts.uri.query().unwrap_or_default().to_owned();
-    let length = body.len();
-    let message = convert(length, move || request::message(route, captured, &query, &body)).await;
-    let message = match message.and_then(|message| Ok(message.map_err(ApiError::from)?)) {
-        Ok(message) => message,
-        Err(status) => return failure::response(&status),
+    let bytes_max = if needs_token(route.path.path()) { bytes_max } else { ANONYMOUS_REQUEST_BYTES_MAX };
+    // Runs when the call asks for its message, which is behind the access check: nothing of a stranger is kept or parsed.
+    let message = async move {
+        let body = collect(body, bytes_max).await?;
+        let message = convert(body.len(), move || request::message(route, captured, &query, &body)).await?;
+        Ok::<_, Status>(Frame::data(frame(&message.map_err(ApiError::from)?)))
     };
     parts.uri = uri_of_call(&parts.uri, &route.path);
     (parts.method, parts.version) = (Method::POST, Version::HTTP_2);
@@ -135,7 +131,7 @@ where
     }
     parts.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     parts.headers.insert(TE, HeaderValue::from_static("trailers"));
-    let call = Request::from_parts(parts, Body::new(Full::new(frame(&message))));
+    let call = Request::from_parts(parts, Body::new(StreamBody::new(stream::once(message))));
     let Ok(answer) = inner.call(call).await;
     answer::response(route, answer).await
 }
