@@ -167,7 +167,10 @@ pub(in crate::mqtt) fn put_fixed_header(
     let ([first, a, b, c, d], head_bytes) = fixed_header(first_byte, remaining_length);
     let mut head = [first, a, b, c, d, 0, 0];
     head[head_bytes..head_bytes + 2].copy_from_slice(&field_length.to_be_bytes());
-    out.extend_from_slice(&head[..head_bytes + 2]);
+    // A copy of constant size needs no call.
+    let end = out.len() + head_bytes + 2;
+    out.extend_from_slice(&head);
+    out.truncate(end);
     Ok(())
 }
 

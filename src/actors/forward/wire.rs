@@ -258,6 +258,7 @@ impl<'a> ChunkReader<'a> {
         std::str::from_utf8(self.take(bytes)?).map_err(|_| ChunkError::Text)
     }
 
+    #[inline]
     fn frame(&mut self) -> Result<ChunkFrame<'a>, ChunkError> {
         let [tag] = self.number()?;
         match tag {
@@ -296,6 +297,7 @@ impl<'a> ChunkReader<'a> {
     }
 
     /// A message. Without a QoS that and the properties are in the frame.
+    #[inline]
     fn message(&mut self, qos: Option<QoS>) -> Result<ChunkFrame<'a>, ChunkError> {
         let topic = u16::from_be_bytes(self.number()?);
         if usize::from(topic) >= self.topics {
@@ -323,6 +325,7 @@ impl<'a> ChunkReader<'a> {
 impl<'a> Iterator for ChunkReader<'a> {
     type Item = Result<ChunkFrame<'a>, ChunkError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.rest.is_empty() {
             return None;

@@ -27,24 +27,33 @@ impl ShardState {
         packet_identifier: PacketIdentifier,
         answer: Answer,
     ) -> Result<(), Unexpected> {
-        let (limits, tick) = (self.limits.window, self.wheel.now());
         let target = LocalSlot::from(slot);
-        let mut answer = Some(answer);
-        loop {
-            let Some(outbox) = self.get(target) else { return Ok(()) };
+        let Some(state) = self.get(target).and_then(|outbox| outbox.acknowledgements.as_mut()) else {
+            return Ok(());
+        };
+        let before = state.window.bytes();
+        state.window.answered(packet_identifier.get(), answer)?;
+        let (freed, waiting) = (before - state.window.bytes(), state.window.waiting_messages());
+        self.bytes -= freed;
+        if waiting > 0 {
+            self.send_waiting(target);
+        }
+        Ok(())
+    }
+
+    /// Sends queued messages while the window has room.
+    #[inline(never)]
+    fn send_waiting(&mut self, target: LocalSlot) {
+        let (limits, tick) = (self.limits.window, self.wheel.now());
+        while let Some(outbox) = self.get(target) {
             let limits = outbox.window_limits(limits);
-            let Some(window) = outbox.acknowledgements.as_mut().map(|state| &mut state.window) else {
-                return Ok(());
-            };
+            let window = &mut outbox.acknowledgements().window;
             let before = window.bytes();
-            if let Some(answer) = answer.take() {
-                window.answered(packet_identifier.get(), answer)?;
-            }
             let next = window.next_to_send(tick, &limits, |frame| frame.is_late(tick));
             let next = next.map(|(packet_identifier, frame)| (packet_identifier, frame.clone().at(tick)));
-            let freed = before - window.bytes();
-            self.bytes -= freed;
-            let Some((packet_identifier, frame)) = next else { return Ok(()) };
+            let expired = before - window.bytes();
+            self.bytes -= expired;
+            let Some((packet_identifier, frame)) = next else { return };
             self.write_acknowledged(target.index, &frame, packet_identifier, 0);
         }
     }

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::observe::refusals::Cause;
+use crate::domain::connection_event::Cause;
 
 /// The byte stream of a connection, over TCP, TLS or WebSocket; shards do not know which.
 pub trait Transport: AsyncRead + AsyncWrite + Unpin {
@@ -37,12 +37,10 @@ impl Transport for tokio::io::Join<tokio::io::Empty, tokio::io::Sink> {}
 /// Maximum number of pieces in one vectored write.
 const PIECES_PER_WRITE_MAX: usize = 64;
 
-/// Emptied buffers up to this capacity go back to the shard's pool; larger ones are freed.
-const POOLED_BUFFER_BYTES_MAX: usize = 64 * 1024;
-
-/// Size in bytes above which a piece takes no further small frame. A piece is freed as a whole, so this bounds
-/// what a reader that is always a little behind keeps of what it has read already.
-const PIECE_BYTES_MAX: usize = POOLED_BUFFER_BYTES_MAX;
+/// A piece takes small frames up to this size in bytes. A piece is freed as a whole, so this bounds what a reader that is
+/// always a little behind keeps of what it has read already. A power of two, as all capacities are: a full piece is no
+/// larger, and goes back to the pool.
+const PIECE_BYTES_MAX: usize = 64 * 1024;
 
 /// Maximum number of emptied buffers that a shard keeps.
 const POOLED_BUFFERS_MAX: usize = 256;
@@ -74,7 +72,7 @@ impl BufferPool {
     }
 
     fn give(&mut self, mut buffer: Vec<u8>) {
-        if buffer.capacity() <= POOLED_BUFFER_BYTES_MAX && self.free.len() < POOLED_BUFFERS_MAX {
+        if (1..=PIECE_BYTES_MAX).contains(&buffer.capacity()) && self.free.len() < POOLED_BUFFERS_MAX {
             buffer.clear();
             self.free.push(buffer);
         }
@@ -84,7 +82,10 @@ impl BufferPool {
 /// What a connection has still to write, in order.
 #[derive(Debug, Default)]
 pub struct OutputBuffer {
+    /// Those that take nothing more. Mostly there are none.
     pieces: VecDeque<Piece>,
+    /// The last piece, which takes small frames. It has no memory while nothing is to be written.
+    tail: Vec<u8>,
     /// How much of the first piece is written already.
     written: usize,
     /// Bytes not yet written.
@@ -106,14 +107,27 @@ impl OutputBuffer {
     #[inline]
     fn tail(&mut self, pool: &mut BufferPool, bytes: usize) -> &mut Vec<u8> {
         self.pending_bytes += bytes;
-        let has_room =
-            |piece: &Piece| matches!(piece, Piece::Copied(buffer) if buffer.len() < PIECE_BYTES_MAX);
-        if !self.pieces.back().is_some_and(has_room) {
-            self.pieces.push_back(Piece::Copied(pool.take()));
+        if self.tail.capacity() - self.tail.len() < bytes {
+            self.make_room(pool, bytes);
         }
-        match self.pieces.back_mut() {
-            Some(Piece::Copied(buffer)) => buffer,
-            _ => unreachable!("the last piece was just made a copied one"),
+        &mut self.tail
+    }
+
+    #[inline(never)]
+    fn make_room(&mut self, pool: &mut BufferPool, bytes: usize) {
+        if self.tail.len() + bytes > PIECE_BYTES_MAX {
+            self.close_tail();
+        }
+        if self.tail.capacity() == 0 {
+            self.tail = pool.take();
+        }
+        let length = self.tail.len();
+        self.tail.reserve_exact((length + bytes).next_power_of_two() - length);
+    }
+
+    fn close_tail(&mut self) {
+        if !self.tail.is_empty() {
+            self.pieces.push_back(Piece::Copied(std::mem::take(&mut self.tail)));
         }
     }
 
@@ -145,6 +159,7 @@ impl OutputBuffer {
     pub fn push_shared(&mut self, bytes: Arc<[u8]>) {
         if !bytes.is_empty() {
             self.pending_bytes += bytes.len();
+            self.close_tail();
             self.pieces.push_back(Piece::Shared(bytes));
         }
     }
@@ -161,11 +176,10 @@ impl OutputBuffer {
         written_bytes: &mut usize,
     ) -> Poll<io::Result<()>> {
         while !self.is_empty() {
-            let result = match self.pieces.front() {
-                Some(first) if self.pieces.len() == 1 => {
-                    Pin::new(&mut *transport).poll_write(task, &first.as_slice()[self.written..])
-                }
-                _ => self.write_vectored(transport, task),
+            let result = if self.pieces.is_empty() {
+                Pin::new(&mut *transport).poll_write(task, &self.tail[self.written..])
+            } else {
+                self.write_vectored(transport, task)
             };
             match result {
                 Poll::Ready(Ok(0)) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
@@ -187,9 +201,10 @@ impl OutputBuffer {
     ) -> Poll<io::Result<usize>> {
         let mut slices = [IoSlice::new(&[]); PIECES_PER_WRITE_MAX];
         let mut count = 0;
-        for (slice, piece) in slices.iter_mut().zip(&self.pieces) {
+        let tail = Some(self.tail.as_slice()).filter(|tail| !tail.is_empty());
+        for (slice, piece) in slices.iter_mut().zip(self.pieces.iter().map(Piece::as_slice).chain(tail)) {
             let skip = if count == 0 { self.written } else { 0 };
-            *slice = IoSlice::new(&piece.as_slice()[skip..]);
+            *slice = IoSlice::new(&piece[skip..]);
             count += 1;
         }
         Pin::new(transport).poll_write_vectored(task, &slices[..count])
@@ -208,7 +223,9 @@ impl OutputBuffer {
                 pool.give(buffer);
             }
         }
-        self.pieces = VecDeque::new();
+        if self.is_empty() {
+            pool.give(std::mem::take(self).tail);
+        }
     }
 }
 
@@ -236,6 +253,19 @@ mod tests {
         assert_eq!(drain(&mut buffer, &mut pool), b"abLARGE\x3a\x09\x01\x02\x07z");
         assert!(buffer.is_empty());
         assert_eq!(pool.free.len(), 2, "both small buffers are kept for the next frames");
+    }
+
+    /// Full pieces had outgrown the pool, so a busy subscriber had each one allocated and copied anew.
+    #[test]
+    fn full_pieces_are_used_again() {
+        let (mut buffer, mut pool) = (OutputBuffer::default(), BufferPool::default());
+        let frames: Vec<[u8; 1000]> = (0..=255).map(|byte| [byte; 1000]).collect();
+        for _ in 0..2 {
+            frames.iter().for_each(|frame| buffer.push_copied(&mut pool, frame));
+            assert!(pool.free.is_empty());
+            assert_eq!(drain(&mut buffer, &mut pool), frames.concat());
+            assert_eq!(pool.free.len(), 4);
+        }
     }
 
     impl Transport for std::io::Cursor<Vec<u8>> {}
@@ -286,7 +316,8 @@ mod tests {
             slow.0 = slow.1;
             assert!(buffer.write(&mut slow, &mut pool, &mut task, &mut 0).is_pending());
         }
-        let kept: usize = buffer.pieces.iter().map(|piece| piece.as_slice().len()).sum();
+        let kept =
+            buffer.tail.len() + buffer.pieces.iter().map(|piece| piece.as_slice().len()).sum::<usize>();
         assert!(buffer.pending_bytes() < 1100 && kept < 3 * PIECE_BYTES_MAX, "{kept} bytes are kept");
     }
 }

@@ -77,6 +77,7 @@ impl ShardBatch {
     }
 
     /// Adds a QoS 0 message.
+    #[inline]
     pub fn push_plain(&mut self, head: &[u8], payload: &SharedPayload, targets: &Arc<[LocalSlot]>) {
         let start = self.arena.len();
         self.arena.extend_from_slice(head);

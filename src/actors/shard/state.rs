@@ -207,6 +207,7 @@ impl ShardState {
     }
 
     /// Tells the flusher that the connection has something to write.
+    #[inline]
     pub fn mark_dirty(&mut self, index: u32) {
         let outbox = &mut self.outboxes[index as usize];
         if !outbox.dirty {
