@@ -61,12 +61,12 @@ impl CertificateStanding {
         vec![
             Sample::gauge(
                 "tls_certificate_expiry_timestamp_seconds",
-                "End of validity of the server's certificate, in seconds since 1970",
+                "Expiry of the server certificate, as Unix time",
                 self.expires_s.load(Ordering::Relaxed),
             ),
             Sample::gauge(
                 "tls_certificate_stale",
-                "1 while the certificate files hold something that cannot be used, and the old certificate is",
+                "1 while new certificate files cannot be used",
                 u64::from(self.is_stale.load(Ordering::Relaxed)),
             ),
         ]

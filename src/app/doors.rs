@@ -16,7 +16,7 @@ use super::certificates::CertificateWatch;
 use super::operators::ClusterOperators;
 use super::parts::DoorParts;
 use super::publisher::MessagePath;
-use super::{NodeStartError, descriptors, first_start, samples};
+use super::{NodeStartError, descriptors, first_start, health, samples};
 use crate::actors::authenticator::PeerCertificate;
 use crate::actors::connection;
 use crate::actors::environment::Environment;
@@ -25,6 +25,7 @@ use crate::api::audit::Auditor;
 use crate::api::connection::Connection;
 use crate::api::{self, Backend, ServerLimits};
 use crate::config::Config;
+use crate::domain::connection_event::Cause;
 use crate::domain::credential::Fingerprint;
 use crate::net::listener::{Accepted, ConnectionLimit, Listener, ListenerCounters, ListenerSettings};
 use crate::net::proxy_header::Proxies;
@@ -33,7 +34,6 @@ use crate::net::transport::Stream;
 use crate::net::websocket::{ClientStream, WebSockets};
 use crate::observe::audit_log::AuditLog;
 use crate::observe::health::Checks;
-use crate::observe::refusals::Cause;
 use crate::ops;
 use crate::verify::certificate;
 
@@ -143,7 +143,7 @@ pub async fn open(
     }
     if let Some(listener) = api {
         doors.addresses.push(("api", listener.local_address()));
-        let ready = samples::readiness(parts, &standing);
+        let ready = health::readiness(parts, &standing);
         serve_api(&mut doors, listener, parts, ready, (service, entrance), stopped.clone());
     }
     if let Some(listener) = ops {

@@ -16,6 +16,7 @@ mod disk;
 mod doors;
 mod drain;
 mod first_start;
+mod health;
 mod operators;
 mod parts;
 mod peers;

@@ -1,34 +1,25 @@
-//! Where the metrics and health checks of the node come from (U-I9: ours, not those of the original).
+//! Where the metrics of the node come from (U-I9: ours, not those of the original).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use super::certificates::CertificateStanding;
-use super::disk;
+use super::health;
 use super::parts::DoorParts;
-use crate::actors::entrance::Entrance;
 use crate::actors::environment::Environment;
-use crate::actors::fence;
 use crate::actors::forward::ForwardingCounters;
-use crate::actors::own_node::OwnNode;
 use crate::actors::shard::counters::CounterTotals;
 use crate::actors::shard::{ShardHandle, Shards};
 use crate::actors::traffic::Traffic;
-use crate::clock;
 use crate::domain::principal::SpaceId;
 use crate::net::listener::ListenerCounters;
 use crate::net::websocket::WebSockets;
-use crate::observe::health::{Check, Checks};
 use crate::observe::histogram::{Distribution, Histogram};
 use crate::observe::logging;
 use crate::observe::metrics::{Family, Metrics, Sample, SampleValue};
 use crate::ops::Operations;
-use crate::store::{Lease, NodeState, NodeStatus};
+use crate::store::NodeStatus;
 use crate::verify::password::PasswordVerifier;
-
-/// A connection thread that has not moved for this long is taken for dead.
-const SHARD_SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// Everything for the operations listener.
 pub fn operations(
@@ -39,7 +30,7 @@ pub fn operations(
 ) -> Operations {
     let (shards, all_shards) = (parts.environment.shards.clone(), parts.environment.shards.clone());
     let forwarding = Arc::clone(&parts.environment.forwarding);
-    let ready = readiness(parts, &certificate);
+    let ready = health::readiness(parts, &certificate);
     let status = parts.store.status();
     let verifier = Arc::clone(parts.verifier);
     let sync_times = Arc::clone(parts.store.sync_times());
@@ -47,7 +38,7 @@ pub fn operations(
         let mut samples = storage_samples(&status.borrow());
         samples.push(Sample::histogram(
             "log_sync_seconds",
-            "Writes of the log that waited for the disk",
+            "Syncs of the replicated log; keep p99 below 25 ms",
             sync_times.distribution(),
         ));
         samples
@@ -56,11 +47,7 @@ pub fn operations(
     let audit_log = parts.audit_log.clone();
     let audit = move || {
         let lost = audit_log.lost();
-        vec![Sample::counter(
-            "audit_records_lost",
-            "Records of the audit log that could not be written",
-            lost,
-        )]
+        vec![Sample::counter("audit_records_lost", "Audit log records not written", lost)]
     };
     let environment = Arc::clone(parts.environment);
     let for_traffic = Arc::clone(&environment);
@@ -77,28 +64,20 @@ pub fn operations(
     ];
     Operations {
         metrics: Metrics::new(sources, vec![Arc::new(move || traffic(&for_traffic))]),
-        alive: Checks(vec![shards_move(&parts.environment.shards)]),
+        alive: health::liveness(parts),
         ready,
     }
-}
-
-/// Whether the node should get traffic: `/readyz`, and the health service of the API.
-pub fn readiness(parts: &DoorParts<'_>, certificate: &Arc<CertificateStanding>) -> Checks {
-    Checks(vec![
-        shards_move(&parts.environment.shards),
-        not_draining(&parts.environment.entrance),
-        has_joined(parts.environment.own_node.clone()),
-        is_trusted(certificate),
-        is_not_fenced(parts.environment.lease.clone()),
-        storage_serves(parts),
-    ])
 }
 
 fn password_samples(verifier: &PasswordVerifier) -> Vec<Sample> {
     let (waiting, remembered) = (verifier.waiting() as u64, verifier.remembered() as u64);
     vec![
-        Sample::gauge("password_checks_waiting", "Password checks that wait for a thread", waiting),
-        Sample::gauge("passwords_remembered", "Credentials verified of late", remembered),
+        Sample::gauge("password_checks_waiting", "Logins that wait for a thread", waiting),
+        Sample::gauge(
+            "passwords_remembered",
+            "Recently verified passwords, which need no hashing",
+            remembered,
+        ),
     ]
 }
 
@@ -108,40 +87,36 @@ fn space_samples(environment: &Environment) -> Vec<Sample> {
     vec![
         Sample::counter(
             "messages_not_stored",
-            "Messages that could not be stored",
+            "Messages not stored: full disk, full queue or quota",
             environment.dispatcher.messages_not_stored.load(Ordering::Relaxed),
         ),
         Sample::counter(
             "connection_log_records_lost",
-            "Records of the connection log that could not be written",
+            "Connection log records not written",
             environment.event_log.records.lost(),
         ),
-        Sample::counter(
-            "log_lines_lost",
-            "Lines of the log that nobody read in time, or that could not be written",
-            logging::lines_lost(),
-        ),
+        Sample::counter("log_lines_lost", "Lines not written to standard error", logging::lines_lost()),
         Sample::histogram(
             "delivery_seconds",
-            "From a PUBLISH to the socket of a subscriber of this node; of some messages",
+            "From PUBLISH to a local subscriber's socket, for one message in 64",
             total(environment, |shard| &shard.delivery_times),
         ),
         Sample::histogram(
             "forward_seconds",
-            "From shipping messages with QoS 1 to another node until it has taken them; of some",
+            "Time until another node has taken QoS 1 messages, sampled",
             total(environment, |shard| &shard.forward_times),
         ),
         Sample::histogram(
             "subscribe_seconds",
-            "From SUBSCRIBE to SUBACK, which waits for all nodes",
+            "From SUBSCRIBE to SUBACK",
             environment.subscribe_times.distribution(),
         ),
         Sample::histogram(
             "commit_seconds",
-            "Changes through the API, from proposal to applied",
+            "API changes, from proposed to applied",
             environment.catalog.commit_times().distribution(),
         ),
-        Sample::gauge("topic_spaces", "Topic spaces in use", spaces.len() as u64),
+        Sample::gauge("topic_spaces", "Registries and brokers in use", spaces.len() as u64),
         Sample::gauge("subscriptions", "Subscriptions of the whole cluster", subscriptions as u64),
         Sample::gauge(
             "serving",
@@ -150,7 +125,7 @@ fn space_samples(environment: &Environment) -> Vec<Sample> {
         ),
         Sample::gauge(
             "sessions_closing",
-            "Sessions that have ended and of which the log does not know it yet",
+            "Ended sessions that are not yet committed",
             environment.session_leases.closing_count() as u64,
         ),
     ]
@@ -211,22 +186,14 @@ fn sent_bytes(traffic: &Traffic) -> SampleValue {
 
 fn storage_samples(status: &NodeStatus) -> Vec<Sample> {
     vec![
-        Sample::gauge("raft_term", "Raft term", status.term),
-        Sample::gauge("raft_log_index", "Last log index", status.log_index.unwrap_or(0)),
-        Sample::gauge("raft_applied_index", "Last applied log index", status.applied_index.unwrap_or(0)),
-        Sample::gauge(
-            "raft_snapshot_index",
-            "Log index of the last snapshot",
-            status.snapshot_index.unwrap_or(0),
-        ),
-        Sample::gauge(
-            "disk_free_bytes",
-            "Free bytes of the data directory's file system",
-            status.disk_free_bytes,
-        ),
+        Sample::gauge("raft_term", "Raft term; grows with each election", status.term),
+        Sample::gauge("raft_log_index", "Last log entry", status.log_index.unwrap_or(0)),
+        Sample::gauge("raft_applied_index", "Last applied entry", status.applied_index.unwrap_or(0)),
+        Sample::gauge("raft_snapshot_index", "Last entry in a snapshot", status.snapshot_index.unwrap_or(0)),
+        Sample::gauge("disk_free_bytes", "Free space for the data directory", status.disk_free_bytes),
         Sample::gauge(
             "disk_reserve_bytes",
-            "Free bytes below which writes are refused",
+            "Free space below which changes are refused",
             status.disk_reserve_bytes,
         ),
     ]
@@ -247,12 +214,12 @@ fn forwarding_samples(shards: &Shards, forwarding: &ForwardingCounters) -> Vec<S
     vec![
         counter(
             "messages_forwarded",
-            "Messages sent to other nodes, once for each",
+            "Messages sent to other nodes",
             totals.messages_forwarded + outside(&forwarding.messages_forwarded),
         ),
         counter(
             "messages_dropped_link_full",
-            "Messages not sent to a node because too much was on the way to it",
+            "Messages for an unreachable node dropped at `limits.node_backlog_bytes_max`",
             totals.messages_dropped_link_full + outside(&forwarding.messages_dropped_link_full),
         ),
         counter(
@@ -262,7 +229,7 @@ fn forwarding_samples(shards: &Shards, forwarding: &ForwardingCounters) -> Vec<S
         ),
         counter(
             "chunks_malformed",
-            "Chunks of other nodes that could not be read",
+            "Unreadable chunks of other nodes; please report them",
             outside(&forwarding.chunks_malformed),
         ),
     ]
@@ -279,103 +246,42 @@ fn listener_samples(
     let handshakes = times.reduce(Distribution::plus).unwrap_or_else(|| Histogram::default().distribution());
     let counter = Sample::counter;
     vec![
-        Sample::histogram(
-            "tls_handshake_seconds",
-            "TLS handshakes that succeeded, from accept to end",
-            handshakes,
+        Sample::histogram("tls_handshake_seconds", "Duration of successful handshakes", handshakes),
+        counter(
+            "accept_errors",
+            "Failed accepts, mostly for lack of file descriptors",
+            sum(|c| &c.accept_errors),
         ),
-        counter("accept_errors", "Errors of the accept call", sum(|c| &c.accept_errors)),
         counter(
             "websockets_opened",
-            "Clients that speak MQTT over WebSocket",
+            "Connections with MQTT over WebSocket",
             websockets.opened.load(Ordering::Relaxed),
         ),
         counter(
             "proxy_headers_refused",
-            "Connections of load balancers closed because of their PROXY header",
+            "Connections of load balancers without a valid PROXY header",
             sum(|c| &c.proxy_headers_refused),
         ),
-        counter("connections_over_limit", "Connections closed at once: too many open", sum(|c| &c.refused)),
-        counter("tls_handshakes_failed", "TLS handshakes that failed", sum(|c| &c.handshakes_failed)),
+        counter(
+            "connections_over_limit",
+            "Connections closed at `limits.connections_max` or the open-file limit",
+            sum(|c| &c.refused),
+        ),
+        counter("tls_handshakes_failed", "Handshakes that failed", sum(|c| &c.handshakes_failed)),
         counter(
             "tls_handshakes_timed_out",
-            "TLS handshakes that took too long",
+            "Handshakes closed at `limits.handshake_timeout_s`",
             sum(|c| &c.handshakes_timed_out),
         ),
         counter(
             "tls_handshakes_evicted",
-            "Slow TLS handshakes closed for newcomers",
+            "Slow handshakes closed at `limits.handshakes_max`",
             sum(|c| &c.handshakes_evicted),
         ),
         counter(
             "tls_handshakes_resumed",
-            "TLS handshakes that resumed a session",
+            "Handshakes that resumed a session",
             sum(|c| &c.handshakes_resumed),
         ),
     ]
-}
-
-/// Whether every connection thread turns its wheel. Never depends on the disk or on other nodes.
-fn shards_move(shards: &Shards) -> Check {
-    let shards = shards.clone();
-    let run = move || {
-        let now = clock::now().seconds();
-        for (number, shard) in shards.iter().enumerate() {
-            let silent = now.saturating_sub(shard.counters.heartbeat_s.get());
-            if silent > SHARD_SILENCE_MAX.as_secs() {
-                return Err(format!("connection thread {number} has not moved for {silent} s"));
-            }
-        }
-        Ok(None)
-    };
-    Check { name: "connection threads", run: Arc::new(run) }
-}
-
-fn not_draining(entrance: &Arc<Entrance>) -> Check {
-    let entrance = Arc::clone(entrance);
-    let run = move || if entrance.is_draining() { Err("the node is draining".to_owned()) } else { Ok(None) };
-    Check { name: "accepting", run: Arc::new(run) }
-}
-
-fn has_joined(own_node: OwnNode) -> Check {
-    let run = move || match own_node.get() {
-        Some(_) => Ok(None),
-        None => Err("the node has still to join its cluster".to_owned()),
-    };
-    Check { name: "membership", run: Arc::new(run) }
-}
-
-/// Clients that know the CA of the cluster must find a node that has it.
-fn is_trusted(certificate: &Arc<CertificateStanding>) -> Check {
-    let certificate = Arc::clone(certificate);
-    let run = move || match certificate.is_unsettled() {
-        false => Ok(None),
-        true => Err("the node has still to get the CA of its cluster".to_owned()),
-    };
-    Check { name: "certificate", run: Arc::new(run) }
-}
-
-fn is_not_fenced(lease: Lease) -> Check {
-    let run = move || if lease.is_valid() { Ok(None) } else { Err(fence::reason(&lease)) };
-    Check { name: "lease", run: Arc::new(run) }
-}
-
-fn storage_serves(parts: &DoorParts<'_>) -> Check {
-    let status = parts.store.status();
-    let run = move || {
-        let status = status.borrow();
-        match status.state {
-            // A full disk refuses changes, and sessions come and go: no reason to send clients away. That changes when
-            // not even they can be stored.
-            NodeState::StorageFull if status.disk_free_bytes < status.disk_reserve_bytes / 2 => {
-                Err(format!("disk is full: {} bytes free", status.disk_free_bytes))
-            }
-            NodeState::Starting | NodeState::StorageFailed | NodeState::ReplicaFailed | NodeState::Closed => {
-                Err(format!("{} {}", status.state, status.failure.as_deref().unwrap_or_default()))
-            }
-            // Whether there is a leader says the lease.
-            _ => Ok(disk::shortage(&status)),
-        }
-    };
-    Check { name: "storage", run: Arc::new(run) }
 }

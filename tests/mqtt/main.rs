@@ -9,6 +9,7 @@ mod hostile;
 mod hostile_5;
 mod hostile_resources;
 mod lifecycle;
+mod metrics;
 mod monitoring;
 mod precedence;
 mod pressure;

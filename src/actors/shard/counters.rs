@@ -77,63 +77,63 @@ impl Kind {
 }
 
 counters! {
-    /// Connections open now, before and after CONNECT.
+    /// Open MQTT connections, before and after CONNECT.
     gauge connections_open,
-    /// Connections accepted since the start.
+    /// Connections accepted, after their TLS handshake.
     counter connections_accepted,
-    /// CONNECTs answered with return code 0.
+    /// CONNECTs accepted.
     counter connects_accepted,
-    /// CONNECTs answered with another code.
+    /// CONNECTs refused.
     counter connects_refused,
-    /// PUBLISH packets received.
+    /// PUBLISH packets from clients.
     counter messages_received,
-    /// PUBLISH packets put into outboxes.
+    /// PUBLISH packets to clients.
     counter messages_sent,
-    /// Bytes received.
+    /// MQTT bytes received, without TLS.
     counter bytes_received,
-    /// Bytes written.
+    /// MQTT bytes sent, without TLS.
     counter bytes_sent,
-    /// QoS 0 messages dropped because a subscriber's outbox was full.
+    /// QoS 0 messages dropped for slow subscribers.
     counter messages_dropped_outbox_full,
-    /// Messages dropped because their subscriber does not take packets of their size.
+    /// Messages above their subscriber's maximum packet size.
     counter messages_dropped_too_large,
-    /// QoS 0 messages dropped because their publisher exceeds its rate.
+    /// QoS 0 messages above their publisher's rate.
     counter messages_dropped_over_rate,
-    /// How often a publisher was not read for a while because it exceeds its rate.
+    /// Pauses of up to 0.5 s for publishers above their rate.
     counter publishers_slowed,
     /// Messages put on their way to other nodes, once for each node.
     internal messages_forwarded,
     /// QoS 0 messages not sent to a node that cannot be reached, because too much waits for it.
     internal messages_dropped_link_full,
-    /// Sessions closed because their queue of QoS 1 messages or answers was full.
+    /// Sessions closed because their queue was full.
     counter sessions_closed_slow,
-    /// Publishes refused (and their connection closed).
+    /// Publishes to forbidden topics.
     counter publishes_refused,
-    /// Filters answered with 0x80.
+    /// Filters refused in SUBACK.
     counter filters_refused,
     /// Messages sent again with DUP.
     counter messages_redelivered,
-    /// Messages that no subscription matched.
+    /// Messages without a subscriber.
     counter messages_unmatched,
-    /// Stored messages left out of the answer to a SUBSCRIBE because the session's queue had no room for them.
+    /// Stored messages that a new subscriber had no room for.
     counter stored_messages_left_out,
-    /// Protocol violations.
+    /// Connections closed for breaking the protocol.
     counter protocol_violations,
-    /// Connections closed by the keep-alive rule.
+    /// Connections closed for silence.
     counter keep_alive_timeouts,
     /// Wills published.
     counter wills_published,
-    /// Wills not published because their topic is not allowed (U-M9).
+    /// Wills to forbidden topics.
     counter wills_refused,
-    /// Wills not published because the node had no lease.
+    /// Wills lost because the node had no lease.
     counter wills_lost,
-    /// CONNECTs refused because clients took over from each other too often.
+    /// CONNECTs refused for too many takeovers.
     counter takeovers_refused,
-    /// Panics, each confined to its connection.
+    /// Connections closed by a bug; please report it.
     counter connection_panics,
-    /// Bytes in outboxes and windows now.
+    /// Bytes unwritten or unacknowledged; see `limits.outboxes_bytes_max`.
     gauge outbox_bytes,
-    /// Route look-ups that had to be computed.
+    /// Routes computed; many if subscriptions or devices keep changing.
     counter route_misses,
     /// When the shard's clock last ticked, in seconds since 1970.
     internal heartbeat_s,

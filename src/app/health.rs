@@ -1,0 +1,100 @@
+//! What `/livez`, `/readyz` and the health service of the API look at.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::certificates::CertificateStanding;
+use super::disk;
+use super::parts::DoorParts;
+use crate::actors::entrance::Entrance;
+use crate::actors::fence;
+use crate::actors::own_node::OwnNode;
+use crate::actors::shard::Shards;
+use crate::clock;
+use crate::observe::health::{Check, Checks};
+use crate::store::{Lease, NodeState};
+
+/// A connection thread that has not moved for this long is taken for dead.
+const SHARD_SILENCE_MAX: Duration = Duration::from_secs(20);
+
+/// Whether the process works: `/livez`.
+pub fn liveness(parts: &DoorParts<'_>) -> Checks {
+    Checks(vec![shards_move(&parts.environment.shards)])
+}
+
+/// Whether the node should get traffic: `/readyz`, and the health service of the API.
+pub fn readiness(parts: &DoorParts<'_>, certificate: &Arc<CertificateStanding>) -> Checks {
+    Checks(vec![
+        shards_move(&parts.environment.shards),
+        not_draining(&parts.environment.entrance),
+        has_joined(parts.environment.own_node.clone()),
+        is_trusted(certificate),
+        is_not_fenced(parts.environment.lease.clone()),
+        storage_serves(parts),
+    ])
+}
+
+/// Whether every connection thread turns its wheel. Never depends on the disk or on other nodes.
+fn shards_move(shards: &Shards) -> Check {
+    let shards = shards.clone();
+    let run = move || {
+        let now = clock::now().seconds();
+        for (number, shard) in shards.iter().enumerate() {
+            let silent = now.saturating_sub(shard.counters.heartbeat_s.get());
+            if silent > SHARD_SILENCE_MAX.as_secs() {
+                return Err(format!("connection thread {number} has not moved for {silent} s"));
+            }
+        }
+        Ok(None)
+    };
+    Check { name: "connection threads", run: Arc::new(run) }
+}
+
+fn not_draining(entrance: &Arc<Entrance>) -> Check {
+    let entrance = Arc::clone(entrance);
+    let run = move || if entrance.is_draining() { Err("the node is draining".to_owned()) } else { Ok(None) };
+    Check { name: "accepting", run: Arc::new(run) }
+}
+
+fn has_joined(own_node: OwnNode) -> Check {
+    let run = move || match own_node.get() {
+        Some(_) => Ok(None),
+        None => Err("the node has still to join its cluster".to_owned()),
+    };
+    Check { name: "membership", run: Arc::new(run) }
+}
+
+/// Clients that know the CA of the cluster must find a node that has it.
+fn is_trusted(certificate: &Arc<CertificateStanding>) -> Check {
+    let certificate = Arc::clone(certificate);
+    let run = move || match certificate.is_unsettled() {
+        false => Ok(None),
+        true => Err("the node has still to get the CA of its cluster".to_owned()),
+    };
+    Check { name: "certificate", run: Arc::new(run) }
+}
+
+fn is_not_fenced(lease: Lease) -> Check {
+    let run = move || if lease.is_valid() { Ok(None) } else { Err(fence::reason(&lease)) };
+    Check { name: "lease", run: Arc::new(run) }
+}
+
+fn storage_serves(parts: &DoorParts<'_>) -> Check {
+    let status = parts.store.status();
+    let run = move || {
+        let status = status.borrow();
+        match status.state {
+            // A full disk refuses changes, and sessions come and go: no reason to send clients away. That changes when
+            // not even they can be stored.
+            NodeState::StorageFull if status.disk_free_bytes < status.disk_reserve_bytes / 2 => {
+                Err(format!("disk is full: {} bytes free", status.disk_free_bytes))
+            }
+            NodeState::Starting | NodeState::StorageFailed | NodeState::ReplicaFailed | NodeState::Closed => {
+                Err(format!("{} {}", status.state, status.failure.as_deref().unwrap_or_default()))
+            }
+            // Whether there is a leader says the lease.
+            _ => Ok(disk::shortage(&status)),
+        }
+    };
+    Check { name: "storage", run: Arc::new(run) }
+}
