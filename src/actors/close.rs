@@ -1,10 +1,9 @@
 //! Why a connection ends, and the texts of the connection log.
 
-use crate::domain::connection_event::End;
+use crate::domain::connection_event::{Cause, End};
 use crate::mqtt::packet_type::PacketType;
 use crate::mqtt::reason::Reason;
 use crate::mqtt::violation::Violation;
-use crate::observe::refusals::Cause;
 
 /// Why the server or the client ended a connection. The `Display` text is the line of the connection log, without its
 /// `disconnected: ` prefix.

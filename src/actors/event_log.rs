@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use super::authenticator::{ClientIdentity, LoginMethod, LoginRefusal};
 use super::close::CloseReason;
 use crate::clock;
-use crate::domain::connection_event::{ConnectionEvent, Refusal};
+use crate::domain::connection_event::{Cause, ConnectionEvent, Refusal};
 use crate::domain::log_options::LogLevel;
 use crate::domain::plain_text;
 use crate::domain::principal::Principal;
@@ -16,7 +16,7 @@ use crate::mqtt::packet_type::PacketType;
 use crate::mqtt::reason::Reason;
 use crate::mqtt::violation::Violation;
 use crate::observe::connection_log::{ConnectionLog, ConnectionRecord, Level};
-use crate::observe::refusals::{self, Cause, TARGET};
+use crate::observe::refusals::{self, TARGET};
 use crate::observe::refused_clients::{self, Attempt};
 use crate::store::CatalogHandle;
 

@@ -1,6 +1,17 @@
 //! What happens to connections, as words for programs. The connection log keeps them beside its texts, which are for
 //! people.
 
+/// Why a client was refused, and what its owner can do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Cause {
+    /// What is wrong with the client.
+    pub problem: &'static str,
+    /// What to do about it.
+    pub remedy: &'static str,
+    /// The same as a word that never changes, for programs.
+    pub code: &'static str,
+}
+
 /// What happened to a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ConnectionEvent {

@@ -12,8 +12,7 @@ use thiserror::Error;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
-use crate::domain::connection_event::Refusal;
-use crate::observe::refusals::Cause;
+use crate::domain::connection_event::{Cause, Refusal};
 
 /// The longest header. The specification permits 64 KiB; balancers send a few hundred bytes.
 const HEADER_BYTES_MAX: usize = 4 * 1024;

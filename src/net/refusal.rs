@@ -4,8 +4,7 @@ use rustls::{AlertDescription, Error};
 
 use super::proxy_header;
 use super::tls::HandshakeError;
-use crate::domain::connection_event::Refusal;
-use crate::observe::refusals::Cause;
+use crate::domain::connection_event::{Cause, Refusal};
 
 const NOT_TLS: Cause = Cause {
     problem: "it does not encrypt, and this port is for TLS",

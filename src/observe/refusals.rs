@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-pub use super::refused_clients::Cause;
 use super::refused_clients::{self, Attempt};
+use crate::domain::connection_event::Cause;
 
 /// The log target of all lines about connections.
 pub const TARGET: &str = "rookery::connections";

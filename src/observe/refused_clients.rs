@@ -12,22 +12,13 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
+use crate::domain::connection_event::Cause;
+
 /// So many clients are remembered; the one that has been away for longest makes room.
 pub const CLIENTS_MAX: usize = 1000;
 
 /// Longest text of a client that is kept, in characters.
 const TEXT_CHARACTERS_MAX: usize = 256;
-
-/// Why a client was refused, and what its owner can do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Cause {
-    /// What is wrong with the client.
-    pub problem: &'static str,
-    /// What to do about it.
-    pub remedy: &'static str,
-    /// The same as a word that never changes, for programs.
-    pub code: &'static str,
-}
 
 /// One attempt of a client, with what it has shown. What did not come is empty.
 #[derive(Debug, Clone, Copy)]

@@ -13,7 +13,7 @@ use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 use super::WebSockets;
 use super::frames::{Event, Frames, Misuse};
 use super::request::{self, Opened};
-use crate::observe::refusals::Cause;
+use crate::domain::connection_event::Cause;
 
 /// The most payload in one frame. What waits for a client may be more, and many clients take no message above 1 MiB.
 const FRAME_BYTES_MAX: usize = 512 * 1024;

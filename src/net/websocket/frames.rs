@@ -5,8 +5,7 @@ use std::io::Cursor;
 use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
-use crate::domain::connection_event::Refusal;
-use crate::observe::refusals::Cause;
+use crate::domain::connection_event::{Cause, Refusal};
 
 /// The longest head of a frame.
 const HEAD_BYTES_MAX: usize = 14;

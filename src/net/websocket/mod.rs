@@ -26,7 +26,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use carrier::Carrier;
 
 use super::proxy_header;
-use crate::observe::refusals::Cause;
+use crate::domain::connection_event::Cause;
 
 /// The first byte of an HTTP request that opens a WebSocket.
 const GET: u8 = b'G';

@@ -4,8 +4,7 @@ use tungstenite::handshake::machine::TryParse as _;
 use tungstenite::handshake::server::{Request, create_response, write_response};
 use tungstenite::http::{HeaderMap, HeaderValue, header};
 
-use crate::domain::connection_event;
-use crate::observe::refusals::Cause;
+use crate::domain::connection_event::{self, Cause};
 
 /// The longest request.
 pub const REQUEST_BYTES_MAX: usize = 8 * 1024;

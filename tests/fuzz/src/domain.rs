@@ -4,6 +4,8 @@
 pub mod address;
 #[path = "../../../src/domain/alias.rs"]
 pub mod alias;
+#[path = "../../../src/domain/connection_event.rs"]
+pub mod connection_event;
 #[path = "../../../src/domain/credential.rs"]
 pub mod credential;
 #[path = "../../../src/domain/id.rs"]

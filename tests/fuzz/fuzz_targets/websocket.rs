@@ -1,0 +1,55 @@
+//! Any bytes as the request and as the frames of a WebSocket. Frames mean the same however reads cut them, and hold the
+//! messages that the library's own reader finds.
+
+#![no_main]
+
+use std::io;
+
+use libfuzzer_sys::fuzz_target;
+use rookery_fuzz::websocket_frames::{Event, Frames};
+use rookery_fuzz::websocket_request::{REQUEST_BYTES_MAX, answer};
+use tungstenite::Message;
+use tungstenite::protocol::{Role, WebSocket, WebSocketConfig};
+
+fuzz_target!(|input: &[u8]| {
+    let Some((read_bytes, bytes)) = input.split_first() else { return };
+    check_request(bytes);
+    let whole = read(bytes, usize::MAX);
+    assert_eq!(whole, read(bytes, usize::from(*read_bytes) + 1));
+    // We hand on the beginning of a message, the library whole ones only.
+    assert!(whole.0.starts_with(&read_by_library(bytes)));
+});
+
+fn check_request(bytes: &[u8]) {
+    let Some(answer) = answer(bytes, &["https://fleet.example".to_owned()]) else {
+        return assert!(bytes.len() < REQUEST_BYTES_MAX, "a request must not grow for ever");
+    };
+    assert!(answer.length <= bytes.len());
+    assert_eq!(answer.outcome.is_ok(), answer.bytes.starts_with(b"HTTP/1.1 101 "));
+}
+
+/// The payload and everything else, up to the end of the connection.
+fn read(bytes: &[u8], read_bytes: usize) -> (Vec<u8>, Vec<Event>) {
+    let (mut frames, mut payload, mut events) = (Frames::default(), Vec::new(), Vec::new());
+    for part in bytes.to_vec().chunks_mut(read_bytes) {
+        let length = frames.payload(part, |event| events.push(event));
+        payload.extend_from_slice(&part[..length]);
+        if matches!(events.last(), Some(Event::Close | Event::Misuse(_))) {
+            break;
+        }
+    }
+    (payload, events)
+}
+
+fn read_by_library(bytes: &[u8]) -> Vec<u8> {
+    let config = WebSocketConfig::default().read_buffer_size(64).max_frame_size(Some(bytes.len()));
+    let mut socket = WebSocket::from_partially_read(io::empty(), bytes.to_vec(), Role::Server, Some(config));
+    let mut payload = Vec::new();
+    loop {
+        match socket.read() {
+            Ok(Message::Binary(message)) => payload.extend_from_slice(&message),
+            Ok(Message::Ping(_) | Message::Pong(_)) => {}
+            _ => return payload,
+        }
+    }
+}
