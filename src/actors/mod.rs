@@ -22,6 +22,7 @@ pub mod slot;
 pub mod traffic;
 
 // Who subscribes.
+pub mod reindex;
 pub mod space;
 pub mod spaces;
 

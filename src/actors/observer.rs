@@ -3,7 +3,7 @@
 //! Called under the catalog's write lock, in the order of the log. That is what makes a stored message reach a
 //! subscriber exactly once (see `space_actor::subscriptions`).
 //!
-//! The observer is the only writer of the subscription indices. What stands in an index is not kept a second time: the
+//! The observer keeps the subscription indices. What stands in an index is not kept a second time: the
 //! patterns of a subscription are computed from its principal, its filter and the options of this process when it comes
 //! and again when it goes. These three never change while it lasts, and nothing else has a part in it
 //! ([`resolve::granted`]), so both times give the same. Nodes with different options differ in the permanent kinds of
@@ -11,7 +11,7 @@
 //!
 //! What a device may read of the free topics of its registry does change, with the rules. So the index remembers these
 //! patterns ([`Space::select_free`]), and those of all sessions concerned are cut anew in the entry that changes their
-//! rights.
+//! rights, or in the background if they are many ([`super::reindex`]).
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -22,13 +22,14 @@ use super::own_node::OwnNode;
 use super::post::post_always;
 use super::shard::{Control, Shards};
 use super::slot::OutboxSlot;
-use super::space::Space;
+use super::space::{SESSIONS_PER_LOCK_MAX, Space};
 use super::space_actor::SpaceActors;
 use super::space_actor::messages::{DeviceDeleted, MonitoringStored};
 use super::spaces::Spaces;
 use super::{fan_out, routes};
 use crate::domain::catalog::Catalog;
 use crate::domain::catalog::event::Event;
+use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::interest::Interest;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::resolve::{self, FreeSelection, TopicOptions};
@@ -74,12 +75,7 @@ impl ApplyObserver for Observer {
                 }
             }
             Event::RightsChanged { registry, device } => {
-                let Some(space) = self.spaces.find(&SpaceId::Registry(registry.clone())) else { return };
-                let sessions = catalog.device_sessions(registry, device.as_ref());
-                space
-                    .select_free(sessions.map(|it| (it.id, free_selection(it, catalog).unwrap_or_default())));
-                // Routes remember who may publish.
-                space.names_changed();
+                self.rights_changed(catalog, registry, device.as_ref());
             }
             Event::RetainedChanged { broker } => {
                 if let Some(space) = self.spaces.find(&SpaceId::Broker(broker.clone())) {
@@ -101,8 +97,8 @@ impl ApplyObserver for Observer {
                     })
                     .collect();
                 space.change(session.id, &gone, &new);
-                if let Some(selection) = free_selection(session, catalog) {
-                    space.select_free(std::iter::once((session.id, selection)));
+                if session.principal.device().is_some() {
+                    space.select_free(session.id, catalog.free_selection(session));
                 }
                 if self.is_own(session.id) {
                     space.keep_snapshot(session.id, catalog);
@@ -138,16 +134,11 @@ impl ApplyObserver for Observer {
     }
 }
 
-/// What a session gets of the free topics of its registry by the rules of this moment. `None` if it is of no device, or
-/// if the registry has no rules.
-fn free_selection(session: &Session, catalog: &Catalog) -> Option<FreeSelection> {
-    resolve::free_selection(&session.principal, grants(session), catalog)
-}
-
-/// What a session was granted with each of its filters.
-fn grants(session: &Session) -> impl Iterator<Item = (&str, Grant)> {
-    let version = session.version;
-    session.subscriptions.iter().map(move |(filter, options)| (filter, Grant::new(options, version)))
+/// Has the subscriptions of one device, or of all devices of a registry, follow the rights of this moment.
+fn select_free(space: &Space, catalog: &Catalog, registry: &RegistryId, device: Option<&DeviceId>) {
+    for session in catalog.device_sessions(registry, device) {
+        space.select_free(session.id, catalog.free_selection(session));
+    }
 }
 
 impl Observer {
@@ -159,6 +150,17 @@ impl Observer {
         Some(session.node) == self.own_node.get()
     }
 
+    fn rights_changed(&self, catalog: &Catalog, registry: &RegistryId, device: Option<&DeviceId>) {
+        let Some(space) = self.spaces.find(&SpaceId::Registry(registry.clone())) else { return };
+        if device.is_none() && catalog.sessions_of_space_count(&space.id) > SESSIONS_PER_LOCK_MAX as u64 {
+            space.reindex(catalog);
+        } else {
+            select_free(&space, catalog, registry, device);
+        }
+        // Routes remember who may publish.
+        space.names_changed();
+    }
+
     fn session_closed(&self, index: u64, session: &Session, cause: CloseCause) {
         if !session.subscriptions.is_empty()
             && let Some(space) = self.spaces.find(&session.principal.space())
@@ -168,7 +170,7 @@ impl Observer {
                 interests.filter_map(|(filter, _)| self.interest(&session.principal, filter)).collect();
             space.change(session.id, &gone, &[]);
             if session.principal.device().is_some() {
-                space.select_free(std::iter::once((session.id, FreeSelection::default())));
+                space.select_free(session.id, FreeSelection::default());
             }
         }
         if cause != CloseCause::Closed {
@@ -196,7 +198,7 @@ impl Observer {
         let mut by_space: HashMap<SpaceId, Vec<(SessionId, Interest, Grant)>> = HashMap::new();
         for session in catalog.all_sessions().filter(|session| !session.subscriptions.is_empty()) {
             let subscriptions = by_space.entry(session.principal.space()).or_default();
-            subscriptions.extend(grants(session).filter_map(|(filter, granted)| {
+            subscriptions.extend(session.grants().filter_map(|(filter, granted)| {
                 Some((session.id, self.interest(&session.principal, filter)?, granted))
             }));
         }
@@ -209,8 +211,7 @@ impl Observer {
             let space = self.spaces.space(&id);
             space.replace(subscriptions.into_iter());
             if let SpaceId::Registry(registry) = &id {
-                let sessions = catalog.device_sessions(registry, None);
-                space.select_free(sessions.filter_map(|it| Some((it.id, free_selection(it, catalog)?))));
+                select_free(&space, catalog, registry, None);
             }
         }
     }

@@ -78,10 +78,10 @@ pub(super) struct ShardTargets {
 
 impl ShardTargets {
     /// Of the subscribers with each QoS.
-    pub fn new(shard: u16, by_qos: [Vec<LocalSlot>; 3]) -> Self {
+    pub fn new(shard: u16, by_qos: &[Vec<LocalSlot>; 3]) -> Self {
         let granted = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce].into_iter().zip(by_qos);
         let lists = granted.filter(|(_, targets)| !targets.is_empty());
-        Self { shard, by_qos: lists.map(|(qos, targets)| (qos, Arc::from(targets))).collect() }
+        Self { shard, by_qos: lists.map(|(qos, targets)| (qos, Arc::from(targets.as_slice()))).collect() }
     }
 
     /// The subscribers with the QoS at which each gets a message: the lower one of its own and the granted one.

@@ -15,8 +15,6 @@ use super::slot::{LocalSlot, OutboxSlot};
 use super::space::Space;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::Catalog;
-use crate::domain::index::Matches;
-use crate::domain::names::Names as _;
 use crate::domain::principal::Principal;
 use crate::domain::resolve::{self, PublishRefusal};
 use crate::domain::session::SessionId;
@@ -90,17 +88,15 @@ pub fn compute(
 pub fn matching(space: &Space, topic: CanonicalTopic, published_as: &str, catalog: &Catalog) -> Route {
     // Read before the index: a change in between makes the route look older than it is, never newer.
     let epochs = space.epochs();
-    let aliases = topic.device().map(|device| catalog.aliases_of(device)).unwrap_or_default();
-    let mut found = Matches::default();
-    space.matches(&topic, &aliases, &mut found);
+    let found = space.matches(&topic, catalog);
     let mut names: Vec<NameTargets> = Vec::with_capacity(found.groups.len());
-    let mut remotes = BTreeMap::new();
+    let mut remotes = Vec::new();
     for group in &found.groups {
         let here = on_this_node(&group.targets, space.own_node(), &mut remotes);
         by_options(here, &group.name, catalog, &mut names);
     }
     names.iter_mut().for_each(|it| it.is_as_published = *it.name == *published_as);
-    let remotes = remotes.into_iter().map(|(node, granted)| Remote::new(u64::from(node), granted)).collect();
+    let remotes = remotes.into_boxed_slice();
     let published_as = published_as.into();
     Route { published_as, space: space.id.clone(), epochs, topic, retains: false, names, remotes }
 }
@@ -109,13 +105,16 @@ pub fn matching(space: &Space, topic: CanonicalTopic, published_as: &str, catalo
 fn on_this_node<'a>(
     targets: &'a [(SessionId, Grant)],
     own_node: Option<u32>,
-    remotes: &'a mut BTreeMap<u32, Grant>,
+    remotes: &'a mut Vec<Remote>,
 ) -> impl Iterator<Item = (SessionId, Grant)> + 'a {
     targets.iter().copied().filter(move |(session, granted)| {
         let is_here = Some(session.node) == own_node;
         if !is_here {
-            let all = remotes.entry(session.node).or_insert(*granted);
-            *all = all.and(*granted);
+            let node_id = u64::from(session.node);
+            match remotes.binary_search_by_key(&node_id, |remote| remote.node_id) {
+                Ok(at) => remotes[at].granted = remotes[at].granted.and(*granted),
+                Err(at) => remotes.insert(at, Remote::new(node_id, *granted)),
+            }
         }
         is_here
     })
@@ -147,13 +146,17 @@ fn by_options(
         let by_qos = &mut shards[place].1;
         by_qos[usize::from(granted.qos().bits())].push(LocalSlot::from(OutboxSlot::from(session)));
     }
-    let common = common.into_iter().zip([Version::V3_1_1, Version::V5]);
-    let common = common.map(|(shards, version)| (PacketOptions::new(version, []), shards));
-    for (options, shards) in common.chain(particular).filter(|(_, shards)| !shards.is_empty()) {
-        // Collecting would keep the memory of the larger items.
-        let mut sorted = Vec::with_capacity(shards.len());
-        sorted.extend(shards.into_iter().map(|(shard, by_qos)| ShardTargets::new(shard, by_qos)));
-        out.push(NameTargets { name: Arc::clone(name), is_as_published: false, options, shards: sorted });
+    let mut add = |options, shards: &ByShard| {
+        let shards = shards.iter().map(|(shard, by_qos)| ShardTargets::new(*shard, by_qos)).collect();
+        out.push(NameTargets { name: Arc::clone(name), is_as_published: false, options, shards });
+    };
+    for (shards, has_properties) in common.iter().zip([false, true]) {
+        if !shards.is_empty() {
+            add(PacketOptions { has_properties, ..PacketOptions::default() }, shards);
+        }
+    }
+    while let Some((options, shards)) = particular.pop_first() {
+        add(options, &shards);
     }
 }
 

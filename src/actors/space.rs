@@ -8,12 +8,14 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, RwLock};
 
 use super::own_node::OwnNode;
+use super::reindex::Reindexing;
 use super::traffic::Traffic;
 use crate::clock;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::Catalog;
 use crate::domain::index::{Matches, SubscriptionIndex};
 use crate::domain::interest::Interest;
+use crate::domain::names::Names as _;
 use crate::domain::principal::SpaceId;
 use crate::domain::rate::Rate;
 use crate::domain::resolve::FreeSelection;
@@ -32,11 +34,14 @@ pub struct SpaceEpochs {
 /// Longer than last-seen times wait before they are proposed to the catalog.
 const REPEAT_S: u64 = 10;
 
+/// Sessions whose subscriptions follow new rules while others wait for a lock: below a millisecond of work.
+pub const SESSIONS_PER_LOCK_MAX: usize = 128;
+
 /// The state of the catalog right after a change of subscriptions; empty until the change is applied.
 pub type SnapshotOfChange = Arc<OnceLock<Catalog>>;
 
-/// A topic space on this node. The observer of the catalog is the only writer of its index, while entries are applied;
-/// connections only read.
+/// A topic space on this node. The observer of the catalog writes its index while entries are applied, or has it
+/// written ([`Self::reindex`]); connections only read.
 #[derive(Debug)]
 pub struct Space {
     /// Whose space it is.
@@ -45,6 +50,7 @@ pub struct Space {
     pub traffic: Arc<Traffic>,
     own_node: OwnNode,
     index: RwLock<SubscriptionIndex<SessionId>>,
+    reindexing: Reindexing,
     index_epoch: AtomicU64,
     names_epoch: AtomicU64,
     /// Subscriptions to monitoring topics, of the whole cluster.
@@ -65,6 +71,7 @@ impl Space {
             traffic: Arc::default(),
             own_node,
             index: RwLock::new(SubscriptionIndex::default()),
+            reindexing: Reindexing::default(),
             index_epoch: AtomicU64::new(0),
             names_epoch: AtomicU64::new(0),
             monitoring: AtomicUsize::new(0),
@@ -114,14 +121,41 @@ impl Space {
         self.index_epoch.fetch_add(1, Ordering::Release);
     }
 
-    /// Replaces what sessions of devices get of the free topics. For the observer only, as [`Self::change`].
-    pub fn select_free(&self, selections: impl Iterator<Item = (SessionId, FreeSelection)>) {
-        let mut index = self.index.write();
-        let mut is_changed = false;
-        for (session, selection) in selections {
-            is_changed |= index.select_free(session, selection);
+    /// Replaces what the session of a device gets of the free topics. For the observer only, as [`Self::change`].
+    pub fn select_free(&self, session: SessionId, selection: FreeSelection) {
+        self.reindexing.skip(session);
+        if self.index.write().select_free(session, selection) {
+            self.index_epoch.fetch_add(1, Ordering::Release);
         }
-        if is_changed {
+    }
+
+    /// Does [`Self::select_free`] for all sessions of a registry by the rules of this state, in the background.
+    pub fn reindex(self: &Arc<Self>, catalog: &Catalog) {
+        if !self.reindexing.request(catalog) {
+            return;
+        }
+        let space = Arc::clone(self);
+        let worker = std::thread::Builder::new().name("reindex".to_owned());
+        if let Err(error) = worker.spawn(move || space.run_passes()) {
+            tracing::warn!(%error, "no thread for a change of topic rules: clients wait until it is done");
+            self.run_passes();
+        }
+    }
+
+    fn run_passes(&self) {
+        let SpaceId::Registry(registry) = &self.id else { unreachable!("only registries have rules") };
+        while let Some(catalog) = self.reindexing.next_pass() {
+            let sessions: Vec<_> = catalog.device_sessions(registry, None).collect();
+            for slice in sessions.chunks(SESSIONS_PER_LOCK_MAX) {
+                let selections = slice.iter().map(|it| (it.id, catalog.free_selection(it))).collect();
+                self.reindexing.commit(selections, |current| {
+                    let mut index = self.index.write();
+                    for (session, selection) in current {
+                        index.select_free(session, selection);
+                    }
+                });
+            }
+            // Once, not for each slice: routes of the meantime lack new rights, but have none that are gone.
             self.index_epoch.fetch_add(1, Ordering::Release);
         }
     }
@@ -134,6 +168,7 @@ impl Space {
             let is_new = fresh.insert(&interest, session, granted);
             monitoring += usize::from(is_new && interest.is_monitoring());
         }
+        self.reindexing.cancel();
         let mut index = self.index.write();
         let old = std::mem::replace(&mut *index, fresh);
         self.monitoring.store(monitoring, Ordering::Relaxed);
@@ -148,9 +183,18 @@ impl Space {
         self.names_epoch.fetch_add(1, Ordering::Release);
     }
 
-    /// Who subscribes to the topic, on any node, under which names.
-    pub fn matches(&self, topic: &CanonicalTopic, aliases: &[(&str, &str)], found: &mut Matches<SessionId>) {
-        self.index.read().matches(topic, aliases, found);
+    /// Who subscribes to the topic, on any node, under which names. The caller holds the lock of the catalog.
+    pub fn matches(&self, topic: &CanonicalTopic, catalog: &Catalog) -> Matches<SessionId> {
+        let aliases = topic.device().map(|device| catalog.aliases_of(device)).unwrap_or_default();
+        let may_be_outdated = topic.is_free() && self.reindexing.is_running();
+        let mut found = Matches::default();
+        self.index.read().matches(topic, &aliases, &mut found);
+        if may_be_outdated {
+            // Other nodes check their own sessions.
+            let own_node = self.own_node();
+            found.retain(|id| Some(id.node) != own_node || catalog.may_read_free(id, topic.as_str()));
+        }
+        found
     }
 
     /// Subscriptions in the index, for metrics.

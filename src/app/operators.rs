@@ -18,8 +18,6 @@ use crate::clock;
 use crate::config::Config;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::Catalog;
-use crate::domain::index::Matches;
-use crate::domain::names::Names as _;
 use crate::domain::principal::SpaceId;
 use crate::domain::resolve::TopicOptions;
 use crate::domain::session::SessionId;
@@ -154,10 +152,7 @@ impl Operators for ClusterOperators {
 
     fn matches(&self, space: &SpaceId, topic: &CanonicalTopic, catalog: &Catalog) -> Vec<Match> {
         let Some(space) = self.spaces.find(space) else { return Vec::new() };
-        let aliases = topic.device().map(|device| catalog.aliases_of(device)).unwrap_or_default();
-        let mut found = Matches::default();
-        space.matches(topic, &aliases, &mut found);
-        let copies = found.groups.into_iter().flat_map(|group| {
+        let copies = space.matches(topic, catalog).groups.into_iter().flat_map(|group| {
             let name = group.name;
             let copy = move |(session, granted): (SessionId, Grant)| Match {
                 session,

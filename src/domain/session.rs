@@ -10,7 +10,7 @@ use smol_str::SmolStr;
 
 use super::credential::CredentialReference;
 use super::principal::Principal;
-use super::subscription::Subscriptions;
+use super::subscription::{Grant, Subscriptions};
 use super::timestamp::Timestamp;
 use crate::mqtt::version::Version;
 
@@ -84,6 +84,13 @@ pub struct Session {
     pub version: Version,
     /// Its subscriptions.
     pub subscriptions: Subscriptions,
+}
+
+impl Session {
+    /// What it was granted with each of its filters.
+    pub fn grants(&self) -> impl Iterator<Item = (&str, Grant)> {
+        self.subscriptions.iter().map(|(filter, options)| (filter, Grant::new(options, self.version)))
+    }
 }
 
 /// Why a session ended.

@@ -8,7 +8,7 @@ use rookery_cluster::{Formats, NodeChange, Replica, RestoreError, SnapshotView};
 use sha2::{Digest as _, Sha256};
 
 use super::wire::{self, SnapshotError};
-use crate::domain::catalog::{Catalog, Event, Outcome, Rejection};
+use crate::domain::catalog::{Catalog, Event, LogPosition, Outcome, Rejection};
 
 /// Told of everything that an applied command means for the rest of the server.
 ///
@@ -39,7 +39,8 @@ impl CatalogReplica {
         read(&self.catalog.read())
     }
 
-    fn apply_one(&self, index: u64, bytes: &Bytes) -> Result<Outcome, Rejection> {
+    fn apply_one(&self, position: LogPosition, bytes: &Bytes) -> Result<Outcome, Rejection> {
+        let index = position.index;
         let command = match wire::decode_command(bytes.clone(), self.formats.newest()) {
             Ok(command) => command,
             // Peers may have understood it. Going on would let the states differ without anyone noticing.
@@ -49,7 +50,7 @@ impl CatalogReplica {
         };
         let mut events = Vec::new();
         let mut catalog = self.catalog.write();
-        let result = catalog.apply(index, command, &mut events);
+        let result = catalog.apply(position, command, &mut events);
         for event in &events {
             self.observer.applied(&catalog, index, event);
         }
@@ -62,7 +63,10 @@ impl Replica for CatalogReplica {
 
     fn apply(&self, index: u64, commands: &[Bytes]) -> Vec<Self::Response> {
         // One lock per command: readers get their turn in between.
-        commands.iter().map(|command| self.apply_one(index, command)).collect()
+        (0..)
+            .zip(commands)
+            .map(|(offset, command)| self.apply_one(LogPosition { index, offset }, command))
+            .collect()
     }
 
     fn node_changed(&self, index: u64, change: NodeChange) {

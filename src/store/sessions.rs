@@ -8,7 +8,8 @@ use std::sync::Arc;
 use super::catalog::{CatalogHandle, unexpected};
 use super::error::StoreError;
 use crate::domain::catalog::{
-    ChangeSubscriptions, CloseSession, Command, OpenSession, Outcome, Page, PageRequest, SessionFilter,
+    ChangeSubscriptions, CloseSession, Command, LogPosition, OpenSession, Outcome, Page, PageRequest,
+    SessionFilter,
 };
 use crate::domain::session::{Session, SessionId};
 use crate::mqtt::packet::subscribe::SubackCode;
@@ -26,8 +27,8 @@ pub struct OpenedSession {
 /// Subscriptions that were changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangedSubscriptions {
-    /// Index of the command in the log. The change may be confirmed when this is in effect on all nodes.
-    pub index: u64,
+    /// Of the command. The change may be confirmed when its entry is in effect on all nodes.
+    pub position: LogPosition,
     /// For each filter that was to be added, in their order.
     pub codes: Vec<SubackCode>,
 }
@@ -57,7 +58,9 @@ impl CatalogHandle {
     ) {
         self.submit_essential(&Command::ChangeSubscriptions(change), |result| {
             on_done(result.and_then(|outcome| match outcome {
-                Outcome::SubscriptionsChanged { index, codes } => Ok(ChangedSubscriptions { index, codes }),
+                Outcome::SubscriptionsChanged { position, codes } => {
+                    Ok(ChangedSubscriptions { position, codes })
+                }
                 outcome => Err(unexpected(&outcome)),
             }));
         });

@@ -219,3 +219,38 @@ fn a34_aliases_and_rules_that_hide_each_other_are_refused() {
         assert!(status.message().contains("\"temp\" of device"), "{status}");
     });
 }
+
+/// So many sessions follow new rules in the background.
+#[test]
+fn a19_in_a_large_registry_a_right_goes_at_once_and_others_are_not_interrupted() {
+    run(async {
+        let rules = [Rule::new(&[], &["stays"]), Rule::new(&[], &["goes"])];
+        let fixture = pumps(&rules).await;
+        let mut devices = Vec::new();
+        for _ in 0..150 {
+            devices.push(fixture.subscriber(Role::D1, "#").await);
+        }
+        let mut registry = fixture.connect(Role::R).await;
+        set(&fixture, &rules[..1]).await;
+        registry.publish("goes", b"1").await;
+        registry.publish("stays", b"2").await;
+        for device in &mut devices {
+            assert_eq!(texts(device, 1).await, [pair("stays", "2")]);
+        }
+        set(&fixture, &rules).await;
+        for _ in 0..1000 {
+            registry.publish("goes", b"3").await;
+            registry.publish("stays", b"4").await;
+            let mut served = 0;
+            for device in &mut devices {
+                while device.receive().await.topic == "goes" {
+                    served += 1;
+                }
+            }
+            if served == devices.len() {
+                return;
+            }
+        }
+        panic!("the right has not come back for all");
+    });
+}

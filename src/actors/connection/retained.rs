@@ -44,7 +44,7 @@ impl LiveSession {
         if granted.peek().is_some() && environment.catalog.read(|it| it.keeps_retained(&self.space.id)) {
             let catalog = environment.catalog.view();
             for (filter, options) in granted {
-                self.retained.add(&catalog, &self.identity.principal, filter, options, message.index);
+                self.retained.add(&catalog, &self.identity.principal, filter, options, message.position);
             }
         }
         !self.retained.is_empty()

@@ -13,6 +13,7 @@ use crate::actors::authenticator::{ClientIdentity, LoginRefusal};
 use crate::actors::reply::Reply;
 use crate::actors::session_lease::SessionLease;
 use crate::actors::space::Space;
+use crate::domain::catalog::LogPosition;
 use crate::domain::id::DeviceId;
 use crate::domain::subscription::SubscriptionOptions;
 use crate::domain::timestamp::Timestamp;
@@ -127,8 +128,8 @@ pub struct Subscribed {
     pub requests: Vec<FilterRequest>,
     /// For each request the QoS that was granted, or why none was.
     pub decisions: Vec<Result<QoS, Reason>>,
-    /// The log entry that began the subscriptions; 0 if there are none.
-    pub index: u64,
+    /// Of the command that began the subscriptions, if there are any.
+    pub position: LogPosition,
     /// What to send right after the SUBACK.
     pub stored: Vec<StoredDelivery>,
     /// When the SUBSCRIBE came.

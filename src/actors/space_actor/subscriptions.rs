@@ -21,8 +21,8 @@ use crate::actors::reply::Reply;
 use crate::actors::space::SnapshotOfChange;
 use crate::clock;
 use crate::domain::address::CanonicalTopic;
-use crate::domain::catalog::Catalog;
 use crate::domain::catalog::command::ChangeSubscriptions;
+use crate::domain::catalog::{Catalog, LogPosition};
 use crate::domain::interest::Interest;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::resolve;
@@ -118,7 +118,7 @@ impl SpaceActor {
             interests.iter().map(|interest| interest.as_ref().err().copied()).collect();
         if !refused.contains(&None) {
             let decisions = refused.into_iter().flatten().map(Err).collect();
-            return answer(request, decisions, Vec::new(), 0);
+            return answer(request, decisions, Vec::new(), LogPosition::default());
         }
         let added = request.requests.iter().zip(&refused).filter(|(_, refused)| refused.is_none());
         let command = ChangeSubscriptions {
@@ -144,7 +144,7 @@ impl SpaceActor {
             Err(error) if error.may_have_applied() => return request.reply.close(CloseReason::NotConfirmed),
             Err(_) => {
                 let decisions = refused.into_iter().map(|why| Err(why.unwrap_or(Reason::UnspecifiedError)));
-                return answer(request, decisions.collect(), Vec::new(), 0);
+                return answer(request, decisions.collect(), Vec::new(), LogPosition::default());
             }
         };
         let mut of_log = changed.codes.into_iter();
@@ -159,8 +159,8 @@ impl SpaceActor {
         let decisions: Vec<Result<QoS, Reason>> = refused.into_iter().map(decide).collect();
         let at_change = snapshot.as_ref().and_then(|snapshot| snapshot.get());
         let stored = self.stored_for(&principal, &request, &decisions, at_change);
-        let index = changed.index;
-        self.services.barrier.wait(index, move || answer(request, decisions, stored, index));
+        let position = changed.position;
+        self.services.barrier.wait(position.index, move || answer(request, decisions, stored, position));
     }
 
     /// What new subscriptions are sent at once.
@@ -228,9 +228,14 @@ impl SpaceActor {
     }
 }
 
-fn answer(request: Subscribe, decisions: Vec<Result<QoS, Reason>>, stored: Vec<StoredDelivery>, index: u64) {
+fn answer(
+    request: Subscribe,
+    decisions: Vec<Result<QoS, Reason>>,
+    stored: Vec<StoredDelivery>,
+    position: LogPosition,
+) {
     let Subscribe { packet_identifier, requests, at, span, reply, .. } = request;
-    reply.send(Subscribed { packet_identifier, requests, decisions, index, stored, at, span });
+    reply.send(Subscribed { packet_identifier, requests, decisions, position, stored, at, span });
 }
 
 fn finish_unsubscribe(

@@ -1,6 +1,6 @@
 //! The one way in which the catalog changes.
 
-use super::command::{Change, Command, Mutation};
+use super::command::{Change, Command, LogPosition, Mutation};
 use super::entity::Resource;
 use super::event::{Event, Outcome};
 use super::registries::Changed;
@@ -9,23 +9,23 @@ use super::state::Catalog;
 use crate::domain::timestamp::Timestamp;
 
 impl Catalog {
-    /// Applies one command. `index` is its position in the log; commands come in order of their index, and several
-    /// may share one. What others must act upon is appended to `events`.
+    /// Applies one command. Commands come in the order of the log. What others must act upon is appended to `events`.
     ///
     /// # Errors
     /// [`Rejection`] if a rule forbids the command; then nothing changed and `events` is as before.
     pub fn apply(
         &mut self,
-        index: u64,
+        position: impl Into<LogPosition>,
         command: Command,
         events: &mut Vec<Event>,
     ) -> Result<Outcome, Rejection> {
-        self.applied_index = index;
+        let position = position.into();
+        self.applied_index = position.index;
         match command {
             Command::Mutate(mutation) => self.mutate(mutation, events),
             Command::CreateToken(new) => self.create_token(new).map(Outcome::Token),
             Command::RevokeToken { id } => self.revoke_token(&id, events).map(Outcome::Token),
-            Command::SetPermanent(message) => self.set_permanent(index, message, events),
+            Command::SetPermanent(message) => self.set_permanent(position, message, events),
             Command::LastSeen(batch) => {
                 self.last_seen(batch, events);
                 Ok(Outcome::Done)
@@ -34,12 +34,12 @@ impl Catalog {
                 self.limits = limits;
                 Ok(Outcome::Done)
             }
-            Command::OpenSession(input) => self.open_session(index, input, events),
+            Command::OpenSession(input) => self.open_session(position.index, input, events),
             Command::CloseSession(input) => {
                 self.close_session(&input, events);
                 Ok(Outcome::Done)
             }
-            Command::ChangeSubscriptions(input) => self.change_subscriptions(index, &input, events),
+            Command::ChangeSubscriptions(input) => self.change_subscriptions(position, &input, events),
             Command::CleanCertificates(input) => {
                 self.clean_certificates(input);
                 Ok(Outcome::Done)

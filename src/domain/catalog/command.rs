@@ -252,6 +252,22 @@ pub struct CreateBroker {
     pub retained: bool,
 }
 
+/// Where a command stands in the log. One entry holds many commands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct LogPosition {
+    /// Of its entry.
+    pub index: u64,
+    /// How many commands of the entry come before it.
+    pub offset: u32,
+}
+
+impl From<u64> for LogPosition {
+    /// The first command of an entry.
+    fn from(index: u64) -> Self {
+        Self { index, offset: 0 }
+    }
+}
+
 /// Changes of the fields that every entity has. `None` leaves a field as it is.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AttributesPatch {

@@ -209,8 +209,11 @@ pub struct StoredMessage {
     pub properties: Bytes,
     /// The QoS it was published with.
     pub qos: QoS,
-    /// Index of the command that stored it. Grows with every message of the server.
+    /// Index of the log entry that stored it.
     pub index: u64,
+    /// Of its command within that entry. Snapshots leave it out: it matters to subscriptions that began in the same entry
+    /// only, and a node that takes in a snapshot closes their sessions.
+    pub offset: u32,
     /// When it was published.
     pub at: Timestamp,
     /// The device that published it to a free topic. `None` for other publishers and topics.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smol_str::SmolStr;
 
+use super::command::LogPosition;
 use super::entity::Owner;
 use super::operation::Operation;
 use super::put::PutResult;
@@ -35,8 +36,8 @@ pub enum Outcome {
     },
     /// Of changing subscriptions.
     SubscriptionsChanged {
-        /// Index of the command.
-        index: u64,
+        /// Of the command.
+        position: LogPosition,
         /// For each filter that was to be added, in their order: the granted QoS, or failure if there were too many.
         codes: Vec<SubackCode>,
     },

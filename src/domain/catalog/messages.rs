@@ -7,7 +7,7 @@ use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use smol_str::SmolStr;
 
-use super::command::SetPermanent;
+use super::command::{LogPosition, SetPermanent};
 use super::entity::{Resource, StoredMessage};
 use super::event::{Event, Outcome};
 use super::rejection::{Limit, Rejection};
@@ -115,7 +115,7 @@ impl Catalog {
 
     pub(super) fn set_permanent(
         &mut self,
-        index: u64,
+        LogPosition { index, offset }: LogPosition,
         input: SetPermanent,
         events: &mut Vec<Event>,
     ) -> Result<Outcome, Rejection> {
@@ -133,6 +133,7 @@ impl Catalog {
             properties: properties.clone(),
             qos,
             index,
+            offset,
             at,
             publisher,
         };
@@ -480,6 +481,7 @@ mod tests {
             properties: Bytes::new(),
             qos: QoS::AtLeastOnce,
             index: 1,
+            offset: 0,
             at: Timestamp::default(),
             publisher: None,
         };

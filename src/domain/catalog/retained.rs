@@ -3,7 +3,7 @@
 //! They are read from the catalog piece by piece, in the order of their topics, as fast as the client takes them. So
 //! the memory for a reader depends on its subscriptions only, and each topic has the value of the moment in which it is
 //! read. A message that is newer than the subscription was delivered live and is skipped: nobody gets an old value after
-//! a newer one. A message in the very log entry that began the subscription may come both ways.
+//! a newer one.
 //!
 //! Rights are those of the moment, too: the reader's, and the publisher's. A message whose publisher could not send it
 //! any more is nobody's business (A18).
@@ -14,6 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smol_str::SmolStr;
 
+use super::command::LogPosition;
 use super::entity::StoredMessage;
 use super::state::Catalog;
 use crate::domain::permission::{Action, free_rights};
@@ -37,8 +38,8 @@ pub struct RetainedReader {
 #[derive(Debug)]
 struct Subscription {
     granted: SubscriptionOptions,
-    /// The log entry that began it.
-    index: u64,
+    /// Of the command that began it.
+    position: LogPosition,
     /// What the filter selects of the free topics, with the topic that each pattern comes to next.
     patterns: Vec<(SmolStr, Option<Arc<str>>)>,
 }
@@ -62,7 +63,7 @@ impl RetainedReader {
         self.next.is_empty()
     }
 
-    /// A subscription has begun with the log entry `index`. One to the same filter that is not through begins anew, so
+    /// A subscription has begun with the command at `position`. One to the same filter that is not through begins anew, so
     /// there are never more than the session may have.
     pub fn add(
         &mut self,
@@ -70,7 +71,7 @@ impl RetainedReader {
         reader: &Principal,
         filter: &SmolStr,
         granted: SubscriptionOptions,
-        index: u64,
+        position: LogPosition,
     ) {
         self.remove(filter);
         let beginning: Arc<str> = Arc::from("");
@@ -80,7 +81,7 @@ impl RetainedReader {
         }
         self.next.extend((0..patterns.len()).map(|number| (Arc::clone(&beginning), filter.clone(), number)));
         let patterns = patterns.into_iter().map(|pattern| (pattern, Some(Arc::clone(&beginning)))).collect();
-        self.subscriptions.insert(filter.clone(), Subscription { granted, index, patterns });
+        self.subscriptions.insert(filter.clone(), Subscription { granted, position, patterns });
     }
 
     /// A subscription has ended.
@@ -104,7 +105,8 @@ impl RetainedReader {
         let space = reader.space();
         let message = catalog.stored_message(&space, topic)?;
         let granted = self.at(topic).filter_map(|(_, filter, _)| self.subscriptions.get(filter));
-        let granted: Vec<_> = granted.filter(|it| message.index <= it.index).map(|it| it.granted).collect();
+        let stored = LogPosition { index: message.index, offset: message.offset };
+        let granted: Vec<_> = granted.filter(|it| stored <= it.position).map(|it| it.granted).collect();
         let qos = granted.iter().map(|it| it.qos).max()?.min(message.qos);
         let may_read = free_rights(reader, catalog).allow(Action::Subscribe, topic);
         if !may_read || !is_valid(catalog, &space, message) {

@@ -10,9 +10,11 @@ use super::registries::Changed;
 use super::rejection::Rejection;
 use super::state::Catalog;
 use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::permission::{Action, free_rights};
 use crate::domain::principal::{Principal, SpaceId};
+use crate::domain::resolve::{self, FreeSelection};
 use crate::domain::rights::Rules;
-use crate::domain::session::Session;
+use crate::domain::session::{Session, SessionId};
 
 impl Catalog {
     /// The rules of a registry; `None` if it never had any.
@@ -61,6 +63,17 @@ impl Catalog {
             let (registry, device) = (after.registry_id.clone(), Some(after.id.clone()));
             events.push(Event::RightsChanged { registry, device });
         }
+    }
+
+    /// What the session of a device gets of the free topics by the rules of its registry. Empty for other sessions.
+    pub fn free_selection(&self, session: &Session) -> FreeSelection {
+        resolve::free_selection(&session.principal, session.grants(), self).unwrap_or_default()
+    }
+
+    /// Whether a session exists and may read a free topic.
+    pub fn may_read_free(&self, session: SessionId, topic: &str) -> bool {
+        self.session(session)
+            .is_some_and(|it| free_rights(&it.principal, self).allow(Action::Subscribe, topic))
     }
 
     /// The sessions of one device of a registry, or of all its devices.

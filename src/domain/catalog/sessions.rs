@@ -6,7 +6,7 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use super::admission::admitted;
-use super::command::{ChangeSubscriptions, CloseSession, OpenSession};
+use super::command::{ChangeSubscriptions, CloseSession, LogPosition, OpenSession};
 use super::entity::{Owner, Resource};
 use super::event::{Event, Outcome};
 use super::rejection::{Limit, Rejection};
@@ -87,7 +87,7 @@ impl Catalog {
 
     pub(super) fn change_subscriptions(
         &mut self,
-        index: u64,
+        position: LogPosition,
         input: &ChangeSubscriptions,
         events: &mut Vec<Event>,
     ) -> Result<Outcome, Rejection> {
@@ -107,7 +107,7 @@ impl Catalog {
             self.sessions.update(Arc::clone(&session));
             events.push(Event::SubscriptionsChanged { session, added, removed });
         }
-        Ok(Outcome::SubscriptionsChanged { index, codes })
+        Ok(Outcome::SubscriptionsChanged { position, codes })
     }
 
     /// Ends the sessions of an entity itself.

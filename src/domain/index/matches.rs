@@ -48,6 +48,14 @@ impl<K: Copy + Ord> Matches<K> {
         self.groups.iter().map(|group| group.targets.len()).sum()
     }
 
+    /// Keeps only the receivers that pass a check.
+    pub fn retain(&mut self, passes: impl Fn(K) -> bool) {
+        self.groups.retain_mut(|group| {
+            group.targets.retain(|(key, _)| passes(*key));
+            !group.targets.is_empty()
+        });
+    }
+
     /// Forgets the groups and keeps their memory.
     pub fn clear(&mut self) {
         for group in self.groups.drain(..) {

@@ -149,7 +149,10 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
             }
         }
         for (pattern, granted) in &selection {
-            self.free.insert(pattern, own, *granted);
+            let known = before.binary_search_by_key(&pattern, |(pattern, _)| pattern);
+            if !known.is_ok_and(|at| before[at].1 == *granted) {
+                self.free.insert(pattern, own, *granted);
+            }
         }
         if selection.is_empty() {
             self.selected.remove(&subscriber);

@@ -70,10 +70,10 @@ async fn sessions_are_opened_changed_and_closed_through_the_handle() {
     assert_eq!(recorder.last().0, opened.index);
     let changed = subscribe(&catalog, 1, epoch).await.expect("open");
     assert_eq!(changed.codes, [QoS::AtLeastOnce, QoS::AtMostOnce].map(SubackCode::Granted));
-    assert!(changed.index > opened.index);
+    assert!(changed.position.index > opened.index);
     let known = catalog.session(session.id).expect("open");
     assert_eq!(known.subscriptions.len(), 2);
-    assert_eq!(recorder.last().0, changed.index);
+    assert_eq!(recorder.last().0, changed.position.index);
     assert_eq!(catalog.sessions_of_node_count(sample::NODE), 1);
     let page = catalog.sessions(&SessionFilter::default(), &PageRequest::first(10));
     assert_eq!(page.items, [Arc::clone(&known)]);

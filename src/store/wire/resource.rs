@@ -342,6 +342,7 @@ pub(super) fn message_from_wire(message: pb::StoredMessage) -> Result<StoredMess
         return Err(WireError::Malformed { field: "payload" });
     }
     Ok(StoredMessage {
+        offset: 0,
         topic: message.topic.into(),
         payload: own(&message.payload),
         properties: own(&message.properties),

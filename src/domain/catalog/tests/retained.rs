@@ -5,8 +5,8 @@ use smol_str::SmolStr;
 
 use super::{Fixture, device};
 use crate::domain::catalog::{
-    AttributesPatch, Catalog, Change, Command, DueMessage, Event, Limit, Outcome, Record, Rejection,
-    Resource, RetainedReader, SetPermanent, SetRules, UpdateBroker,
+    AttributesPatch, Catalog, Change, Command, DueMessage, Event, Limit, LogPosition, Outcome, Record,
+    Rejection, Resource, RetainedReader, SetPermanent, SetRules, UpdateBroker,
 };
 use crate::domain::id::{BrokerId, DeviceId, RegistryId};
 use crate::domain::principal::{Principal, SpaceId};
@@ -39,6 +39,11 @@ impl Fixture {
         topic: &str,
         payload: &'static str,
     ) -> Result<Outcome, Rejection> {
+        let command = self.retaining(publisher, topic, payload);
+        self.apply(command)
+    }
+
+    fn retaining(&self, publisher: &Principal, topic: &str, payload: &'static str) -> Command {
         let message = SetPermanent {
             space: publisher.space(),
             topic: topic.into(),
@@ -49,7 +54,7 @@ impl Fixture {
             origin: None,
             publisher: publisher.device().cloned(),
         };
-        self.apply(Command::SetPermanent(message))
+        Command::SetPermanent(message)
     }
 
     fn set_rules(&mut self, rules: Vec<Rule>) {
@@ -79,7 +84,7 @@ impl Fixture {
                 reader,
                 &filter,
                 QoS::AtLeastOnce.into(),
-                self.catalog.applied_index(),
+                self.catalog.applied_index().into(),
             );
         }
         retained
@@ -277,4 +282,18 @@ fn a_message_that_expires_counts_down_and_then_makes_room() {
     fixture.apply(message("a", 121, Vec::new())).expect("allowed");
     fixture.apply(message("b", 200, Vec::new())).expect("allowed");
     assert_eq!(fixture.read(&broker(), &["#"]), ["a=x", "b=x"]);
+}
+
+/// A message behind the subscription in the same entry came twice: live, and as a retained one.
+#[test]
+fn within_one_log_entry_only_what_precedes_the_subscription_is_retained_for_it() {
+    let mut fixture = Fixture::new();
+    let index = fixture.catalog.applied_index() + 1;
+    for (offset, topic) in [(0, "before"), (2, "behind")] {
+        let command = fixture.retaining(&broker(), topic, "x");
+        fixture.catalog.apply(LogPosition { index, offset }, command, &mut Vec::new()).expect("allowed");
+    }
+    let (mut reader, position) = (RetainedReader::default(), LogPosition { index, offset: 1 });
+    reader.add(&fixture.catalog, &broker(), &"#".into(), QoS::AtLeastOnce.into(), position);
+    assert_eq!(rest(&mut reader, &fixture.catalog, &broker()), ["before=x"]);
 }

@@ -91,7 +91,7 @@ impl Fixture {
             subscriptions_max,
         };
         match self.apply(Command::ChangeSubscriptions(change))? {
-            Outcome::SubscriptionsChanged { index, codes } if index == self.step => Ok(codes),
+            Outcome::SubscriptionsChanged { position, codes } if position.index == self.step => Ok(codes),
             other => panic!("unexpected outcome {other:?}"),
         }
     }
