@@ -1,7 +1,7 @@
 //! House rules as tests: import directions, words that a module must not know, sizes, names, and the specification's
 //! numbers. Each finding names file, line and rule.
 //!
-//! The files are read as text (see [`tokens`]); nothing is built, so the suite runs in well under a second.
+//! The files are read as text (see [`tokens`]); nothing is built, so the suite runs in seconds.
 
 mod circles;
 mod manual;

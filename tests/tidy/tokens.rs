@@ -1,5 +1,7 @@
 //! A Rust source file as words with line numbers: comments and literals are gone, test code is marked.
 
+use proc_macro2::{Delimiter, Spacing, Span, TokenStream, TokenTree};
+
 /// One word or punctuation mark.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Token {
@@ -11,116 +13,42 @@ pub struct Token {
     pub in_test: bool,
 }
 
-/// Splits a source file. Lifetimes lose their tick; literals vanish.
+/// Splits a source file.
 pub fn tokens(source: &str) -> Vec<Token> {
     let mut tokens = Vec::new();
-    for (number, line) in blank(source).lines().enumerate() {
-        let mut rest = line.trim_start();
-        while let Some(first) = rest.chars().next() {
-            let is_word = |character: char| character.is_alphanumeric() || character == '_';
-            let length = match first {
-                _ if is_word(first) => rest.find(|character| !is_word(character)).unwrap_or(rest.len()),
-                ':' if rest.starts_with("::") => 2,
-                _ => first.len_utf8(),
-            };
-            tokens.push(Token { text: rest[..length].to_owned(), line: number + 1, in_test: false });
-            rest = rest[length..].trim_start();
-        }
-    }
+    flatten(source.parse().expect("a source file is Rust"), &mut tokens);
     mark_tests(&mut tokens);
     tokens
 }
 
-/// Replaces comments and the inside of literals by spaces; line breaks stay.
-pub fn blank(source: &str) -> String {
-    let bytes = source.as_bytes();
-    let mut out = bytes.to_vec();
-    let mut at = 0;
-    while at < bytes.len() {
-        let end = literal_end(bytes, at);
-        if end == at {
-            at += 1;
-            continue;
-        }
-        for byte in &mut out[at..end] {
-            if *byte != b'\n' {
-                *byte = b' ';
+fn flatten(stream: TokenStream, tokens: &mut Vec<Token>) {
+    let token =
+        |text: &str, span: Span| Token { text: text.to_owned(), line: span.start().line, in_test: false };
+    let mut trees = stream.into_iter().peekable();
+    while let Some(tree) = trees.next() {
+        let is_colon = |tree: &TokenTree| matches!(tree, TokenTree::Punct(mark) if mark.as_char() == ':');
+        match &tree {
+            TokenTree::Group(group) => {
+                let (open, close) = match group.delimiter() {
+                    Delimiter::Brace => ("{", "}"),
+                    Delimiter::Bracket => ("[", "]"),
+                    Delimiter::Parenthesis | Delimiter::None => ("(", ")"),
+                };
+                tokens.push(token(open, group.span_open()));
+                flatten(group.stream(), tokens);
+                tokens.push(token(close, group.span_close()));
             }
-        }
-        at = end;
-    }
-    String::from_utf8_lossy(&out).into_owned()
-}
-
-/// Where the comment or literal that begins at `at` ends; `at` when none begins there.
-fn literal_end(bytes: &[u8], at: usize) -> usize {
-    let rest = &bytes[at..];
-    let after_word = at > 0 && (bytes[at - 1].is_ascii_alphanumeric() || bytes[at - 1] == b'_');
-    match rest {
-        [b'/', b'/', ..] => at + find(rest, b"\n").unwrap_or(rest.len()),
-        [b'/', b'*', ..] => block_comment_end(bytes, at),
-        [b'"', ..] => quoted_end(bytes, at),
-        [b'b' | b'c', b'"', ..] if !after_word => quoted_end(bytes, at + 1),
-        [b'r', b'"' | b'#', ..] if !after_word => raw_end(bytes, at, 1),
-        [b'b' | b'c', b'r', b'"' | b'#', ..] if !after_word => raw_end(bytes, at, 2),
-        [b'\'', b'\\', ..] => at + 3 + find(&rest[3..], b"'").map_or(0, |length| length + 1),
-        [b'\'', ..] => character_end(bytes, at),
-        _ => at,
-    }
-}
-
-fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
-    bytes.windows(wanted.len()).position(|window| window == wanted)
-}
-
-fn block_comment_end(bytes: &[u8], start: usize) -> usize {
-    let mut depth = 0;
-    let mut at = start;
-    while at < bytes.len() {
-        if bytes[at..].starts_with(b"/*") {
-            depth += 1;
-            at += 2;
-        } else if bytes[at..].starts_with(b"*/") {
-            depth -= 1;
-            at += 2;
-            if depth == 0 {
-                return at;
+            TokenTree::Punct(mark)
+                if is_colon(&tree)
+                    && mark.spacing() == Spacing::Joint
+                    && trees.next_if(is_colon).is_some() =>
+            {
+                tokens.push(token("::", mark.span()));
             }
-        } else {
-            at += 1;
+            TokenTree::Punct(_) | TokenTree::Ident(_) => tokens.push(token(&tree.to_string(), tree.span())),
+            TokenTree::Literal(_) => {}
         }
     }
-    bytes.len()
-}
-
-fn quoted_end(bytes: &[u8], quote: usize) -> usize {
-    let mut at = quote + 1;
-    while at < bytes.len() {
-        match bytes[at] {
-            b'\\' => at += 2,
-            b'"' => return at + 1,
-            _ => at += 1,
-        }
-    }
-    bytes.len()
-}
-
-fn raw_end(bytes: &[u8], at: usize, prefix: usize) -> usize {
-    let hashes = bytes[at + prefix..].iter().take_while(|byte| **byte == b'#').count();
-    let open = at + prefix + hashes;
-    if bytes.get(open) != Some(&b'"') {
-        return at;
-    }
-    let close = [b"\"".as_slice(), &b"#".repeat(hashes)].concat();
-    find(&bytes[open + 1..], &close).map_or(bytes.len(), |length| open + 1 + length + close.len())
-}
-
-/// A tick opens a character when another tick follows after one character; otherwise it is a lifetime.
-fn character_end(bytes: &[u8], at: usize) -> usize {
-    let rest = std::str::from_utf8(&bytes[at + 1..]).unwrap_or_default();
-    let Some(character) = rest.chars().next() else { return at };
-    let length = character.len_utf8();
-    if rest[length..].starts_with('\'') { at + length + 2 } else { at }
 }
 
 /// Marks each item that follows `#[cfg(test)]`, to its closing brace or semicolon.

@@ -1,4 +1,7 @@
 //! YAML of values, in the style of `yc`: block style, texts quoted only where they must be.
+//!
+//! Our own, because devices choose some of these texts. `serde-saphyr` writes characters that reverse a line or hide
+//! text (U+202E, U+E0041) as they are, also in double quotes.
 
 use super::value::Value;
 use crate::domain::plain_text::{escaped, is_plain};

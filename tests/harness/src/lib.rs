@@ -16,11 +16,11 @@ pub mod janitor;
 pub mod log;
 pub mod node;
 pub mod ops;
-pub mod packet;
-pub mod packet_5;
 pub mod rules;
 pub mod runtime;
 pub mod script;
 pub mod tls;
 pub mod websocket;
 pub mod wire;
+
+pub use rookery_test_packets::{packet, packet_5};

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
+use rookery_test_packets::codec::Version;
 
-use crate::packet::Version;
 use crate::run::Durations;
 
 /// Measures what an MQTT broker costs per delivered message and per connection.

@@ -8,13 +8,13 @@ use std::collections::VecDeque;
 use std::io;
 
 use anyhow::Context;
+use rookery_test_packets::codec;
 
 use crate::clock;
 use crate::connection::{Broken, Connection, Phase, Protocol, Role};
 use crate::epoll::{Epoll, Ready};
 use crate::exchange::Exchange;
 use crate::latency::Latency;
-use crate::packet;
 use crate::plan::ClientPlan;
 use crate::target::{Endpoint, Recovery};
 use crate::traffic::Traffic;
@@ -385,7 +385,7 @@ fn read_connection(
 fn handle_packets(connection: &mut Connection, bytes: &[u8], traffic: &mut Traffic) -> Result<(), Broken> {
     let now_ns = clock::now_ns();
     let mut rest = bytes;
-    while let Some(frame) = packet::split(rest)? {
+    while let Some(frame) = codec::split(rest)? {
         connection.handle(&frame, traffic, now_ns)?;
         rest = &rest[frame.length..];
     }

@@ -3,9 +3,11 @@
 use std::collections::VecDeque;
 use std::io;
 
+use rookery_test_packets::codec::{self, Frame, Malformed, Version};
+use rookery_test_packets::packet::{Connect, subscribe};
+use rookery_test_packets::packet_5::with_properties;
 use thiserror::Error;
 
-use crate::packet::{self, Frame, Malformed, Version};
 use crate::plan::ClientPlan;
 use crate::scenario::Scenario;
 use crate::traffic::Traffic;
@@ -37,7 +39,7 @@ impl Protocol {
             version: scenario.mqtt_version,
             qos: scenario.qos,
             inflight: scenario.inflight,
-            properties_bytes: packet::user_properties(scenario.user_properties).len(),
+            properties_bytes: codec::user_properties(scenario.user_properties).len(),
         }
     }
 }
@@ -144,12 +146,17 @@ pub struct Connection {
 impl Connection {
     /// A connection that is being opened, its CONNECT ready to be written.
     pub fn new(transport: Transport, role: Role, plan: &ClientPlan, protocol: Protocol) -> Self {
-        let login = plan.login.as_ref().map(|login| (login.username.as_str(), login.password.as_str()));
+        let mut connect = Connect::new(&plan.client_id)
+            .keep_alive_s(KEEP_ALIVE_S)
+            .version_5(protocol.version == Version::V5);
+        if let Some(login) = &plan.login {
+            connect = connect.login(&login.username, &login.password);
+        }
         Self {
             transport,
             role,
             phase: Phase::Connecting,
-            outgoing: packet::connect(protocol.version, &plan.client_id, login, KEEP_ALIVE_S),
+            outgoing: connect.encode(),
             tail: Vec::new(),
             blocked: true,
             dirty: false,
@@ -168,15 +175,15 @@ impl Connection {
     #[inline]
     pub fn handle(&mut self, frame: &Frame<'_>, traffic: &mut Traffic, now_ns: u64) -> Result<(), Broken> {
         match (frame.kind(), self.phase, self.role) {
-            (packet::PUBLISH, Phase::Open | Phase::Subscribing, Role::Subscriber(index)) => {
-                let publish = packet::read_publish(frame, self.protocol.version)?;
+            (codec::PUBLISH, Phase::Open | Phase::Subscribing, Role::Subscriber(index)) => {
+                let publish = codec::read_publish(frame, self.protocol.version)?;
                 if publish.properties.len() != self.protocol.properties_bytes {
                     return Err(Broken::Properties(publish.properties.len(), self.protocol.properties_bytes));
                 }
                 if let Some(packet_identifier) = publish.packet_identifier {
-                    let answer = packet::answer_to_publish(frame.first);
-                    self.outgoing.extend_from_slice(&packet::acknowledgement(answer, packet_identifier));
-                    if answer == packet::PUBREC {
+                    let answer = codec::answer_to_publish(frame.first);
+                    self.outgoing.extend_from_slice(&codec::acknowledgement(answer, packet_identifier));
+                    if answer == codec::PUBREC {
                         if publish.duplicate && self.unreleased.contains(&packet_identifier) {
                             return Ok(());
                         }
@@ -186,20 +193,20 @@ impl Connection {
                 traffic.delivered(index, publish.payload, now_ns);
                 Ok(())
             }
-            (packet::PUBACK | packet::PUBREC | packet::PUBCOMP, Phase::Open, Role::Publisher(index)) => {
+            (codec::PUBACK | codec::PUBREC | codec::PUBCOMP, Phase::Open, Role::Publisher(index)) => {
                 self.handle_acknowledgement(index, frame, traffic, now_ns)
             }
-            (packet::PUBREL, Phase::Open, Role::Subscriber(_)) => {
-                let packet_identifier = packet::read_identifier(frame)?;
+            (codec::PUBREL, Phase::Open, Role::Subscriber(_)) => {
+                let packet_identifier = codec::read_identifier(frame)?;
                 if let Some(place) = self.unreleased.iter().position(|it| *it == packet_identifier) {
                     self.unreleased.remove(place);
                 }
-                let pubcomp = packet::acknowledgement(packet::PUBCOMP, packet_identifier);
+                let pubcomp = codec::acknowledgement(codec::PUBCOMP, packet_identifier);
                 self.outgoing.extend_from_slice(&pubcomp);
                 Ok(())
             }
             // A stalled subscriber may get messages in the same chunk as its SUBACK.
-            (packet::PUBLISH, _, Role::Stalled) => Ok(()),
+            (codec::PUBLISH, _, Role::Stalled) => Ok(()),
             _ => self.handle_handshake(frame),
         }
     }
@@ -213,19 +220,19 @@ impl Connection {
         traffic: &mut Traffic,
         now_ns: u64,
     ) -> Result<(), Broken> {
-        let packet_identifier = packet::read_identifier(frame)?;
-        let reason = packet::read_reason(frame);
+        let packet_identifier = codec::read_identifier(frame)?;
+        let reason = codec::read_reason(frame);
         if reason >= 0x80 {
             return Err(Broken::MessageRefused(reason));
         }
         match (frame.kind(), self.protocol.qos) {
-            (packet::PUBREC, 2) => {
+            (codec::PUBREC, 2) => {
                 traffic.received(index, packet_identifier);
-                let pubrel = packet::acknowledgement(packet::PUBREL, packet_identifier);
+                let pubrel = codec::acknowledgement(codec::PUBREL, packet_identifier);
                 self.outgoing.extend_from_slice(&pubrel);
             }
-            (packet::PUBACK, 1) => traffic.acknowledged(index, packet_identifier, now_ns),
-            (packet::PUBCOMP, 2) => traffic.completed(index, packet_identifier, now_ns),
+            (codec::PUBACK, 1) => traffic.acknowledged(index, packet_identifier, now_ns),
+            (codec::PUBCOMP, 2) => traffic.completed(index, packet_identifier, now_ns),
             (kind, _) => return Err(Broken::Unexpected { kind, phase: self.phase }),
         }
         Ok(())
@@ -234,19 +241,19 @@ impl Connection {
     fn handle_handshake(&mut self, frame: &Frame<'_>) -> Result<(), Broken> {
         let Protocol { version, qos, .. } = self.protocol;
         match (frame.kind(), self.phase) {
-            (packet::CONNACK, Phase::Connecting) => match frame.body {
+            (codec::CONNACK, Phase::Connecting) => match frame.body {
                 [_, 0, rest @ ..] => {
-                    let (properties, _) = packet::split_properties(version, packet::CONNACK, rest)?;
-                    self.check_receive_maximum(packet::read_receive_maximum(properties)?)?;
+                    let (properties, _) = codec::split_properties(version, codec::CONNACK, rest)?;
+                    self.check_receive_maximum(codec::read_receive_maximum(properties)?)?;
                     self.connected();
                     Ok(())
                 }
                 [_, code, ..] => Err(Broken::Refused(*code)),
-                _ => Err(Malformed::Truncated(packet::CONNACK).into()),
+                _ => Err(Malformed::Truncated(codec::CONNACK).into()),
             },
-            (packet::SUBACK, Phase::Subscribing) => {
-                let rest = frame.body.get(2..).ok_or(Malformed::Truncated(packet::SUBACK))?;
-                let (_, granted) = packet::split_properties(version, packet::SUBACK, rest)?;
+            (codec::SUBACK, Phase::Subscribing) => {
+                let rest = frame.body.get(2..).ok_or(Malformed::Truncated(codec::SUBACK))?;
+                let (_, granted) = codec::split_properties(version, codec::SUBACK, rest)?;
                 for index in 0..self.filters.len() {
                     let granted = granted.get(index).copied().unwrap_or(0x80);
                     if granted != qos {
@@ -256,7 +263,7 @@ impl Connection {
                 self.opened();
                 Ok(())
             }
-            (packet::DISCONNECT, _) => Err(Broken::Disconnected(frame.body.first().copied().unwrap_or(0))),
+            (codec::DISCONNECT, _) => Err(Broken::Disconnected(frame.body.first().copied().unwrap_or(0))),
             (kind, phase) => Err(Broken::Unexpected { kind, phase }),
         }
     }
@@ -275,7 +282,9 @@ impl Connection {
         }
         self.phase = Phase::Subscribing;
         let Protocol { version, qos, .. } = self.protocol;
-        self.outgoing.extend(packet::subscribe(version, SUBSCRIBE_IDENTIFIER, &self.filters, qos));
+        let filters: Vec<_> = self.filters.iter().map(|filter| (filter.as_str(), qos)).collect();
+        let packet = subscribe(SUBSCRIBE_IDENTIFIER, &filters);
+        self.outgoing.extend(if version == Version::V5 { with_properties(&packet, &[]) } else { packet });
     }
 
     fn opened(&mut self) {

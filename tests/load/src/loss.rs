@@ -12,10 +12,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use rookery_test_packets::codec;
+use rookery_test_packets::packet::{Connect, subscribe};
 use rustix::process::Signal;
 
 use crate::broker::{Broker, Kind};
-use crate::packet::{self, Version};
 use crate::plan::{Addressing, Login};
 use crate::scenario;
 use crate::suite::median;
@@ -108,12 +109,12 @@ fn attempt(address: SocketAddr, login: &Login) -> anyhow::Result<()> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(WAIT_MAX))?;
-    stream.write_all(&packet::connect(Version::V3, "", Some((&login.username, &login.password)), 0))?;
+    stream.write_all(&Connect::new("").login(&login.username, &login.password).keep_alive_s(0).encode())?;
     let connack = answer::<4>(&mut stream)?;
-    ensure!(connack[0] >> 4 == packet::CONNACK && connack[3] == 0, "CONNECT was answered {connack:?}");
-    stream.write_all(&packet::subscribe(Version::V3, 1, &["loss/#".to_owned()], 0))?;
+    ensure!(connack[0] >> 4 == codec::CONNACK && connack[3] == 0, "CONNECT was answered {connack:?}");
+    stream.write_all(&subscribe(1, &[("loss/#", 0)]))?;
     let suback = answer::<5>(&mut stream)?;
-    ensure!(suback[0] >> 4 == packet::SUBACK && suback[4] == 0, "SUBSCRIBE was answered {suback:?}");
+    ensure!(suback[0] >> 4 == codec::SUBACK && suback[4] == 0, "SUBSCRIBE was answered {suback:?}");
     Ok(())
 }
 

@@ -24,7 +24,6 @@ mod growth;
 mod latency;
 mod loss;
 mod pace;
-mod packet;
 mod plan;
 mod plot;
 mod process;

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
+use rookery_test_packets::codec::{PublishTemplate, publish_template, user_properties};
 use serde::{Deserialize, Serialize};
 
-use crate::packet::{PublishTemplate, publish_template, user_properties};
 use crate::scenario::{Filters, Placement, Scenario, Shape, Topics};
 use crate::tls::authority::Identity;
 

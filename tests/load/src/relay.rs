@@ -10,12 +10,12 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
+use rookery_test_packets::codec::{self, Frame, Malformed, Version};
 use rustls::ServerConfig;
 use socket2::{Domain, Socket, Type};
 
 use crate::clock::SECOND_NS;
 use crate::epoll::{Epoll, Ready};
-use crate::packet::{self, Frame, Malformed, Version};
 use crate::transport::Transport;
 
 /// Token of the first listener; further ones count down from it. Connections have their index.
@@ -168,8 +168,8 @@ impl Relay {
 
     fn handle(&mut self, token: usize, bytes: &[u8]) -> Result<(), Malformed> {
         let mut at = 0;
-        while let Some(frame) = packet::split(&bytes[at..])? {
-            if frame.kind() == packet::PUBLISH {
+        while let Some(frame) = codec::split(&bytes[at..])? {
+            if frame.kind() == codec::PUBLISH {
                 at += self.relay_run(token, &bytes[at..])?;
                 continue;
             }
@@ -188,18 +188,18 @@ impl Relay {
         let mut length = 0;
         let mut acknowledgements = Vec::new();
         let version = self.version(token);
-        while let Some(frame) = packet::split(&bytes[length..])?
-            && frame.kind() == packet::PUBLISH
+        while let Some(frame) = codec::split(&bytes[length..])?
+            && frame.kind() == codec::PUBLISH
         {
-            let publish = packet::read_publish(&frame, version)?;
+            let publish = codec::read_publish(&frame, version)?;
             if length > 0 && publish.topic != topic {
                 break;
             }
             topic = publish.topic;
             length += frame.length;
             if let Some(packet_identifier) = publish.packet_identifier {
-                let answer = packet::answer_to_publish(frame.first);
-                acknowledgements.extend_from_slice(&packet::acknowledgement(answer, packet_identifier));
+                let answer = codec::answer_to_publish(frame.first);
+                acknowledgements.extend_from_slice(&codec::acknowledgement(answer, packet_identifier));
             }
         }
         let exact = self.routes.get(topic).into_iter().flatten();
@@ -221,39 +221,39 @@ impl Relay {
 
     fn control(&mut self, token: usize, frame: &Frame<'_>) -> Result<(), Malformed> {
         match frame.kind() {
-            packet::CONNECT => {
+            codec::CONNECT => {
                 // Behind the name of the protocol, which has four letters.
-                let level = *frame.body.get(6).ok_or(Malformed::Truncated(packet::CONNECT))?;
+                let level = *frame.body.get(6).ok_or(Malformed::Truncated(codec::CONNECT))?;
                 let version = if level == 5 { Version::V5 } else { Version::V3 };
                 if let Some(peer) = &mut self.peers[token] {
                     peer.version = version;
                 }
                 let mut body = vec![0, 0];
-                packet::no_properties(&mut body, version);
-                self.answer(token, &packet::packet(packet::CONNACK << 4, &body));
+                codec::no_properties(&mut body, version);
+                self.answer(token, &codec::frame(codec::CONNACK << 4, &body));
             }
-            packet::PUBREC | packet::PUBREL => {
-                let next = if frame.kind() == packet::PUBREC { packet::PUBREL } else { packet::PUBCOMP };
-                self.answer(token, &packet::acknowledgement(next, packet::read_identifier(frame)?));
+            codec::PUBREC | codec::PUBREL => {
+                let next = if frame.kind() == codec::PUBREC { codec::PUBREL } else { codec::PUBCOMP };
+                self.answer(token, &codec::acknowledgement(next, codec::read_identifier(frame)?));
             }
-            packet::PINGREQ => self.answer(token, &[packet::PINGRESP << 4, 0]),
-            packet::DISCONNECT => self.close(token),
-            packet::SUBSCRIBE => {
-                let [high, low] = packet::read_identifier(frame)?.to_be_bytes();
+            codec::PINGREQ => self.answer(token, &[codec::PINGRESP << 4, 0]),
+            codec::DISCONNECT => self.close(token),
+            codec::SUBSCRIBE => {
+                let [high, low] = codec::read_identifier(frame)?.to_be_bytes();
                 let version = self.version(token);
                 let mut body = vec![high, low];
-                packet::no_properties(&mut body, version);
-                let (_, mut rest) = packet::split_properties(version, packet::SUBSCRIBE, &frame.body[2..])?;
+                codec::no_properties(&mut body, version);
+                let (_, mut rest) = codec::split_properties(version, codec::SUBSCRIBE, &frame.body[2..])?;
                 while let Some((length, after)) = rest.split_first_chunk::<2>() {
                     let length = usize::from(u16::from_be_bytes(*length));
-                    let cut = || Malformed::Truncated(packet::SUBSCRIBE);
+                    let cut = || Malformed::Truncated(codec::SUBSCRIBE);
                     let (filter, after) = after.split_at_checked(length).ok_or_else(cut)?;
                     let (qos, after) = after.split_first().ok_or_else(cut)?;
                     body.push(*qos);
                     self.subscribe(token, filter);
                     rest = after;
                 }
-                self.answer(token, &packet::packet(packet::SUBACK << 4, &body));
+                self.answer(token, &codec::frame(codec::SUBACK << 4, &body));
             }
             _ => {}
         }

@@ -1,9 +1,9 @@
 //! Scenarios are data: `scenarios.json` beside this crate's manifest holds the ones that the report is made of.
 
 use anyhow::{Context, bail, ensure};
+use rookery_test_packets::codec::Version;
 use serde::{Deserialize, Serialize};
 
-use crate::packet::Version;
 use crate::stamp::STAMP_BYTES;
 
 /// The scenarios that come with the program.

@@ -10,10 +10,10 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::ops::Range;
 
+use rookery_test_packets::codec::PublishTemplate;
 use serde::{Deserialize, Serialize};
 
 use crate::pace::Pace;
-use crate::packet::PublishTemplate;
 use crate::plan::Plan;
 use crate::sequence::{Arrival, Sequence};
 use crate::stamp::Stamp;

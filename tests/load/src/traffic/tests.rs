@@ -21,8 +21,10 @@ fn fill(traffic: &mut Traffic, publisher: u32, now_ns: u64) -> Vec<Vec<u8>> {
     traffic.fill(publisher, &mut out, now_ns);
     let mut payloads = Vec::new();
     let mut rest = &out[..];
-    while let Some(frame) = crate::packet::split(rest).unwrap() {
-        payloads.push(crate::packet::read_publish(&frame, Default::default()).unwrap().payload.to_vec());
+    while let Some(frame) = rookery_test_packets::codec::split(rest).unwrap() {
+        payloads.push(
+            rookery_test_packets::codec::read_publish(&frame, Default::default()).unwrap().payload.to_vec(),
+        );
         rest = &rest[frame.length..];
     }
     payloads

@@ -1,5 +1,4 @@
-//! The little of MQTT 3.1.1 and 5 that a load generator needs, written apart from the product's codec on purpose:
-//! a bug in one is then visible to the other.
+//! The bytes of MQTT 3.1.1 and 5. Reading borrows and allocates nothing.
 
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
@@ -49,7 +48,7 @@ const RECEIVE_MAXIMUM: u8 = 0x21;
 /// Identifier of a user property.
 const USER_PROPERTY: u8 = 0x26;
 
-/// What the peer sent is not MQTT as this generator understands it.
+/// What the peer sent is not MQTT as this codec understands it.
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum Malformed {
     /// MQTT-2.2.3: a remaining length has four bytes at most.
@@ -82,6 +81,7 @@ impl Frame<'_> {
 }
 
 /// Cuts the first packet off `bytes`; `None` while it is not complete.
+#[inline]
 pub fn split(bytes: &[u8]) -> Result<Option<Frame<'_>>, Malformed> {
     let Some((remaining, size)) = read_length(bytes.get(1..).unwrap_or_default())? else { return Ok(None) };
     let start = 1 + size;
@@ -187,10 +187,11 @@ pub fn read_reason(frame: &Frame<'_>) -> u8 {
 
 fn fixed_header(out: &mut Vec<u8>, first: u8, remaining: usize) {
     out.push(first);
-    length(out, remaining);
+    put_length(out, remaining);
 }
 
-fn length(out: &mut Vec<u8>, mut remaining: usize) {
+/// Appends a remaining length or the length of properties.
+pub(crate) fn put_length(out: &mut Vec<u8>, mut remaining: usize) {
     loop {
         let byte = (remaining & 0x7f) as u8;
         remaining >>= 7;
@@ -201,36 +202,11 @@ fn length(out: &mut Vec<u8>, mut remaining: usize) {
     }
 }
 
-fn string(out: &mut Vec<u8>, text: &str) {
-    out.extend_from_slice(&(text.len() as u16).to_be_bytes());
-    out.extend_from_slice(text.as_bytes());
-}
-
-/// A CONNECT of a clean session with the given client id, credentials and keep alive.
-pub fn connect(version: Version, client_id: &str, login: Option<(&str, &str)>, keep_alive_s: u16) -> Vec<u8> {
-    let mut body = Vec::with_capacity(64);
-    string(&mut body, "MQTT");
-    body.push(if version == Version::V5 { 5 } else { 4 });
-    body.push(if login.is_some() { 0b1100_0010 } else { 0b0000_0010 });
-    body.extend_from_slice(&keep_alive_s.to_be_bytes());
-    no_properties(&mut body, version);
-    string(&mut body, client_id);
-    if let Some((username, password)) = login {
-        string(&mut body, username);
-        string(&mut body, password);
-    }
-    packet(CONNECT << 4, &body)
-}
-
-/// A SUBSCRIBE for all `filters` at one QoS.
-pub fn subscribe(version: Version, packet_identifier: u16, filters: &[String], qos: u8) -> Vec<u8> {
-    let mut body = packet_identifier.to_be_bytes().to_vec();
-    no_properties(&mut body, version);
-    for filter in filters {
-        string(&mut body, filter);
-        body.push(qos);
-    }
-    packet(SUBSCRIBE << 4 | 0b0010, &body)
+/// Appends a two-byte length and the field. Longer fields are a mistake of the test.
+pub fn put_field(out: &mut Vec<u8>, field: &[u8]) {
+    let length = u16::try_from(field.len()).expect("a field of a test packet fits into 65535 bytes");
+    out.extend(length.to_be_bytes());
+    out.extend(field);
 }
 
 /// Appends the length of properties that are not there.
@@ -255,7 +231,7 @@ pub fn answer_to_publish(first: u8) -> u8 {
 }
 
 /// Any packet from its first byte and body.
-pub fn packet(first: u8, body: &[u8]) -> Vec<u8> {
+pub fn frame(first: u8, body: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(body.len() + 5);
     fixed_header(&mut out, first, body.len());
     out.extend_from_slice(body);
@@ -278,8 +254,8 @@ pub fn user_properties(count: u32) -> Vec<u8> {
     let mut properties = Vec::new();
     for number in 0..count {
         properties.push(USER_PROPERTY);
-        string(&mut properties, &format!("name-{number}"));
-        string(&mut properties, &format!("value-{number}"));
+        put_field(&mut properties, format!("name-{number}").as_bytes());
+        put_field(&mut properties, format!("value-{number}").as_bytes());
     }
     properties
 }
@@ -293,13 +269,13 @@ pub fn publish_template(
     payload_bytes: usize,
 ) -> PublishTemplate {
     let mut head = Vec::with_capacity(topic.len() + properties.len() + 8);
-    string(&mut head, topic);
+    put_field(&mut head, topic.as_bytes());
     let identifier_at = (qos > 0).then_some(head.len());
     if qos > 0 {
         head.extend_from_slice(&[0, 0]);
     }
     if version == Version::V5 {
-        length(&mut head, properties.len());
+        put_length(&mut head, properties.len());
         head.extend_from_slice(properties);
     }
     let mut bytes = Vec::with_capacity(payload_bytes + head.len() + 5);
@@ -316,15 +292,6 @@ mod tests {
     use super::*;
 
     const VERSIONS: [Version; 2] = [Version::V3, Version::V5];
-
-    #[test]
-    fn connect_has_the_bytes_of_the_standard() {
-        let login = Some(("u", "p"));
-        let bytes = connect(Version::V3, "c1", login, 60);
-        assert_eq!(bytes, b"\x10\x14\x00\x04MQTT\x04\xc2\x00\x3c\x00\x02c1\x00\x01u\x00\x01p");
-        let bytes = connect(Version::V5, "c1", login, 60);
-        assert_eq!(bytes, b"\x10\x15\x00\x04MQTT\x05\xc2\x00\x3c\x00\x00\x02c1\x00\x01u\x00\x01p");
-    }
 
     #[test]
     fn a_template_reads_back_as_the_publish_it_stands_for() {

@@ -1,7 +1,9 @@
 //! The packets of the test client, as bytes: those of MQTT 3.1.1, which [`crate::packet_5`] turns into those of MQTT 5.
 //!
-//! This codec is deliberately separate from the server's: it encodes whatever a test asks for, legal or
-//! not, and decodes only what a server may send.
+//! It encodes whatever a test asks for, legal or not, and decodes only what a server may send.
+
+use crate::codec::{self, Frame, Version};
+pub use crate::codec::{frame, put_field};
 
 /// A will message inside [`Connect`].
 #[derive(Clone, Debug)]
@@ -222,32 +224,11 @@ pub const PINGREQ: [u8; 2] = [0xc0, 0];
 /// The DISCONNECT packet.
 pub const DISCONNECT: [u8; 2] = [0xe0, 0];
 
-/// Appends a two-byte length and the field. Longer fields are a mistake of the test.
-pub fn put_field(body: &mut Vec<u8>, field: &[u8]) {
-    let length = u16::try_from(field.len()).expect("a field of a test packet fits into 65535 bytes");
-    body.extend(length.to_be_bytes());
-    body.extend(field);
-}
-
-/// A whole packet: first byte, minimal remaining length, body.
-pub fn frame(first_byte: u8, body: &[u8]) -> Vec<u8> {
-    let mut packet = vec![first_byte];
-    packet.extend(remaining_length(body.len()));
-    packet.extend(body);
-    packet
-}
-
 /// The variable-length encoding of a remaining length (MQTT 3.1.1, section 2.2.3).
-pub fn remaining_length(mut length: usize) -> Vec<u8> {
+pub fn remaining_length(length: usize) -> Vec<u8> {
     let mut bytes = Vec::new();
-    loop {
-        let low = u8::try_from(length % 128).expect("a remainder of 128 fits into a byte");
-        length /= 128;
-        bytes.push(if length > 0 { low | 0x80 } else { low });
-        if length == 0 {
-            return bytes;
-        }
-    }
+    codec::put_length(&mut bytes, length);
+    bytes
 }
 
 /// A packet that a server may send.
@@ -290,35 +271,20 @@ pub enum Packet {
 /// Takes one packet from the front of `bytes`; `None` while it is incomplete. Returns the packet and its
 /// length.
 pub fn decode(bytes: &[u8]) -> Option<(Packet, usize)> {
-    let (start, end) = body_of(bytes)?;
-    Some((decode_body(bytes[0], &bytes[start..end]), end))
+    let frame = split(bytes)?;
+    Some((decode_body(&frame), frame.length))
 }
 
-/// Where the body of the first packet begins and ends; `None` while it is incomplete.
-pub(crate) fn body_of(bytes: &[u8]) -> Option<(usize, usize)> {
-    let (length, read) = variable_integer(bytes.get(1..)?)?;
-    let (start, end) = (1 + read, 1 + read + length);
-    (bytes.len() >= end).then_some((start, end))
+pub(crate) fn split(bytes: &[u8]) -> Option<Frame<'_>> {
+    codec::split(bytes).expect("the length of a packet can be read")
 }
 
-/// A variable byte integer and how many bytes it has; `None` while it is incomplete.
-pub(crate) fn variable_integer(bytes: &[u8]) -> Option<(usize, usize)> {
-    let mut value = 0;
-    for (at, byte) in bytes.iter().enumerate() {
-        assert!(at < 4, "the server sent an integer of more than four bytes");
-        value |= usize::from(byte & 0x7f) << (7 * at);
-        if byte & 0x80 == 0 {
-            return Some((value, at + 1));
-        }
-    }
-    None
-}
-
-fn decode_body(first_byte: u8, body: &[u8]) -> Packet {
+fn decode_body(frame: &Frame<'_>) -> Packet {
+    let (first_byte, body) = (frame.first, frame.body);
     let identifier = || u16::from_be_bytes([body[0], body[1]]);
     match (first_byte, body.len()) {
         (0x20, 2) => Packet::ConnAck { session_present: body[0] & 1 == 1, code: body[1] },
-        (0x30..=0x3f, _) => decode_publish(first_byte, body),
+        (0x30..=0x3f, _) => decode_publish(frame, Version::V3),
         (PUBACK, 2) => Packet::PubAck(identifier()),
         (PUBREC, 2) => Packet::PubRec(identifier()),
         (PUBREL, 2) => Packet::PubRel(identifier()),
@@ -330,33 +296,33 @@ fn decode_body(first_byte: u8, body: &[u8]) -> Packet {
     }
 }
 
-fn decode_publish(first_byte: u8, body: &[u8]) -> Packet {
-    let unexpected = || Packet::Unexpected([&[first_byte], body].concat());
-    let quality = (first_byte >> 1) & 3;
-    let Some((length, rest)) = body.split_first_chunk::<2>() else { return unexpected() };
-    let Some((topic, rest)) = rest.split_at_checked(usize::from(u16::from_be_bytes(*length))) else {
-        return unexpected();
-    };
-    let (packet_identifier, payload) = match (quality, rest.split_first_chunk::<2>()) {
-        (0, _) => (0, rest),
-        (1 | 2, Some((identifier, payload))) => (u16::from_be_bytes(*identifier), payload),
-        _ => return unexpected(),
-    };
-    let Ok(topic) = String::from_utf8(topic.to_vec()) else { return unexpected() };
+pub(crate) fn decode_publish(frame: &Frame<'_>, version: Version) -> Packet {
+    let unexpected = || Packet::Unexpected([&[frame.first], frame.body].concat());
+    let quality = (frame.first >> 1) & 3;
+    let (Ok(publish), 0..=2) = (codec::read_publish(frame, version), quality) else { return unexpected() };
+    let Ok(topic) = String::from_utf8(publish.topic.to_vec()) else { return unexpected() };
     Packet::Publish(Message {
         topic,
-        payload: payload.to_vec(),
+        payload: publish.payload.to_vec(),
         quality,
-        retain: first_byte & 1 == 1,
-        duplicate: first_byte & 8 == 8,
-        packet_identifier,
-        properties: Vec::new(),
+        retain: frame.first & 1 == 1,
+        duplicate: publish.duplicate,
+        packet_identifier: publish.packet_identifier.unwrap_or(0),
+        properties: publish.properties.to_vec(),
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn connect_has_the_bytes_of_the_standard() {
+        let connect = Connect::new("c1").login("u", "p");
+        assert_eq!(connect.encode(), b"\x10\x14\x00\x04MQTT\x04\xc2\x00\x3c\x00\x02c1\x00\x01u\x00\x01p");
+        let bytes = connect.version_5(true).encode();
+        assert_eq!(bytes, b"\x10\x15\x00\x04MQTT\x05\xc2\x00\x3c\x00\x00\x02c1\x00\x01u\x00\x01p");
+    }
 
     #[test]
     fn a_publish_survives_the_round_trip() {

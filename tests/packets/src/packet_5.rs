@@ -1,11 +1,11 @@
 //! MQTT 5 for the test client: packets of MQTT 3.1.1 with properties put in, and those of a server with properties taken out.
 
-use crate::packet::{self, Packet, body_of, frame, remaining_length, variable_integer};
+use crate::codec::{Version, split_properties};
+use crate::packet::{self, Packet, decode_publish, frame, remaining_length, split};
 
 /// A PUBLISH, SUBSCRIBE or UNSUBSCRIBE with these properties, which are encoded; other packets stay as they are.
 pub fn with_properties(packet: &[u8], properties: &[u8]) -> Vec<u8> {
-    let (start, end) = body_of(packet).expect("the test made a whole packet");
-    let body = &packet[start..end];
+    let body = split(packet).expect("the test made a whole packet").body;
     match packet[0] >> 4 {
         3 | 8 | 10 => {
             let (before, after) = body.split_at(properties_at(packet[0], body));
@@ -31,32 +31,27 @@ pub fn user_property(name: &str, value: &str) -> Vec<u8> {
 
 /// As [`packet::decode`], for a server that speaks MQTT 5. Properties are kept of messages only.
 pub fn decode(bytes: &[u8]) -> Option<(Packet, usize)> {
-    let (start, end) = body_of(bytes)?;
-    let (first_byte, body) = (bytes[0], &bytes[start..end]);
+    let frame = split(bytes)?;
+    let (first_byte, body) = (frame.first, frame.body);
     let reason = |at: usize| body.get(at).copied().unwrap_or(0);
     let packet = match first_byte >> 4 {
-        2 | 3 | 9 | 11 => without_properties(first_byte, body),
+        3 => decode_publish(&frame, Version::V5),
+        2 | 9 | 11 => without_properties(first_byte, body),
         // The reason is left out if all went well; 0x10 says that nobody has subscribed.
         4..=7 if reason(2) < 0x80 => decoded(first_byte, &body[..2]),
         14 => Packet::Disconnect(reason(0)),
         _ => decoded(first_byte, body),
     };
-    Some((packet, end))
+    Some((packet, frame.length))
 }
 
 fn without_properties(first_byte: u8, body: &[u8]) -> Packet {
     let (before, rest) = body.split_at(properties_at(first_byte, body));
-    let (length, read) = variable_integer(rest).expect("the server sends the length of its properties");
-    let (properties, after) = rest[read..].split_at(length);
+    let (_, after) =
+        split_properties(Version::V5, first_byte >> 4, rest).expect("the server sends properties");
     // UNSUBACK has a reason for each filter.
     let after = if first_byte == 0xb0 { &[] } else { after };
-    match decoded(first_byte, &[before, after].concat()) {
-        Packet::Publish(mut message) => {
-            message.properties = properties.to_vec();
-            Packet::Publish(message)
-        }
-        packet => packet,
-    }
+    decoded(first_byte, &[before, after].concat())
 }
 
 /// Where the length of the properties stands.
