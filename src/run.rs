@@ -11,7 +11,7 @@ use anyhow::Context as _;
 
 use crate::app::{self, HangUps, Signals};
 use crate::cli::output::terminal;
-use crate::cli::{self, Cli, Command, next};
+use crate::cli::{self, Cli, CliCommand, next};
 use crate::config::{self, Config, LogFormat, Sources};
 use crate::domain::plain_text;
 use crate::observe::output::{PATIENCE, say};
@@ -25,7 +25,7 @@ const EXIT_CONFIGURATION: u8 = 78;
 pub fn main(release: &Release) -> ExitCode {
     let command_line = Cli::from_command_line();
     match &command_line.command {
-        Command::Serve(arguments) => {
+        CliCommand::Serve(arguments) => {
             let sources = Sources {
                 file: arguments.config.clone(),
                 flags: arguments.configuration(),
@@ -39,7 +39,7 @@ pub fn main(release: &Release) -> ExitCode {
                 Err(problems) => complain(&problems.to_string(), ExitCode::from(EXIT_CONFIGURATION)),
             }
         }
-        Command::Demo(arguments) => report(system().block_on(async {
+        CliCommand::Demo(arguments) => report(system().block_on(async {
             demo::run(arguments).await.context("the demo failed")?;
             Ok(ExitCode::SUCCESS)
         })),

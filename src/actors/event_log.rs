@@ -29,7 +29,7 @@ fn one_line(text: impl fmt::Display) -> String {
 }
 
 /// What one record says.
-struct Entry {
+struct EventRecord {
     /// To people.
     message: String,
     /// To programs.
@@ -39,7 +39,7 @@ struct Entry {
 }
 
 /// What no program asks for.
-impl From<String> for Entry {
+impl From<String> for EventRecord {
     fn from(message: String) -> Self {
         Self { message, event: None, subject: String::new() }
     }
@@ -71,7 +71,7 @@ impl EventLog {
     }
 
     /// Writes one event down for the operator, and for the entity if the options of its registry or broker permit it.
-    fn note(&self, level: Level, entity: &str, entry: impl Into<Entry>) {
+    fn note(&self, level: Level, entity: &str, entry: impl Into<EventRecord>) {
         let entry = entry.into();
         let message = &entry.message;
         match level {
@@ -83,7 +83,7 @@ impl EventLog {
     }
 
     /// Writes one event down for the entity alone, if the options permit it.
-    fn keep(&self, level: Level, entity: &str, entry: Entry) {
+    fn keep(&self, level: Level, entity: &str, entry: EventRecord) {
         let level_of_options = match level {
             Level::Info => LogLevel::Info,
             Level::Warn => LogLevel::Warn,
@@ -94,7 +94,7 @@ impl EventLog {
             catalog.log_options_of(entity).is_none_or(|options| options.admits(level_of_options))
         });
         if is_kept {
-            let Entry { message, event, subject } = entry;
+            let EventRecord { message, event, subject } = entry;
             self.records.write(ConnectionRecord {
                 at_ns: clock::now().nanoseconds,
                 level,
@@ -117,7 +117,7 @@ impl EventLog {
         };
         let message = format!("connected, {credential}, address: \"{peer}\", clientID: \"{client_id}\"");
         let (event, subject) = (Some(ConnectionEvent::Connected), String::new());
-        self.note(Level::Info, entity, Entry { message, event, subject });
+        self.note(Level::Info, entity, EventRecord { message, event, subject });
     }
 
     /// A session ended.
@@ -128,7 +128,8 @@ impl EventLog {
             _ => Level::Warn,
         };
         let (message, (end, subject)) = (format!("disconnected: {}", one_line(reason)), reason.end());
-        let entry = Entry { message, event: Some(ConnectionEvent::Ended(end)), subject: one_line(subject) };
+        let entry =
+            EventRecord { message, event: Some(ConnectionEvent::Ended(end)), subject: one_line(subject) };
         self.note(level, identity.principal.id(), entry);
     }
 
@@ -201,7 +202,7 @@ impl EventLog {
                 }
                 let (event, subject) =
                     (Some(ConnectionEvent::Refused(refusal.why)), attempt.address.to_string());
-                self.note(Level::Warn, entity, Entry { message, event, subject });
+                self.note(Level::Warn, entity, EventRecord { message, event, subject });
             }
             None if remedy.is_some() => refusals::tell_of_client(now, peer, &attempt),
             None => tracing::debug!(target: TARGET, "{message}"),

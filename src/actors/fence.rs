@@ -20,13 +20,13 @@ pub async fn watch(lease: Lease, shards: Shards, entrance: Arc<Entrance>, drop_a
     loop {
         interval.tick().await;
         match fence.look(lease.is_valid(), clock::monotonic(), drop_after) {
-            Change::None => {}
-            Change::Fenced => {
+            FenceAction::None => {}
+            FenceAction::Fenced => {
                 let reason = reason(&lease);
                 tracing::warn!(reason, "this node serves no clients: it has lost its cluster");
             }
-            Change::Serves => tracing::info!("this node serves clients again"),
-            Change::Drop => {
+            FenceAction::Serves => tracing::info!("this node serves clients again"),
+            FenceAction::Drop => {
                 tracing::warn!(
                     after_s = drop_after.as_secs(),
                     "all clients are dropped: the cluster is gone"
@@ -52,7 +52,7 @@ pub fn reason(lease: &Lease) -> String {
 
 /// What is to be done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Change {
+enum FenceAction {
     None,
     Fenced,
     Serves,
@@ -68,22 +68,22 @@ struct Fence {
 }
 
 impl Fence {
-    fn look(&mut self, serves: bool, now: Instant, drop_after: Duration) -> Change {
+    fn look(&mut self, serves: bool, now: Instant, drop_after: Duration) -> FenceAction {
         if serves {
             let was_fenced = self.since.take().is_some() && self.has_served;
             *self = Self { has_served: true, ..Self::default() };
-            return if was_fenced { Change::Serves } else { Change::None };
+            return if was_fenced { FenceAction::Serves } else { FenceAction::None };
         }
         let Some(since) = self.since else {
             self.since = Some(now);
             // A node that starts has no clients yet.
-            return if self.has_served { Change::Fenced } else { Change::None };
+            return if self.has_served { FenceAction::Fenced } else { FenceAction::None };
         };
         if self.has_dropped || now.saturating_duration_since(since) < drop_after {
-            return Change::None;
+            return FenceAction::None;
         }
         self.has_dropped = true;
-        Change::Drop
+        FenceAction::Drop
     }
 }
 
@@ -97,11 +97,20 @@ mod tests {
         let mut look =
             |serves, second| fence.look(serves, start + Duration::from_secs(second), Duration::from_secs(30));
         let starting = [look(false, 0), look(false, 1), look(true, 2)];
-        assert_eq!(starting, [Change::None, Change::None, Change::None]);
+        assert_eq!(starting, [FenceAction::None, FenceAction::None, FenceAction::None]);
         let short = [look(false, 10), look(false, 39), look(true, 40)];
-        assert_eq!(short, [Change::Fenced, Change::None, Change::Serves]);
+        assert_eq!(short, [FenceAction::Fenced, FenceAction::None, FenceAction::Serves]);
         let long = [look(false, 50), look(false, 79), look(false, 80), look(false, 200), look(true, 201)];
-        assert_eq!(long, [Change::Fenced, Change::None, Change::Drop, Change::None, Change::Serves]);
-        assert_eq!([look(false, 300), look(false, 330)], [Change::Fenced, Change::Drop]);
+        assert_eq!(
+            long,
+            [
+                FenceAction::Fenced,
+                FenceAction::None,
+                FenceAction::Drop,
+                FenceAction::None,
+                FenceAction::Serves
+            ]
+        );
+        assert_eq!([look(false, 300), look(false, 330)], [FenceAction::Fenced, FenceAction::Drop]);
     }
 }

@@ -18,7 +18,7 @@ use crate::store::{StoreError, now_ns};
 
 /// A message from outside of MQTT.
 #[derive(Debug, Clone)]
-pub struct Message<'a> {
+pub struct ExternalMessage<'a> {
     /// The topic as the publisher names it.
     pub topic: &'a str,
     /// The payload.
@@ -70,9 +70,9 @@ const LEADER_WAIT: Duration = Duration::from_secs(10);
 pub async fn publish(
     environment: &Environment,
     principal: &Principal,
-    message: Message<'_>,
+    message: ExternalMessage<'_>,
 ) -> Result<(), PublisherError> {
-    let Message { topic, payload, properties, qos, retain } = message;
+    let ExternalMessage { topic, payload, properties, qos, retain } = message;
     // Before the route is looked up: what was found under no lease may be old.
     let epoch = epoch(environment).await.ok_or(PublisherError::Fenced)?;
     let space = environment.spaces.space(&principal.space());

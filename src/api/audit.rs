@@ -15,7 +15,7 @@ use crate::clock;
 use crate::domain::id::TokenId;
 use crate::domain::token::ApiToken;
 use crate::observe::audit_log::{AuditLog, AuditRecord};
-use crate::observe::refusals::Told;
+use crate::observe::refusals::LogThrottle;
 
 /// The log target of the lines.
 const TARGET: &str = "rookery::audit";
@@ -57,8 +57,8 @@ struct Alike {
 pub struct Auditor {
     log: AuditLog,
     /// Of callers without a good token, so that they cannot crowd out the others.
-    strangers: Mutex<Told<Alike>>,
-    known: Mutex<Told<Alike>>,
+    strangers: Mutex<LogThrottle<Alike>>,
+    known: Mutex<LogThrottle<Alike>>,
 }
 
 impl Auditor {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tonic::codegen::http::HeaderMap;
 
-use super::validate::Violation;
+use super::validate::FieldViolation;
 
 /// Metadata key with which a caller allows old answers, `true` or `false`.
 pub const ALLOW_STALE: &str = "allow-stale";
@@ -66,11 +66,11 @@ impl Consistency {
     ///
     /// # Errors
     /// A violation of [`ALLOW_STALE`].
-    pub fn of_call(path: &str, headers: &HeaderMap) -> Result<Self, Violation> {
+    pub fn of_call(path: &str, headers: &HeaderMap) -> Result<Self, FieldViolation> {
         match headers.get(ALLOW_STALE).map(|value| value.as_bytes()) {
             None | Some(b"false") => Ok(Self::of_method(path)),
             Some(b"true") => Ok(Self::Local),
-            Some(_) => Err(Violation::new(ALLOW_STALE, "must be true or false")),
+            Some(_) => Err(FieldViolation::new(ALLOW_STALE, "must be true or false")),
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use zeroize::Zeroizing;
 
 use super::error::ApiError;
-use super::validate::Violation;
+use super::validate::FieldViolation;
 use crate::domain::catalog::{NewCertificate, NewPassword};
 use crate::domain::credential::{Fingerprint, check_password};
 use crate::domain::id::PasswordId;
@@ -20,11 +20,11 @@ pub const CERTIFICATES_PER_REQUEST_MAX: usize = 100;
 ///
 /// # Errors
 /// A violation of `field` if the text is empty, too long or holds no certificate.
-pub fn read_certificate(field: &str, certificate_data: &str) -> Result<NewCertificate, Violation> {
+pub fn read_certificate(field: &str, certificate_data: &str) -> Result<NewCertificate, FieldViolation> {
     if certificate_data.is_empty() {
-        return Err(Violation::new(field, "must not be empty"));
+        return Err(FieldViolation::new(field, "must not be empty"));
     }
-    let (parsed, text) = parse_pem(certificate_data).map_err(|error| Violation::new(field, error))?;
+    let (parsed, text) = parse_pem(certificate_data).map_err(|error| FieldViolation::new(field, error))?;
     Ok(NewCertificate {
         digest: parsed.sha256,
         fingerprint: Fingerprint::from_sha1(&parsed.sha1),
@@ -38,10 +38,10 @@ pub fn read_certificate(field: &str, certificate_data: &str) -> Result<NewCertif
 /// A violation that names the first bad one.
 pub fn read_certificates<'a>(
     texts: impl ExactSizeIterator<Item = &'a str>,
-) -> Result<Vec<NewCertificate>, Violation> {
+) -> Result<Vec<NewCertificate>, FieldViolation> {
     if texts.len() > CERTIFICATES_PER_REQUEST_MAX {
         let rule = format!("must have at most {CERTIFICATES_PER_REQUEST_MAX} entries (got {})", texts.len());
-        return Err(Violation::new("certificates", rule));
+        return Err(FieldViolation::new("certificates", rule));
     }
     texts
         .enumerate()
@@ -59,7 +59,7 @@ pub async fn hash_password(
     password: String,
 ) -> Result<NewPassword, ApiError> {
     let password = Zeroizing::new(password);
-    check_password(&password).map_err(|error| Violation::new("password", error))?;
+    check_password(&password).map_err(|error| FieldViolation::new("password", error))?;
     let hash = verifier.hash(password).await?;
     Ok(NewPassword { id, hash: Arc::from(hash) })
 }

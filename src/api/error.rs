@@ -7,7 +7,7 @@ use tonic::{Code, Status};
 
 use super::packed::any;
 use super::publish::PublishError;
-use super::validate::Violation;
+use super::validate::FieldViolation;
 use crate::domain::catalog::{PageError, Rejection};
 use crate::store::StoreError;
 use crate::verify::pool::PoolError;
@@ -17,7 +17,7 @@ use crate::verify::pool::PoolError;
 pub enum ApiError {
     /// Fields of the request break rules.
     #[error("{}", join(.0))]
-    Invalid(Vec<Violation>),
+    Invalid(Vec<FieldViolation>),
     /// The catalog refuses the change, or has no such resource.
     #[error(transparent)]
     Rejected(#[from] Rejection),
@@ -44,14 +44,14 @@ pub enum ApiError {
     Store(#[from] StoreError),
 }
 
-impl From<Violation> for ApiError {
-    fn from(violation: Violation) -> Self {
+impl From<FieldViolation> for ApiError {
+    fn from(violation: FieldViolation) -> Self {
         Self::Invalid(vec![violation])
     }
 }
 
-impl From<Vec<Violation>> for ApiError {
-    fn from(violations: Vec<Violation>) -> Self {
+impl From<Vec<FieldViolation>> for ApiError {
+    fn from(violations: Vec<FieldViolation>) -> Self {
         Self::Invalid(violations)
     }
 }
@@ -62,7 +62,7 @@ impl From<PageError> for ApiError {
             PageError::BadSize { .. } => "page_size",
             PageError::BadToken => "page_token",
         };
-        Violation::new(field, error).into()
+        FieldViolation::new(field, error).into()
     }
 }
 
@@ -148,8 +148,8 @@ fn shortened(message: &str) -> String {
     format!("{}...", &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)])
 }
 
-fn join(violations: &[Violation]) -> String {
-    let texts: Vec<_> = violations.iter().map(Violation::to_string).collect();
+fn join(violations: &[FieldViolation]) -> String {
+    let texts: Vec<_> = violations.iter().map(FieldViolation::to_string).collect();
     texts.join("; ")
 }
 
@@ -177,7 +177,7 @@ mod tests {
         // U-D9 and U-P6.
         let id = RegistryId::new("are0");
         let cases: [(ApiError, Code); 8] = [
-            (Violation::new("name", "must not be empty").into(), Code::InvalidArgument),
+            (FieldViolation::new("name", "must not be empty").into(), Code::InvalidArgument),
             (Rejection::NotFound { resource: Resource::Device, id: "x".into() }.into(), Code::NotFound),
             (
                 Rejection::NameTaken { resource: Resource::Device, name: "n".into(), id: "x".into() }.into(),
@@ -197,8 +197,8 @@ mod tests {
     #[test]
     fn violations_are_told_in_text_and_in_details() {
         let status = Status::from(ApiError::Invalid(vec![
-            Violation::new("name", "must match x"),
-            Violation::new("labels", "must have at most 64 entries (got 65)"),
+            FieldViolation::new("name", "must match x"),
+            FieldViolation::new("labels", "must have at most 64 entries (got 65)"),
         ]));
         assert_eq!(status.message(), "name: must match x; labels: must have at most 64 entries (got 65)");
         let body = pb::Status::decode(status.details()).expect("details are a google.rpc.Status");

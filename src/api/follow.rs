@@ -47,7 +47,7 @@ const READ_BYTES: usize = 64 * 1024;
 const LIMITS: FrameLimits = FrameLimits { packet_bytes_max: REMAINING_LENGTH_MAX };
 
 /// Opens MQTT sessions for callers of the API, without any socket.
-pub trait Sessions: Send + Sync {
+pub trait SessionOpener: Send + Sync {
     /// A connection on which the caller, who is at `peer`, is the registry or broker `principal` by the right of
     /// `token`. The session is asked for by CONNECT, as always.
     fn connect(
@@ -134,8 +134,8 @@ impl Viewer {
     }
 
     /// Hands messages on until the caller or the session has gone.
-    pub async fn run(mut self, caller: Caller) {
-        let Caller { sender, room } = caller;
+    pub async fn run(mut self, caller: ViewSender) {
+        let ViewSender { sender, room } = caller;
         let mut second = interval(SECOND);
         second.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut left, mut left_out) = (MESSAGES_PER_SECOND_MAX, 0);
@@ -217,12 +217,12 @@ fn refused(reason: Reason) -> Status {
 pub type Waiting = Result<(pb::FollowResponse, OwnedSemaphorePermit), Status>;
 
 /// The way to the caller of a view.
-pub struct Caller {
+pub struct ViewSender {
     sender: mpsc::Sender<Waiting>,
     room: Arc<Semaphore>,
 }
 
-impl Caller {
+impl ViewSender {
     /// A way, and its other end.
     pub fn new() -> (Self, mpsc::Receiver<Waiting>) {
         let (sender, receiver) = mpsc::channel(MESSAGES_PER_SECOND_MAX as usize);
@@ -241,7 +241,7 @@ mod tests {
         const SENT: u64 = 3000;
         let (near, mut session) = tokio::io::duplex(1024);
         let viewer = Viewer { stream: near, received: Vec::new(), consumed: 0 };
-        let (caller, mut answers) = Caller::new();
+        let (caller, mut answers) = ViewSender::new();
         let viewing = tokio::spawn(viewer.run(caller));
         let mut packet = Vec::new();
         let publish = PublishRef { topic: "a", payload: &[7; 20_000], ..PublishRef::default() };

@@ -122,7 +122,7 @@ pub async fn ask(
 
 /// What the nodes of a cluster said to one question.
 #[derive(Debug)]
-pub struct Answers<T> {
+pub struct ClusterAnswers<T> {
     /// Names of nodes, each with its answer.
     pub told: Vec<(String, T)>,
     /// Those that did not answer, or whose release does not know the question.
@@ -134,13 +134,13 @@ pub async fn ask_all<T>(
     operators: &dyn Operators,
     question: &question::Question,
     take: impl Fn(answer::Answer) -> Option<T>,
-) -> Answers<T> {
+) -> ClusterAnswers<T> {
     let overview = operators.overview();
     let asked = join_all(overview.members.iter().map(|member| {
         let question = question.clone();
         async move { (&member.name, ask(operators, member.node_id, question).await) }
     }));
-    let mut answers = Answers { told: Vec::new(), silent_nodes: Vec::new() };
+    let mut answers = ClusterAnswers { told: Vec::new(), silent_nodes: Vec::new() };
     for (name, answer) in asked.await {
         match answer.ok().and_then(&take) {
             Some(told) => answers.told.push((name.clone(), told)),

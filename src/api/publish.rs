@@ -10,7 +10,7 @@ use crate::mqtt::qos::QoS;
 
 /// A message to publish.
 #[derive(Debug, Clone)]
-pub struct Message<'a> {
+pub struct ApiMessage<'a> {
     /// The topic as the publisher names it.
     pub topic: &'a str,
     /// The payload.
@@ -23,7 +23,7 @@ pub struct Message<'a> {
     pub retain: bool,
 }
 
-impl<'a> Message<'a> {
+impl<'a> ApiMessage<'a> {
     /// One of QoS 1, as the published API has them.
     pub fn new(topic: &'a str, payload: Bytes) -> Self {
         Self { topic, payload, properties: Bytes::new(), qos: QoS::AtLeastOnce, retain: false }
@@ -38,7 +38,7 @@ pub trait Publisher: Send + Sync {
     fn publish<'a>(
         &'a self,
         principal: Principal,
-        message: Message<'a>,
+        message: ApiMessage<'a>,
     ) -> BoxFuture<'a, Result<(), PublishError>>;
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use prost_types::FieldMask;
 
-use super::validate::Violation;
+use super::validate::FieldViolation;
 
 /// The fields to overwrite.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,7 +27,7 @@ impl UpdateMask {
         mask: Option<&FieldMask>,
         updatable: &[&str],
         with_entries: &[&str],
-    ) -> Result<Self, Violation> {
+    ) -> Result<Self, FieldViolation> {
         let Some(mask) = mask.filter(|mask| !mask.paths.is_empty()) else { return Ok(Self { paths: None }) };
         let mut paths = BTreeSet::new();
         for path in &mask.paths {
@@ -38,7 +38,7 @@ impl UpdateMask {
             let Some(known) = split(path).filter(is_known) else {
                 let path: String = path.chars().take(64).collect();
                 let rule = format!("must list only {} (got {path:?})", updatable.join(", "));
-                return Err(Violation::new("update_mask", rule));
+                return Err(FieldViolation::new("update_mask", rule));
             };
             paths.insert(known);
         }
@@ -79,7 +79,7 @@ fn split(path: &str) -> Option<(String, Option<String>)> {
 mod tests {
     use super::*;
 
-    fn parse(paths: &[&str]) -> Result<UpdateMask, Violation> {
+    fn parse(paths: &[&str]) -> Result<UpdateMask, FieldViolation> {
         let fields = FieldMask { paths: paths.iter().map(|path| (*path).to_owned()).collect() };
         UpdateMask::parse(Some(&fields), &["name", "labels"], &["labels"])
     }

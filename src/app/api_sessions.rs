@@ -12,7 +12,7 @@ use crate::actors::authenticator::TokenLogin;
 use crate::actors::connection;
 use crate::actors::environment::Environment;
 use crate::api::error::ApiError;
-use crate::api::follow::Sessions;
+use crate::api::follow::SessionOpener;
 use crate::domain::id::TokenId;
 use crate::domain::principal::Principal;
 
@@ -34,7 +34,7 @@ impl ApiSessions {
     }
 }
 
-impl Sessions for ApiSessions {
+impl SessionOpener for ApiSessions {
     fn connect(
         &self,
         principal: Principal,

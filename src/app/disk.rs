@@ -21,9 +21,9 @@ fn mib(bytes: u64) -> String {
 
 /// Whether it was said that the disk is full.
 #[derive(Debug, Default)]
-struct Told(bool);
+struct DiskWarning(bool);
 
-impl Told {
+impl DiskWarning {
     /// What is to be said now: that the disk is full, or that it is not any more. That is so when a tenth more than
     /// necessary is free, lest a disk at the limit be worth a line each second.
     fn next(&mut self, free: u64, reserve: u64) -> Option<Result<String, String>> {
@@ -43,7 +43,7 @@ impl Told {
 
 /// Says in the log when the disk becomes full, and when it has room again. Ends with the storage.
 pub async fn watch(mut status: watch::Receiver<NodeStatus>) {
-    let mut told = Told::default();
+    let mut told = DiskWarning::default();
     loop {
         let (free, reserve) = {
             let status = status.borrow_and_update();
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn a_full_disk_is_worth_one_line_and_its_end_another() {
-        let (mut told, mib) = (Told::default(), 1 << 20);
+        let (mut told, mib) = (DiskWarning::default(), 1 << 20);
         assert_eq!(told.next(100 * mib, 10 * mib), None);
         let begins = "the disk is full: 1.5 MiB free, 10.0 MiB must stay free; changes are refused";
         assert_eq!(told.next(3 * mib / 2, 10 * mib), Some(Err(begins.to_owned())));

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 
 use crate::actors::environment::Environment;
 use crate::actors::publisher::{self, PublisherError};
-use crate::api::publish::{Message, PublishError, Publisher};
+use crate::api::publish::{ApiMessage, PublishError, Publisher};
 use crate::domain::catalog::{Refused, Rejection};
 use crate::domain::principal::Principal;
 use crate::store::StoreError;
@@ -21,7 +21,7 @@ impl Publisher for MessagePath {
     fn publish<'a>(
         &'a self,
         principal: Principal,
-        message: Message<'a>,
+        message: ApiMessage<'a>,
     ) -> BoxFuture<'a, Result<(), PublishError>> {
         Box::pin(async move {
             match self.0.catalog.read(|catalog| catalog.admits(&principal)) {
@@ -34,7 +34,7 @@ impl Publisher for MessagePath {
                     return Err(PublishError::NotFound { id: principal.id().to_owned() });
                 }
             }
-            let Message { topic, payload, properties, qos, retain } = message;
+            let ApiMessage { topic, payload, properties, qos, retain } = message;
             let (bytes, max) = (payload.len(), self.0.settings.payload_bytes_max.max(PUBLISHED_BYTES_MAX));
             if bytes > max {
                 return Err(PublishError::TooLarge { bytes, max });
@@ -47,7 +47,7 @@ impl Publisher for MessagePath {
                 // Nodes of a release before MQTT 5 would store the message without them.
                 self.0.catalog.until_mqtt_5().await.map_err(|error| not_stored(&error))?;
             }
-            let message = publisher::Message { topic, payload, properties, qos, retain };
+            let message = publisher::ExternalMessage { topic, payload, properties, qos, retain };
             publisher::publish(&self.0, &principal, message).await.map_err(|error| refused(error, topic))
         })
     }

@@ -47,20 +47,20 @@ const COLUMNS: &[Column] = &[NAME, Column::new("RESULT", "result"), Column::new(
 
 /// How a check came out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Verdict {
+enum CheckStatus {
     Good,
     Warning,
     Problem,
 }
 
-struct Finding {
+struct CheckResult {
     name: &'static str,
-    verdict: Verdict,
+    verdict: CheckStatus,
     text: String,
 }
 
-fn finding(name: &'static str, verdict: Verdict, text: impl Into<String>) -> Finding {
-    Finding { name, verdict, text: text.into() }
+fn finding(name: &'static str, verdict: CheckStatus, text: impl Into<String>) -> CheckResult {
+    CheckResult { name, verdict, text: text.into() }
 }
 
 /// Runs all checks with the configuration that `serve` would have, and prints what they found.
@@ -76,9 +76,9 @@ pub async fn run(arguments: &ServeArguments, format: Format) -> Result<(), CliEr
             findings.extend(membership(&config).await);
             findings
         }
-        Err(problems) => vec![finding("configuration", Verdict::Problem, problems.to_string())],
+        Err(problems) => vec![finding("configuration", CheckStatus::Problem, problems.to_string())],
     };
-    let mut rows: Vec<&Finding> = findings.iter().collect();
+    let mut rows: Vec<&CheckResult> = findings.iter().collect();
     if format == Format::Text && terminal::width().is_some() {
         rows.sort_by_key(|finding| Reverse(finding.verdict));
     }
@@ -87,73 +87,75 @@ pub async fn run(arguments: &ServeArguments, format: Format) -> Result<(), CliEr
         Format::Text => write(&shown(COLUMNS, &rows))?,
         _ => print_object(format, &Value::List(rows))?,
     }
-    match findings.iter().filter(|finding| finding.verdict == Verdict::Problem).count() {
+    match findings.iter().filter(|finding| finding.verdict == CheckStatus::Problem).count() {
         0 => Ok(()),
         count => Err(CliError::NotDone(format!("{count} of {} checks found a problem", findings.len()))),
     }
 }
 
-fn row(finding: &Finding) -> Value {
+fn row(finding: &CheckResult) -> Value {
     let result = match finding.verdict {
-        Verdict::Good => "ok",
-        Verdict::Warning => "warning",
-        Verdict::Problem => "problem",
+        CheckStatus::Good => "ok",
+        CheckStatus::Warning => "warning",
+        CheckStatus::Problem => "problem",
     };
     let fields = [("name", finding.name), ("result", result), ("finding", &finding.text)];
     Value::Object(fields.map(|(name, text)| (name.to_owned(), Value::Text(text.to_owned()))).to_vec())
 }
 
-fn examine(config: &Config) -> Vec<Finding> {
+fn examine(config: &Config) -> Vec<CheckResult> {
     let data_dir = &config.node.data_dir;
     let mut findings = vec![
-        finding("configuration", Verdict::Good, "all keys are valid"),
+        finding("configuration", CheckStatus::Good, "all keys are valid"),
         descriptors(),
         data_directory(data_dir),
         free_space(data_dir),
         sync_time(data_dir),
         certificate(config),
     ];
-    findings.extend(config.notes.iter().map(|note| finding("configuration", Verdict::Warning, note)));
+    findings.extend(config.notes.iter().map(|note| finding("configuration", CheckStatus::Warning, note)));
     findings.extend(names(config));
     findings
 }
 
-fn descriptors() -> Finding {
+fn descriptors() -> CheckResult {
     let limit = getrlimit(Resource::Nofile).maximum;
     match limit {
         Some(limit) if limit < DESCRIPTORS_WANTED => finding(
             "descriptors",
-            Verdict::Warning,
+            CheckStatus::Warning,
             format!(
                 "{limit} open files are allowed; a node needs one per connection: raise LimitNOFILE (systemd), ulimits \
                  (Docker) or ulimit -Hn"
             ),
         ),
-        Some(limit) => finding("descriptors", Verdict::Good, format!("{limit} open files are allowed")),
-        None => finding("descriptors", Verdict::Good, "any number of open files is allowed"),
+        Some(limit) => finding("descriptors", CheckStatus::Good, format!("{limit} open files are allowed")),
+        None => finding("descriptors", CheckStatus::Good, "any number of open files is allowed"),
     }
 }
 
-fn data_directory(path: &Path) -> Finding {
+fn data_directory(path: &Path) -> CheckResult {
     let name = "data directory";
     match fs::metadata(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            finding(name, Verdict::Good, format!("{} does not exist yet: the node makes it", path.display()))
-        }
-        Err(error) => finding(name, Verdict::Problem, format!("{}: {error}", path.display())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => finding(
+            name,
+            CheckStatus::Good,
+            format!("{} does not exist yet: the node makes it", path.display()),
+        ),
+        Err(error) => finding(name, CheckStatus::Problem, format!("{}: {error}", path.display())),
         Ok(found) if !found.is_dir() => {
-            finding(name, Verdict::Problem, format!("{} must be a directory", path.display()))
+            finding(name, CheckStatus::Problem, format!("{} must be a directory", path.display()))
         }
         Ok(found) if found.permissions().mode() & 0o077 != 0 => finding(
             name,
-            Verdict::Warning,
+            CheckStatus::Warning,
             format!(
                 "{} can be entered by others (mode {:o}); it holds hashes of passwords: chmod 700",
                 path.display(),
                 found.permissions().mode() & 0o777
             ),
         ),
-        Ok(_) => finding(name, Verdict::Good, format!("{} is closed to others", path.display())),
+        Ok(_) => finding(name, CheckStatus::Good, format!("{} is closed to others", path.display())),
     }
 }
 
@@ -162,7 +164,7 @@ fn existing(path: &Path) -> &Path {
     path.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("."))
 }
 
-fn free_space(path: &Path) -> Finding {
+fn free_space(path: &Path) -> CheckResult {
     let name = "disk space";
     match rustix::fs::statvfs(existing(path)) {
         Ok(disk) => {
@@ -171,7 +173,7 @@ fn free_space(path: &Path) -> Finding {
             let enough = free >= FREE_WANTED;
             finding(
                 name,
-                if enough { Verdict::Good } else { Verdict::Warning },
+                if enough { CheckStatus::Good } else { CheckStatus::Warning },
                 if enough {
                     text
                 } else {
@@ -179,29 +181,31 @@ fn free_space(path: &Path) -> Finding {
                 },
             )
         }
-        Err(error) => finding(name, Verdict::Problem, format!("{}: {error}", path.display())),
+        Err(error) => finding(name, CheckStatus::Problem, format!("{}: {error}", path.display())),
     }
 }
 
-fn sync_time(path: &Path) -> Finding {
+fn sync_time(path: &Path) -> CheckResult {
     let name = "disk sync";
     match median_sync(existing(path)) {
-        Err(error) => finding(name, Verdict::Problem, format!("cannot write to {}: {error}", path.display())),
+        Err(error) => {
+            finding(name, CheckStatus::Problem, format!("cannot write to {}: {error}", path.display()))
+        }
         Ok(median) => {
             let text =
                 format!("a write is on disk after {:.1} ms (median of {SYNCS})", median.as_secs_f64() * 1e3);
             match median {
                 slow if slow > SYNC_TOO_SLOW => finding(
                     name,
-                    Verdict::Problem,
+                    CheckStatus::Problem,
                     format!("{text}; a cluster needs less than 225 ms for one entry, with a margin"),
                 ),
                 slow if slow > SYNC_SLOW => finding(
                     name,
-                    Verdict::Warning,
+                    CheckStatus::Warning,
                     format!("{text}; changes and stored messages will be slow"),
                 ),
-                _ => finding(name, Verdict::Good, text),
+                _ => finding(name, CheckStatus::Good, text),
             }
         }
     }
@@ -220,7 +224,7 @@ fn median_sync(directory: &Path) -> io::Result<Duration> {
     Ok(times[SYNCS / 2])
 }
 
-fn certificate(config: &Config) -> Finding {
+fn certificate(config: &Config) -> CheckResult {
     let name = "certificate";
     let own = config.node.data_dir.join("pki");
     let (certificate, key) = match &config.security.tls {
@@ -228,57 +232,57 @@ fn certificate(config: &Config) -> Finding {
         None => (own.join("server.pem"), own.join("server.key")),
     };
     if config.security.tls.is_none() && !certificate.exists() {
-        return finding(name, Verdict::Good, "none yet: the node makes one, signed by a CA of its own");
+        return finding(name, CheckStatus::Good, "none yet: the node makes one, signed by a CA of its own");
     }
     match pki::load(&certificate, &key) {
-        Err(error) => finding(name, Verdict::Problem, error.to_string()),
+        Err(error) => finding(name, CheckStatus::Problem, error.to_string()),
         Ok(identity) => validity(&certificate, &identity),
     }
 }
 
 /// Whether clients that look at dates take the certificates of a file now, and for how long.
-fn validity(file: &Path, identity: &ServerIdentity) -> Finding {
+fn validity(file: &Path, identity: &ServerIdentity) -> CheckResult {
     let (name, now, file) = ("certificate", clock::system_time(), file.display());
     let problem = |certificate| Validity::of(certificate)?.problem(now);
     let key = identity.key();
     let mut problems = key.cert.iter().map(problem);
     if let Some(problem) = problems.next().flatten() {
-        return finding(name, Verdict::Problem, format!("{file} {problem}"));
+        return finding(name, CheckStatus::Problem, format!("{file} {problem}"));
     }
     if let Some(problem) = problems.flatten().next() {
         let text = format!(
             "{file}: a certificate of the authority {problem}; clients that need it refuse the server"
         );
-        return finding(name, Verdict::Warning, text);
+        return finding(name, CheckStatus::Warning, text);
     }
     let left = identity.not_after().duration_since(now).unwrap_or_default();
-    let verdict = if left < CERTIFICATE_SOON { Verdict::Warning } else { Verdict::Good };
+    let verdict = if left < CERTIFICATE_SOON { CheckStatus::Warning } else { CheckStatus::Good };
     finding(name, verdict, format!("{file} is valid for {} more days", left.as_secs() / 86_400))
 }
 
 /// Whether the node is in the cluster that it is told to join.
-async fn membership(config: &Config) -> Option<Finding> {
+async fn membership(config: &Config) -> Option<CheckResult> {
     let name = "cluster";
     if config.cluster.join.is_empty() {
         return None;
     }
     match astray::examine(&config.node.data_dir, &config.cluster.join).await {
         Ok(None) => None,
-        Ok(Some(reason)) => Some(finding(name, Verdict::Problem, reason)),
-        Err(error) => Some(finding(name, Verdict::Problem, error.to_string())),
+        Ok(Some(reason)) => Some(finding(name, CheckStatus::Problem, reason)),
+        Err(error) => Some(finding(name, CheckStatus::Problem, error.to_string())),
     }
 }
 
 /// Whether the names of the other nodes have addresses.
-fn names(config: &Config) -> Vec<Finding> {
+fn names(config: &Config) -> Vec<CheckResult> {
     // The own name usually stands among those to join.
     let addresses: BTreeSet<&String> = config.cluster.join.iter().chain(&config.cluster.advertise).collect();
     let check = |address: &String| match address.to_socket_addrs() {
         Ok(mut found) => match found.next() {
-            Some(first) => finding("name", Verdict::Good, format!("{address} is {}", first.ip())),
-            None => finding("name", Verdict::Problem, format!("{address} has no address")),
+            Some(first) => finding("name", CheckStatus::Good, format!("{address} is {}", first.ip())),
+            None => finding("name", CheckStatus::Problem, format!("{address} has no address")),
         },
-        Err(error) => finding("name", Verdict::Problem, format!("{address}: {error}")),
+        Err(error) => finding("name", CheckStatus::Problem, format!("{address}: {error}")),
     };
     addresses.into_iter().map(check).collect()
 }

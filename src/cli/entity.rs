@@ -4,20 +4,24 @@ use super::arguments::ClientArguments;
 use super::arguments::target::Reference;
 use super::client::Client;
 use super::error::CliError;
-use super::resource::{BROKER, DEVICE, Kind, REGISTRY, id_in};
+use super::resource::{BROKER, DEVICE, REGISTRY, ResourceKind, id_in};
 use crate::domain::id::{GENERATED_ID_CHARACTERS, GENERATED_ID_PREFIX, check};
 
 /// Everybody who can have a session.
-pub const ENTITIES: &[&Kind] = &[&REGISTRY, &DEVICE, &BROKER];
+pub const ENTITIES: &[&ResourceKind] = &[&REGISTRY, &DEVICE, &BROKER];
 
 /// Everybody who has a topic space.
-pub const SPACES: &[&Kind] = &[&REGISTRY, &BROKER];
+pub const SPACES: &[&ResourceKind] = &[&REGISTRY, &BROKER];
 
 /// The id of the one of these kinds that has this id or name. It is asked for when something is wrong, so an old answer will do.
 ///
 /// # Errors
 /// [`CliError::NotFound`] if there is none, [`CliError::Ambiguous`] if there are several.
-pub async fn id_of(client: &mut Client, kinds: &[&'static Kind], text: &str) -> Result<String, CliError> {
+pub async fn id_of(
+    client: &mut Client,
+    kinds: &[&'static ResourceKind],
+    text: &str,
+) -> Result<String, CliError> {
     let stale = client.set_stale(true);
     let known = search(client, kinds, text).await;
     client.set_stale(stale);
@@ -27,7 +31,11 @@ pub async fn id_of(client: &mut Client, kinds: &[&'static Kind], text: &str) -> 
     }
 }
 
-async fn search(client: &mut Client, kinds: &[&'static Kind], text: &str) -> Result<String, CliError> {
+async fn search(
+    client: &mut Client,
+    kinds: &[&'static ResourceKind],
+    text: &str,
+) -> Result<String, CliError> {
     let references: [fn(String) -> Reference; 2] = [Reference::Id, Reference::Name];
     // No name is taken for an id: the same text may be both.
     for reference in references {

@@ -50,7 +50,7 @@ use self::arguments::presence::RefusedArguments;
 use self::arguments::registry::RegistryCommand;
 use self::arguments::server::{DemoArguments, ServeArguments};
 use self::client::Client;
-use self::commands::{Session, backup};
+use self::commands::{CommandContext, backup};
 use self::error::{CliError, Failure};
 use crate::store::Formats;
 
@@ -63,7 +63,7 @@ pub struct Cli {
     pub client: ClientArguments,
     /// What to do.
     #[command(subcommand)]
-    pub command: Command,
+    pub command: CliCommand,
 }
 
 const FIRST_STEPS: &str = "\
@@ -81,7 +81,7 @@ Everything can be tried out at once with: rookery demo";
 /// The commands.
 #[derive(Subcommand, Debug)]
 #[allow(missing_docs, reason = "each line of help stands at the type")]
-pub enum Command {
+pub enum CliCommand {
     Serve(Box<ServeArguments>),
     Demo(DemoArguments),
     /// Look at this machine and its configuration: disk, limits, certificate, names. Takes the flags of `serve`
@@ -200,7 +200,7 @@ const CLIENT_FLAGS: [(&str, &str); 8] = [
 /// # Errors
 /// [`Failure`], which says what to try next as well.
 pub async fn run(cli: &Cli, formats: Formats) -> Result<ExitCode, Failure> {
-    if let Command::Apply(arguments) = &cli.command {
+    if let CliCommand::Apply(arguments) = &cli.command {
         return Ok(session(cli, formats)?.apply(arguments).await?);
     }
     perform(cli, formats).await?;
@@ -209,46 +209,48 @@ pub async fn run(cli: &Cli, formats: Formats) -> Result<ExitCode, Failure> {
 
 async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
     match &cli.command {
-        Command::Serve(_) | Command::Demo(_) | Command::Apply(_) => Ok(()),
-        Command::Export(arguments) => session(cli, formats)?.export_fleet(arguments).await,
-        Command::Doctor(arguments) => doctor::run(arguments, cli.client.format).await,
-        Command::Import(command) => import::run(command, &cli.client),
-        Command::Completion { shell } => output::write(&completion(*shell)),
-        Command::Mqtt(MqttCommand::Publish(arguments)) => mqtt::publish::run(&cli.client, arguments).await,
-        Command::Mqtt(MqttCommand::Subscribe(arguments)) => {
+        CliCommand::Serve(_) | CliCommand::Demo(_) | CliCommand::Apply(_) => Ok(()),
+        CliCommand::Export(arguments) => session(cli, formats)?.export_fleet(arguments).await,
+        CliCommand::Doctor(arguments) => doctor::run(arguments, cli.client.format).await,
+        CliCommand::Import(command) => import::run(command, &cli.client),
+        CliCommand::Completion { shell } => output::write(&completion(*shell)),
+        CliCommand::Mqtt(MqttCommand::Publish(arguments)) => mqtt::publish::run(&cli.client, arguments).await,
+        CliCommand::Mqtt(MqttCommand::Subscribe(arguments)) => {
             mqtt::subscribe::run(&cli.client, arguments).await
         }
-        Command::Registry(command) => session(cli, formats)?.registry(command).await,
-        Command::Device(command) => session(cli, formats)?.device(command).await,
-        Command::Broker(command) => session(cli, formats)?.broker(command).await,
-        Command::Message(command) => session(cli, formats)?.message(command).await,
-        Command::Operation(command) => session(cli, formats)?.operation(command).await,
-        Command::Token(command) => session(cli, formats)?.token(command).await,
-        Command::Audit(arguments) => session(cli, formats)?.audit(arguments).await,
-        Command::Cluster(ClusterCommand::Recover(arguments)) => recover::run(arguments),
-        Command::Backup(BackupCommand::Create(arguments)) => {
+        CliCommand::Registry(command) => session(cli, formats)?.registry(command).await,
+        CliCommand::Device(command) => session(cli, formats)?.device(command).await,
+        CliCommand::Broker(command) => session(cli, formats)?.broker(command).await,
+        CliCommand::Message(command) => session(cli, formats)?.message(command).await,
+        CliCommand::Operation(command) => session(cli, formats)?.operation(command).await,
+        CliCommand::Token(command) => session(cli, formats)?.token(command).await,
+        CliCommand::Audit(arguments) => session(cli, formats)?.audit(arguments).await,
+        CliCommand::Cluster(ClusterCommand::Recover(arguments)) => recover::run(arguments),
+        CliCommand::Backup(BackupCommand::Create(arguments)) => {
             session(cli, formats)?.create_backup(arguments).await
         }
-        Command::Backup(BackupCommand::Verify(arguments)) => {
+        CliCommand::Backup(BackupCommand::Verify(arguments)) => {
             backup::verify(arguments, formats, cli.client.format)
         }
-        Command::Backup(BackupCommand::Restore(arguments)) => backup::restore(arguments, formats),
-        Command::Cluster(command) => session(cli, formats)?.cluster(command).await,
-        Command::Node(NodeCommand::Rejoin(confirmed)) => {
+        CliCommand::Backup(BackupCommand::Restore(arguments)) => backup::restore(arguments, formats),
+        CliCommand::Cluster(command) => session(cli, formats)?.cluster(command).await,
+        CliCommand::Node(NodeCommand::Rejoin(confirmed)) => {
             recover::rejoin(cli.client.data_dir.as_deref(), *confirmed)
         }
-        Command::Node(command) => session(cli, formats)?.node(command, cli.client.data_dir.as_deref()).await,
-        Command::Status => session(cli, formats)?.status().await,
-        Command::Top(arguments) => session(cli, formats)?.top(arguments).await,
-        Command::Refused(arguments) => session(cli, formats)?.refused(arguments).await,
-        Command::Session(command) => session(cli, formats)?.session(command).await,
-        Command::Space(command) => session(cli, formats)?.space(command).await,
+        CliCommand::Node(command) => {
+            session(cli, formats)?.node(command, cli.client.data_dir.as_deref()).await
+        }
+        CliCommand::Status => session(cli, formats)?.status().await,
+        CliCommand::Top(arguments) => session(cli, formats)?.top(arguments).await,
+        CliCommand::Refused(arguments) => session(cli, formats)?.refused(arguments).await,
+        CliCommand::Session(command) => session(cli, formats)?.session(command).await,
+        CliCommand::Space(command) => session(cli, formats)?.space(command).await,
     }
 }
 
-fn session(cli: &Cli, formats: Formats) -> Result<Session, CliError> {
+fn session(cli: &Cli, formats: Formats) -> Result<CommandContext, CliError> {
     let (arguments, format) = (cli.client.clone(), cli.client.format);
-    Ok(Session { client: Client::new(&arguments)?, arguments, format, formats })
+    Ok(CommandContext { client: Client::new(&arguments)?, arguments, format, formats })
 }
 
 #[cfg(test)]

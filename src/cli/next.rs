@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use super::arguments::ClientArguments;
 use super::output::remark;
 use super::output::value::Value;
-use super::resource::{BROKER, DEVICE, Kind};
-use super::secret::NewPassword;
+use super::resource::{BROKER, DEVICE, ResourceKind};
+use super::secret::RequestPassword;
 use crate::input::host::hosts;
 
 /// Where the listeners are unless somebody says otherwise.
@@ -58,9 +58,9 @@ fn reachable(mut address: SocketAddr) -> String {
 /// After a registry, device or broker was created: how it speaks, and for a registry its first device.
 pub fn after_create(
     arguments: &ClientArguments,
-    kind: &Kind,
+    kind: &ResourceKind,
     created: &Value,
-    password: Option<&NewPassword>,
+    password: Option<&RequestPassword>,
 ) {
     let (id, name) = (created.text("id"), created.text("name"));
     let rookery = format!("rookery{}", settings(arguments));

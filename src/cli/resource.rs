@@ -10,7 +10,7 @@ use super::output::value::{Spelling, Value};
 
 /// What the API calls the parts of one kind of resource.
 #[derive(Debug)]
-pub struct Kind {
+pub struct ResourceKind {
     /// The word for one.
     pub word: &'static str,
     /// Its service.
@@ -24,7 +24,7 @@ pub struct Kind {
 }
 
 /// Registries.
-pub static REGISTRY: Kind = Kind {
+pub static REGISTRY: ResourceKind = ResourceKind {
     word: "registry",
     service: "yandex.cloud.iot.devices.v1.RegistryService",
     id_field: "registry_id",
@@ -33,7 +33,7 @@ pub static REGISTRY: Kind = Kind {
 };
 
 /// Devices.
-pub static DEVICE: Kind = Kind {
+pub static DEVICE: ResourceKind = ResourceKind {
     word: "device",
     service: "yandex.cloud.iot.devices.v1.DeviceService",
     id_field: "device_id",
@@ -42,7 +42,7 @@ pub static DEVICE: Kind = Kind {
 };
 
 /// Brokers.
-pub static BROKER: Kind = Kind {
+pub static BROKER: ResourceKind = ResourceKind {
     word: "broker",
     service: "yandex.cloud.iot.broker.v1.BrokerService",
     id_field: "broker_id",
@@ -50,7 +50,7 @@ pub static BROKER: Kind = Kind {
     page_size_max: 1000,
 };
 
-impl Kind {
+impl ResourceKind {
     /// A request with the id of one resource and nothing else.
     pub fn by_id(&self, id: &str) -> Json {
         json!({ self.id_field: id })
@@ -185,7 +185,7 @@ pub struct Pages {
 
 impl Pages {
     /// The pages of a method whose answers have their entries in `field`.
-    pub fn new(kind: &Kind, method: &'static str, field: &'static str, request: Json) -> Self {
+    pub fn new(kind: &ResourceKind, method: &'static str, field: &'static str, request: Json) -> Self {
         Self::of_service(kind.service, method, field, request)
     }
 

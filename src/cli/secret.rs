@@ -11,7 +11,7 @@ use crate::input::text;
 use crate::verify::generate;
 
 /// A password for a request.
-pub struct NewPassword {
+pub struct RequestPassword {
     /// The password.
     pub text: Zeroizing<String>,
     /// Whether it was made here and the user has to be told.
@@ -19,15 +19,15 @@ pub struct NewPassword {
 }
 
 /// The password of a source, or `None` when the source names none.
-pub fn obtain(source: &PasswordSource) -> Result<Option<NewPassword>, CliError> {
+pub fn obtain(source: &PasswordSource) -> Result<Option<RequestPassword>, CliError> {
     if let Some(text) = &source.password {
-        return Ok(Some(NewPassword { text: Zeroizing::new(text.clone()), generated: false }));
+        return Ok(Some(RequestPassword { text: Zeroizing::new(text.clone()), generated: false }));
     }
     if source.generate_password {
-        return Ok(Some(NewPassword { text: generate::password(), generated: true }));
+        return Ok(Some(RequestPassword { text: generate::password(), generated: true }));
     }
     match source.read_password {
-        true => Ok(Some(NewPassword { text: read("Password: ", true)?, generated: false })),
+        true => Ok(Some(RequestPassword { text: read("Password: ", true)?, generated: false })),
         false => Ok(None),
     }
 }

@@ -6,7 +6,7 @@ use ipnet::IpNet;
 
 use super::Listen;
 use super::settings::{RawListen, Texts};
-use super::validate::Found;
+use super::validate::ProblemList;
 
 /// Where nodes reach each other by default. Nobody else does: a node that is given no address runs alone.
 const PEER_DEFAULT: &str = "127.0.0.1:8550";
@@ -17,7 +17,7 @@ const ADDRESSES_MAX: usize = 64;
 /// Ports that browsers leave out of an origin, by scheme.
 const DEFAULT_PORTS: [(&str, &str); 2] = [("https://", ":443"), ("http://", ":80")];
 
-impl Found {
+impl ProblemList {
     pub(super) fn listen(&mut self, raw: &RawListen) -> Listen {
         let listen = Listen {
             mqtts: self.addresses("listen.mqtts", &raw.mqtts),

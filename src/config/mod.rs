@@ -49,7 +49,7 @@ impl std::error::Error for Problems {}
 #[derive(Debug, Clone)]
 pub struct Config {
     /// The node itself.
-    pub node: Node,
+    pub node: NodeConfig,
     /// Where it listens.
     pub listen: Listen,
     /// Its certificate and the administrator's token.
@@ -68,7 +68,7 @@ pub struct Config {
 
 /// The node itself.
 #[derive(Debug, Clone)]
-pub struct Node {
+pub struct NodeConfig {
     /// Its name: `[a-zA-Z0-9._-]`, 1 to 63 characters. `None`: that of the machine, for a new node; others keep theirs.
     pub name: Option<String>,
     /// Where its data is. Default: `./rookery-data`.

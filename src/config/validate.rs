@@ -7,7 +7,7 @@ use std::time::Duration;
 use tracing_subscriber::EnvFilter;
 
 use super::settings::{Limits, Raw, RawCluster, RawQuotas};
-use super::{Cluster, Config, Log, LogFormat, NODE_NAME_BYTES_MAX, Node, Problem, Problems, Security};
+use super::{Cluster, Config, Log, LogFormat, NODE_NAME_BYTES_MAX, NodeConfig, Problem, Problems, Security};
 use crate::domain::quota::CatalogLimits;
 use crate::input::file::expand;
 use crate::input::host::hosts;
@@ -15,9 +15,9 @@ use crate::input::log_filter::{Understood, understand};
 
 /// Turns the tree as read into the typed one, or reports everything that is wrong with it.
 pub fn validate(raw: &Raw) -> Result<Config, Problems> {
-    let mut found = Found { problems: raw.check(), notes: Vec::new() };
+    let mut found = ProblemList { problems: raw.check(), notes: Vec::new() };
     let mut config = Config {
-        node: Node {
+        node: NodeConfig {
             name: raw.node.name.as_deref().map(|name| found.node_name(name)),
             data_dir: found.path("node.data_dir", &raw.node.data_dir),
             connection_threads: connection_threads(raw.node.connection_threads),
@@ -47,12 +47,12 @@ fn connection_threads(configured: u16) -> u16 {
     u16::try_from(cores).unwrap_or(u16::MAX).saturating_sub(1).max(1)
 }
 
-pub(super) struct Found {
+pub(super) struct ProblemList {
     problems: Vec<Problem>,
     notes: Vec<String>,
 }
 
-impl Found {
+impl ProblemList {
     pub(super) fn add(&mut self, key: &str, value: impl std::fmt::Display, rule: impl Into<String>) {
         self.problems.push(Problem { key: key.into(), value: value.to_string(), rule: rule.into() });
     }

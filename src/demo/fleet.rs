@@ -16,7 +16,7 @@ const REGISTRIES: &str = "yandex.cloud.iot.devices.v1.RegistryService";
 const DEVICES: &str = "yandex.cloud.iot.devices.v1.DeviceService";
 
 /// Ids and credentials of the demo.
-pub struct Fleet {
+pub struct DemoFleet {
     /// The registry's id, its login.
     pub registry: String,
     /// Its password.
@@ -47,7 +47,7 @@ pub fn self_signed(directory: &Path, name: &str) -> Result<(PathBuf, PathBuf, St
     Ok((certificate, key, made.cert.pem()))
 }
 
-impl Fleet {
+impl DemoFleet {
     /// Creates everything through the API.
     pub async fn create(client: &ClientArguments, data_dir: &Path) -> Result<Self, DemoError> {
         let mut client = Client::new(client)?;

@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::DemoError;
-use super::fleet::{Fleet, self_signed};
+use super::fleet::{DemoFleet, self_signed};
 use super::story::{certificate, login, open, publish};
 use crate::cli::arguments::ClientArguments;
 use crate::cli::arguments::mqtt::MqttConnection;
@@ -36,7 +36,7 @@ const PERIOD: Duration = Duration::from_secs(3);
 const ARRIVAL: Duration = Duration::from_millis(200);
 
 /// Adds the devices and lets them live until this is dropped.
-pub async fn go_on(client: &ClientArguments, mqtts: SocketAddr, fleet: &Fleet) -> Result<(), DemoError> {
+pub async fn go_on(client: &ClientArguments, mqtts: SocketAddr, fleet: &DemoFleet) -> Result<(), DemoError> {
     let mut api = Client::new(client)?;
     let mut sensors = Vec::new();
     for (number, (name, area, measures, value)) in SENSORS.into_iter().enumerate() {
@@ -57,7 +57,7 @@ pub async fn go_on(client: &ClientArguments, mqtts: SocketAddr, fleet: &Fleet) -
 /// Registers a device with a password; returns how it logs in.
 async fn add(
     api: &mut Client,
-    fleet: &Fleet,
+    fleet: &DemoFleet,
     mqtts: SocketAddr,
     name: &str,
     area: &str,
@@ -93,7 +93,7 @@ async fn measure(
 async fn offline(
     client: &ClientArguments,
     api: &mut Client,
-    fleet: &Fleet,
+    fleet: &DemoFleet,
     mqtts: SocketAddr,
 ) -> Result<(), DemoError> {
     add(api, fleet, mqtts, "weather-station", "roof").await?;

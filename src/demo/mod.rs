@@ -19,7 +19,7 @@ use crate::cli::arguments::{ClientArguments, Format};
 use crate::cli::error::CliError;
 use crate::cli::next;
 use crate::config::{Config, Flags, Problems, Sources, load};
-use fleet::Fleet;
+use fleet::DemoFleet;
 
 /// Why the demo failed.
 #[derive(Debug, thiserror::Error)]
@@ -98,7 +98,7 @@ async fn perform(arguments: &DemoArguments, config: &Config, node: &RunningNode)
     let (mqtts, api) = (address("mqtts"), address("api"));
     let client = client_arguments(config, api);
     say(&format!("  MQTT over TLS at {mqtts}, API at {api}"))?;
-    let fleet = Fleet::create(&client, &config.node.data_dir).await?;
+    let fleet = DemoFleet::create(&client, &config.node.data_dir).await?;
     fleet.introduce()?;
     story::tell(&client, mqtts, &fleet).await?;
     if arguments.once {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use super::fleet::Fleet;
+use super::fleet::DemoFleet;
 use super::{DemoError, say};
 use crate::cli::arguments::ClientArguments;
 use crate::cli::arguments::mqtt::MqttConnection;
@@ -19,7 +19,7 @@ use crate::mqtt::qos::{PacketIdentifier, QoS};
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Telemetry goes up, a command comes down, both with QoS 1.
-pub async fn tell(client: &ClientArguments, mqtts: SocketAddr, fleet: &Fleet) -> Result<(), DemoError> {
+pub async fn tell(client: &ClientArguments, mqtts: SocketAddr, fleet: &DemoFleet) -> Result<(), DemoError> {
     let mut back_end = open(client, &login(mqtts, &fleet.registry, &fleet.registry_password)).await?;
     let certificate = certificate(mqtts, &fleet.thermometer_certificate, &fleet.thermometer_key);
     let mut thermometer = open(client, &certificate).await?;

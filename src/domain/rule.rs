@@ -202,7 +202,7 @@ pub enum RuleError {
 
 /// A mistake in a list of rules, and where it is: `rules[2].publish[0]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Mistake {
+pub struct RuleMistake {
     /// The place.
     pub place: String,
     /// What is wrong there.
@@ -210,12 +210,15 @@ pub struct Mistake {
 }
 
 /// All mistakes of form in the rules of one registry; none if they may be stored.
-pub fn check_rules(rules: &[Rule]) -> Vec<Mistake> {
+pub fn check_rules(rules: &[Rule]) -> Vec<RuleMistake> {
     let mut mistakes = Vec::new();
-    let mut add = |place: String, error| mistakes.push(Mistake { place, error });
+    let mut add = |place: String, error| mistakes.push(RuleMistake { place, error });
     if rules.len() > RULES_MAX {
         // What is wrong with thousands of them is nobody's first question.
-        return vec![Mistake { place: "rules".to_owned(), error: RuleError::TooMany { rules: rules.len() } }];
+        return vec![RuleMistake {
+            place: "rules".to_owned(),
+            error: RuleError::TooMany { rules: rules.len() },
+        }];
     }
     let general = rules.iter().filter(|rule| rule.asked_for() == (None, None)).count();
     if general > GENERAL_RULES_MAX {

@@ -30,7 +30,7 @@ pub enum Role {
 
 /// What a call does, as far as roles tell it apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Action {
+pub enum ApiAction {
     /// Reads what registries, devices and brokers are.
     Inspect,
     /// Reads anything but messages.
@@ -47,19 +47,19 @@ pub enum Action {
 
 impl Role {
     /// Whether it allows an action.
-    pub const fn allows(self, action: Action) -> bool {
+    pub const fn allows(self, action: ApiAction) -> bool {
         match self {
-            Self::Auditor => matches!(action, Action::Inspect),
-            Self::Viewer => matches!(action, Action::Inspect | Action::Read),
-            Self::DeviceWriter => matches!(action, Action::PublishAsDevice),
-            Self::RegistryWriter => matches!(action, Action::PublishAsRegistry),
-            Self::Editor => !matches!(action, Action::Administer),
+            Self::Auditor => matches!(action, ApiAction::Inspect),
+            Self::Viewer => matches!(action, ApiAction::Inspect | ApiAction::Read),
+            Self::DeviceWriter => matches!(action, ApiAction::PublishAsDevice),
+            Self::RegistryWriter => matches!(action, ApiAction::PublishAsRegistry),
+            Self::Editor => !matches!(action, ApiAction::Administer),
             Self::Administrator => true,
         }
     }
 }
 
-impl Action {
+impl ApiAction {
     /// The role that allows it and the least beside it.
     pub const fn role(self) -> Role {
         match self {
@@ -126,12 +126,12 @@ pub struct ApiToken {
 
 impl ApiToken {
     /// Whether it allows an action in all folders, and on what is in none.
-    pub fn allows(&self, action: Action) -> bool {
+    pub fn allows(&self, action: ApiAction) -> bool {
         self.role.is_some_and(|role| role.allows(action))
     }
 
     /// Whether it allows an action in a folder.
-    pub fn allows_in(&self, folder: &FolderId, action: Action) -> bool {
+    pub fn allows_in(&self, folder: &FolderId, action: ApiAction) -> bool {
         self.allows(action) || self.roles_in(folder).any(|role| role.allows(action))
     }
 
@@ -182,13 +182,13 @@ impl fmt::Debug for ApiToken {
 mod tests {
     use super::*;
 
-    const ACTIONS: [Action; 6] = [
-        Action::Inspect,
-        Action::Read,
-        Action::PublishAsDevice,
-        Action::PublishAsRegistry,
-        Action::Change,
-        Action::Administer,
+    const ACTIONS: [ApiAction; 6] = [
+        ApiAction::Inspect,
+        ApiAction::Read,
+        ApiAction::PublishAsDevice,
+        ApiAction::PublishAsRegistry,
+        ApiAction::Change,
+        ApiAction::Administer,
     ];
 
     fn token(role: Option<Role>, grants: &[(&str, Role)]) -> ApiToken {
@@ -212,7 +212,7 @@ mod tests {
             assert!(!ACTIONS[number + 1..].iter().any(|more| action.role().allows(*more)), "{action:?}");
             assert!(Role::Administrator.allows(action), "{action:?}");
         }
-        assert!(!Role::DeviceWriter.allows(Action::Inspect), "who publishes reads nothing");
+        assert!(!Role::DeviceWriter.allows(ApiAction::Inspect), "who publishes reads nothing");
     }
 
     #[test]
@@ -221,14 +221,15 @@ mod tests {
         let contractor = token(None, &[("a", Role::DeviceWriter), ("a", Role::Viewer)]);
         assert!(!ACTIONS.iter().any(|action| contractor.allows(*action)));
         assert!(
-            contractor.allows_in(&own, Action::Read) && contractor.allows_in(&own, Action::PublishAsDevice)
+            contractor.allows_in(&own, ApiAction::Read)
+                && contractor.allows_in(&own, ApiAction::PublishAsDevice)
         );
-        assert!(!contractor.allows_in(&own, Action::Change));
+        assert!(!contractor.allows_in(&own, ApiAction::Change));
         assert!(!ACTIONS.iter().any(|action| contractor.allows_in(&other, *action)));
         assert!(contractor.reaches(&own) && !contractor.reaches(&other));
         let both = token(Some(Role::Viewer), &[("a", Role::Editor)]);
-        assert!(both.allows_in(&own, Action::Change) && !both.allows_in(&other, Action::Change));
-        assert!(both.allows_in(&other, Action::Read) && both.reaches(&other));
+        assert!(both.allows_in(&own, ApiAction::Change) && !both.allows_in(&other, ApiAction::Change));
+        assert!(both.allows_in(&other, ApiAction::Read) && both.reaches(&other));
         assert_eq!(both.roles(), "viewer, editor in a");
     }
 }

@@ -28,7 +28,7 @@ pub enum Offer {
 }
 
 /// A message in a window.
-pub trait Delivery {
+pub trait WindowMessage {
     /// Whether it is sent with QoS 2, so that the client answers with PUBREC and PUBCOMP instead of PUBACK.
     fn is_exactly_once(&self) -> bool;
 }
@@ -86,7 +86,7 @@ impl<F> Default for Window<F> {
 /// The largest packet identifier (MQTT-2.3.1-1: never zero).
 const PACKET_IDENTIFIER_MAX: u16 = u16::MAX;
 
-impl<F: Delivery> Window<F> {
+impl<F: WindowMessage> Window<F> {
     /// Bytes of all messages in flight and waiting.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     /// Capital letters are sent with QoS 2.
-    impl Delivery for char {
+    impl WindowMessage for char {
         fn is_exactly_once(&self) -> bool {
             self.is_uppercase()
         }

@@ -57,10 +57,10 @@ pub enum KeyFileError {
 /// [`KeyFileError`] that names the form, unless it is PEM or a certificate in DER form.
 pub fn certificates(content: &[u8]) -> Result<Zeroizing<String>, KeyFileError> {
     match form(content) {
-        Some(Form::Certificate) => Ok(Zeroizing::new(pem::encode(pem::CERTIFICATE, content))),
-        Some(Form::PrivateKey(_) | Form::EncryptedKey) => Err(KeyFileError::KeyOnly),
-        Some(Form::Pkcs12) => Err(KeyFileError::Pkcs12),
-        Some(Form::Pkcs7) => Err(KeyFileError::Pkcs7),
+        Some(BinaryFormat::Certificate) => Ok(Zeroizing::new(pem::encode(pem::CERTIFICATE, content))),
+        Some(BinaryFormat::PrivateKey(_) | BinaryFormat::EncryptedKey) => Err(KeyFileError::KeyOnly),
+        Some(BinaryFormat::Pkcs12) => Err(KeyFileError::Pkcs12),
+        Some(BinaryFormat::Pkcs7) => Err(KeyFileError::Pkcs7),
         None => lines(content),
     }
 }
@@ -84,11 +84,11 @@ pub fn chain(content: &[u8]) -> Result<String, KeyFileError> {
 /// [`KeyFileError`] that names what the file is instead.
 pub fn private_key(content: &[u8]) -> Result<Zeroizing<String>, KeyFileError> {
     match form(content) {
-        Some(Form::PrivateKey(label)) => return Ok(Zeroizing::new(pem::encode(label, content))),
-        Some(Form::EncryptedKey) => return Err(KeyFileError::EncryptedKey),
-        Some(Form::Certificate) => return Err(KeyFileError::NoKey { has_certificate: true }),
-        Some(Form::Pkcs12) => return Err(KeyFileError::Pkcs12),
-        Some(Form::Pkcs7) => return Err(KeyFileError::Pkcs7),
+        Some(BinaryFormat::PrivateKey(label)) => return Ok(Zeroizing::new(pem::encode(label, content))),
+        Some(BinaryFormat::EncryptedKey) => return Err(KeyFileError::EncryptedKey),
+        Some(BinaryFormat::Certificate) => return Err(KeyFileError::NoKey { has_certificate: true }),
+        Some(BinaryFormat::Pkcs12) => return Err(KeyFileError::Pkcs12),
+        Some(BinaryFormat::Pkcs7) => return Err(KeyFileError::Pkcs7),
         None => {}
     }
     let text = lines(content)?;
@@ -122,7 +122,7 @@ fn lines(content: &[u8]) -> Result<Zeroizing<String>, KeyFileError> {
 }
 
 /// What a binary file is.
-enum Form {
+enum BinaryFormat {
     Certificate,
     /// With the label of its PEM form.
     PrivateKey(&'static str),
@@ -131,7 +131,7 @@ enum Form {
     Pkcs7,
 }
 
-fn form(content: &[u8]) -> Option<Form> {
+fn form(content: &[u8]) -> Option<BinaryFormat> {
     /// Version 3 and a sequence: so every PKCS#12 file begins, behind its length in one of several forms.
     const PKCS12: &[u8] = &[2, 1, 3, 0x30];
     const SEQUENCE: u8 = 0x30;
@@ -141,18 +141,18 @@ fn form(content: &[u8]) -> Option<Form> {
     }
     let start = &content[..content.len().min(10)];
     if start.windows(PKCS12.len()).any(|window| window == PKCS12) {
-        return Some(Form::Pkcs12);
+        return Some(BinaryFormat::Pkcs12);
     }
     let (_, inside, _) = pem::element(content)?;
     let (first, _, rest) = pem::element(inside)?;
     let (second, _, rest) = pem::element(rest)?;
     match (first, second) {
-        (Tag::Sequence, Tag::Sequence) if !rest.is_empty() => Some(Form::Certificate),
-        (Tag::Sequence, Tag::OctetString) => Some(Form::EncryptedKey),
-        (Tag::Integer, Tag::Sequence) => Some(Form::PrivateKey("PRIVATE KEY")),
-        (Tag::Integer, Tag::Integer) => Some(Form::PrivateKey("RSA PRIVATE KEY")),
-        (Tag::Integer, Tag::OctetString) => Some(Form::PrivateKey("EC PRIVATE KEY")),
-        (Tag::Oid, _) => Some(Form::Pkcs7),
+        (Tag::Sequence, Tag::Sequence) if !rest.is_empty() => Some(BinaryFormat::Certificate),
+        (Tag::Sequence, Tag::OctetString) => Some(BinaryFormat::EncryptedKey),
+        (Tag::Integer, Tag::Sequence) => Some(BinaryFormat::PrivateKey("PRIVATE KEY")),
+        (Tag::Integer, Tag::Integer) => Some(BinaryFormat::PrivateKey("RSA PRIVATE KEY")),
+        (Tag::Integer, Tag::OctetString) => Some(BinaryFormat::PrivateKey("EC PRIVATE KEY")),
+        (Tag::Oid, _) => Some(BinaryFormat::Pkcs7),
         _ => None,
     }
 }

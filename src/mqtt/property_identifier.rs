@@ -6,9 +6,9 @@ use crate::mqtt::packet_type::PacketType;
 
 /// A packet that has properties, or the will, which has its own.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Place(u8);
+pub struct PropertyOwner(u8);
 
-impl Place {
+impl PropertyOwner {
     /// The will of a CONNECT.
     pub const WILL: Self = Self(0);
 
@@ -27,33 +27,33 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for PropertyOwner {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(PacketType::from_bits(self.0).map_or("a will", PacketType::name))
     }
 }
 
-impl fmt::Debug for Place {
+impl fmt::Debug for PropertyOwner {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, formatter)
     }
 }
 
-const WILL: u16 = Place::WILL.bit();
-const CONNECT: u16 = Place::packet(PacketType::Connect).bit();
-const CONNACK: u16 = Place::packet(PacketType::Connack).bit();
-const PUBLISH: u16 = Place::packet(PacketType::Publish).bit();
-const SUBSCRIBE: u16 = Place::packet(PacketType::Subscribe).bit();
-const DISCONNECT: u16 = Place::packet(PacketType::Disconnect).bit();
-const AUTH: u16 = Place::packet(PacketType::Auth).bit();
+const WILL: u16 = PropertyOwner::WILL.bit();
+const CONNECT: u16 = PropertyOwner::packet(PacketType::Connect).bit();
+const CONNACK: u16 = PropertyOwner::packet(PacketType::Connack).bit();
+const PUBLISH: u16 = PropertyOwner::packet(PacketType::Publish).bit();
+const SUBSCRIBE: u16 = PropertyOwner::packet(PacketType::Subscribe).bit();
+const DISCONNECT: u16 = PropertyOwner::packet(PacketType::Disconnect).bit();
+const AUTH: u16 = PropertyOwner::packet(PacketType::Auth).bit();
 /// Every packet that answers another one.
 const ANSWERS: u16 = CONNACK
-    | Place::packet(PacketType::Puback).bit()
-    | Place::packet(PacketType::Pubrec).bit()
-    | Place::packet(PacketType::Pubrel).bit()
-    | Place::packet(PacketType::Pubcomp).bit()
-    | Place::packet(PacketType::Suback).bit()
-    | Place::packet(PacketType::Unsuback).bit();
+    | PropertyOwner::packet(PacketType::Puback).bit()
+    | PropertyOwner::packet(PacketType::Pubrec).bit()
+    | PropertyOwner::packet(PacketType::Pubrel).bit()
+    | PropertyOwner::packet(PacketType::Pubcomp).bit()
+    | PropertyOwner::packet(PacketType::Suback).bit()
+    | PropertyOwner::packet(PacketType::Unsuback).bit();
 const EVERYWHERE: u16 = WILL
     | CONNECT
     | PUBLISH
@@ -61,11 +61,11 @@ const EVERYWHERE: u16 = WILL
     | ANSWERS
     | DISCONNECT
     | AUTH
-    | Place::packet(PacketType::Unsubscribe).bit();
+    | PropertyOwner::packet(PacketType::Unsubscribe).bit();
 
 /// What the value of a property is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::mqtt) enum Kind {
+pub(in crate::mqtt) enum PropertyType {
     /// One byte.
     Byte,
     /// A two-byte integer.
@@ -109,9 +109,9 @@ macro_rules! identifiers {
                 }
             }
 
-            pub(in crate::mqtt) const fn kind(self) -> Kind {
+            pub(in crate::mqtt) const fn kind(self) -> PropertyType {
                 match self {
-                    $(Self::$name => Kind::$kind,)*
+                    $(Self::$name => PropertyType::$kind,)*
                 }
             }
 
@@ -156,16 +156,16 @@ identifiers! {
 
 impl PropertyIdentifier {
     /// Whether the property may stand in `place`.
-    pub const fn is_allowed_in(self, place: Place) -> bool {
+    pub const fn is_allowed_in(self, place: PropertyOwner) -> bool {
         self.places() & place.bit() != 0
     }
 
     /// Whether the property may stand there more than once. A PUBLISH has one Subscription Identifier for each subscription
     /// that it matches.
-    pub(in crate::mqtt) fn may_repeat_in(self, place: Place) -> bool {
+    pub(in crate::mqtt) fn may_repeat_in(self, place: PropertyOwner) -> bool {
         match self {
             Self::UserProperty => true,
-            Self::SubscriptionIdentifier => place == Place::packet(PacketType::Publish),
+            Self::SubscriptionIdentifier => place == PropertyOwner::packet(PacketType::Publish),
             _ => false,
         }
     }
@@ -173,7 +173,7 @@ impl PropertyIdentifier {
     /// Whether the property may have this number as its value.
     pub(in crate::mqtt) const fn takes(self, value: u32) -> bool {
         match self.kind() {
-            Kind::Byte => value <= 1,
+            PropertyType::Byte => value <= 1,
             _ => {
                 value != 0
                     || !matches!(

@@ -6,7 +6,7 @@
 use thiserror::Error;
 
 use crate::mqtt::packet_type::PacketType;
-use crate::mqtt::property_identifier::{Place, PropertyIdentifier};
+use crate::mqtt::property_identifier::{PropertyIdentifier, PropertyOwner};
 use crate::mqtt::reason::Reason;
 use crate::mqtt::topic::TopicNameError;
 
@@ -188,7 +188,7 @@ pub enum Violation {
         /// The property.
         property: PropertyIdentifier,
         /// Where it stood.
-        place: Place,
+        place: PropertyOwner,
     },
     /// MQTT 5, 2.2.2.2: of all properties only User Property may be repeated.
     #[error("{property} occurs twice")]

@@ -25,9 +25,9 @@ const PANIC_PATIENCE: Duration = Duration::from_millis(100);
 type Reload = Box<dyn Fn(EnvFilter) -> bool + Send + Sync>;
 
 /// The log of this process, once it was started.
-static LOG: OnceLock<Log> = OnceLock::new();
+static LOG: OnceLock<InstalledLog> = OnceLock::new();
 
-struct Log {
+struct InstalledLog {
     filter: Mutex<String>,
     reload: Reload,
     lines: Output,
@@ -106,7 +106,7 @@ pub fn start(json: bool, filter: &str, has_collector: bool) -> Result<UntilTheEn
     let started =
         started.is_ok().then(|| -> Reload { Box::new(move |filter| handle.reload(filter).is_ok()) });
     if let Some(reload) = started {
-        LOG.get_or_init(|| Log { filter: Mutex::new(filter.to_owned()), reload, lines: output });
+        LOG.get_or_init(|| InstalledLog { filter: Mutex::new(filter.to_owned()), reload, lines: output });
         // The library's own would wait for whoever reads standard error.
         std::panic::set_hook(Box::new(log_panic));
     }

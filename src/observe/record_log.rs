@@ -49,7 +49,7 @@ impl<R> Default for RecordLog<R> {
 /// A log that is kept.
 #[derive(Debug, Clone)]
 struct Kept<R> {
-    sender: SyncSender<Entry<R>>,
+    sender: SyncSender<WriterInput<R>>,
     writer: Thread,
     directory: Arc<Path>,
     /// Asks the writer to open its file anew.
@@ -58,7 +58,7 @@ struct Kept<R> {
 
 /// What the writer is handed.
 #[derive(Debug)]
-enum Entry<R> {
+enum WriterInput<R> {
     Record(R),
     /// Everything before is to be readable; an answer says that it is.
     Flush(SyncSender<()>),
@@ -75,7 +75,7 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
         let lost = Arc::new(AtomicU64::new(0));
         let (sender, receiver) = sync_channel(WAITING_MAX);
         let reopens = Arc::new(AtomicBool::new(false));
-        let writer = Writer {
+        let writer = RecordWriter {
             name,
             directory: directory.to_owned(),
             lost: Arc::clone(&lost),
@@ -91,7 +91,7 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
     /// Hands a record to the writer.
     pub fn write(&self, record: R) {
         let Some(kept) = &self.kept else { return };
-        if kept.sender.try_send(Entry::Record(record)).is_err() {
+        if kept.sender.try_send(WriterInput::Record(record)).is_err() {
             self.lost.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -100,7 +100,7 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
     pub fn flush(&self) {
         let Some(kept) = &self.kept else { return };
         let (done, is_done) = sync_channel(1);
-        if kept.sender.try_send(Entry::Flush(done)).is_ok() {
+        if kept.sender.try_send(WriterInput::Flush(done)).is_ok() {
             kept.writer.unpark();
             // Late or never, there is nothing more to be done.
             let _ = is_done.recv_timeout(FLUSH_MAX);
@@ -114,7 +114,7 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
         kept.reopens.store(true, Ordering::Relaxed);
         // Wakes the writer. While its queue is full it is awake.
         let (done, _) = sync_channel(1);
-        let _ = kept.sender.try_send(Entry::Flush(done));
+        let _ = kept.sender.try_send(WriterInput::Flush(done));
     }
 
     /// Records that were not written, since the start.
@@ -169,7 +169,7 @@ fn files(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     Ok(files)
 }
 
-struct Writer {
+struct RecordWriter {
     /// Of the log, for people.
     name: &'static str,
     directory: PathBuf,
@@ -181,9 +181,9 @@ struct Writer {
     unwritten: u64,
 }
 
-impl Writer {
+impl RecordWriter {
     /// Writes until the last sender is gone.
-    fn run<R: Serialize>(mut self, entries: &Receiver<Entry<R>>) {
+    fn run<R: Serialize>(mut self, entries: &Receiver<WriterInput<R>>) {
         let mut fails = false;
         while let Ok(first) = entries.recv() {
             let mut gathered = vec![first];
@@ -203,10 +203,10 @@ impl Writer {
         }
     }
 
-    fn take<R: Serialize>(&mut self, entry: Entry<R>) -> io::Result<()> {
+    fn take<R: Serialize>(&mut self, entry: WriterInput<R>) -> io::Result<()> {
         match entry {
-            Entry::Record(record) => self.write(&record),
-            Entry::Flush(done) => {
+            WriterInput::Record(record) => self.write(&record),
+            WriterInput::Flush(done) => {
                 let flushed = self.flush();
                 // Whoever asked may have stopped waiting.
                 let _ = done.try_send(());

@@ -22,20 +22,20 @@ const PERIOD: Duration = Duration::from_secs(60);
 const LINES_MAX: usize = 100;
 
 /// What was logged in the current period, by what makes a refusal one of its own.
-pub struct Told<Line> {
+pub struct LogThrottle<Line> {
     since: Option<Instant>,
     lines: HashSet<Line>,
     /// Refusals that were not logged since the last line.
     left_out: u64,
 }
 
-impl<Line> Default for Told<Line> {
+impl<Line> Default for LogThrottle<Line> {
     fn default() -> Self {
         Self { since: None, lines: HashSet::new(), left_out: 0 }
     }
 }
 
-impl<Line: Eq + Hash> Told<Line> {
+impl<Line: Eq + Hash> LogThrottle<Line> {
     /// Whether this refusal is to be logged, and if so, how many were left out before.
     pub fn note(&mut self, now: Instant, line: Line) -> Option<u64> {
         if self.since.is_none_or(|since| now.saturating_duration_since(since) >= PERIOD) {
@@ -51,7 +51,7 @@ impl<Line: Eq + Hash> Told<Line> {
 
 /// Whether a line about a client at this address is due for this cause, and if so, how many were left out before it.
 pub fn is_due(now: Instant, address: IpAddr, cause: Cause) -> Option<u64> {
-    static TOLD: Mutex<Option<Told<(IpAddr, Cause)>>> = Mutex::new(None);
+    static TOLD: Mutex<Option<LogThrottle<(IpAddr, Cause)>>> = Mutex::new(None);
     TOLD.lock().get_or_insert_default().note(now, (address, cause))
 }
 
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn each_address_is_told_about_once_a_minute_for_each_cause_and_no_flood_takes_memory() {
-        let (mut told, start) = (Told::default(), Instant::now());
+        let (mut told, start) = (LogThrottle::default(), Instant::now());
         let cause = |problem| Cause { problem, remedy: "", code: "" };
         let address = |number: u32| IpAddr::from(number.to_be_bytes());
         assert_eq!(told.note(start, (address(1), cause("a"))), Some(0));

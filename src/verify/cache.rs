@@ -33,17 +33,17 @@ type Tag = [u8; 32];
 pub struct VerifiedCache {
     settings: CacheSettings,
     key: hmac::Key,
-    entries: Mutex<Entries>,
+    entries: Mutex<CacheEntries>,
 }
 
 #[derive(Default)]
-struct Entries {
-    by_tag: HashMap<Tag, Entry>,
+struct CacheEntries {
+    by_tag: HashMap<Tag, CacheEntry>,
     /// Every tag of `by_tag`, once; candidates for eviction stand in front.
     order: VecDeque<Tag>,
 }
 
-struct Entry {
+struct CacheEntry {
     last_use: Instant,
     /// Whether it was used since it last stood in front of the order.
     used: bool,
@@ -88,7 +88,7 @@ impl VerifiedCache {
         while entries.by_tag.len() >= self.settings.entries_max {
             entries.evict_one();
         }
-        entries.by_tag.insert(tag, Entry { last_use: now, used: false });
+        entries.by_tag.insert(tag, CacheEntry { last_use: now, used: false });
         entries.order.push_back(tag);
     }
 
@@ -116,7 +116,7 @@ impl VerifiedCache {
     }
 }
 
-impl Entries {
+impl CacheEntries {
     /// Removes the first entry that was not used since its last turn. Ends: a turn takes the mark.
     fn evict_one(&mut self) {
         while let Some(tag) = self.order.pop_front() {

@@ -1,5 +1,6 @@
 //! Sizes, names and words that no file may have.
 
+use std::collections::BTreeMap;
 use std::process::Command;
 
 use crate::repository::{Finding, files, report, root, sources};
@@ -10,6 +11,8 @@ const LINES_MAX: usize = 600;
 const EMPTY_NAMES: [&str; 5] = ["utils", "util", "common", "helpers", "misc"];
 /// As [`EMPTY_NAMES`], in the root package only.
 const EMPTY_NAMES_IN_ROOT: [&str; 1] = ["types"];
+/// Modules beside the product's that only tests use.
+const TEST_TOOLS: [&str; 2] = ["/fixture", "/simulation"];
 /// Macros that mark unfinished work.
 const UNFINISHED: [&str; 3] = ["todo", "unimplemented", "dbg"];
 /// Places on somebody's machine that mean nothing to a reader of the repository.
@@ -38,6 +41,34 @@ fn names_say_something() {
         for part in parts {
             if EMPTY_NAMES.contains(&part) || in_root && EMPTY_NAMES_IN_ROOT.contains(&part) {
                 findings.push(Finding::new(&source.path, 0, format!("the name {part} says nothing")));
+            }
+        }
+    }
+    report(findings);
+}
+
+/// A type that its file keeps to itself may have any name, such as `State`.
+#[test]
+fn a_type_name_means_one_thing() {
+    let (mut known, mut findings) = (BTreeMap::new(), Vec::new());
+    let is_product = |path: &str| path.starts_with("src/") || path.starts_with("cluster/src/");
+    let is_test_tool = |path: &str| TEST_TOOLS.iter().any(|name| path.contains(name));
+    let product =
+        sources().iter().filter(|it| is_product(&it.path) && !it.is_test_file() && !is_test_tool(&it.path));
+    for source in product {
+        for [visibility, keyword, name] in source.tokens.array_windows() {
+            if ["pub", ")"].contains(&visibility.text.as_str())
+                && ["struct", "enum", "trait"].contains(&keyword.text.as_str())
+                && name.text.starts_with(char::is_uppercase)
+                && !name.in_test
+                && let Some(other) =
+                    known.insert(&name.text, &source.path).filter(|other| **other != source.path)
+            {
+                findings.push(Finding::new(
+                    &source.path,
+                    name.line,
+                    format!("{other} has a {} too", name.text),
+                ));
             }
         }
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 /// The identifiers of the messages that the client may still repeat.
 #[derive(Debug, Default)]
-pub struct Incoming {
+pub struct UnreleasedIdentifiers {
     /// A bit for each identifier, 64 together by their upper ten bits: clients count upwards, so there are one or two of
     /// these.
     identifiers: BTreeMap<u16, u64>,
@@ -20,7 +20,7 @@ fn place(packet_identifier: u16) -> (u16, u64) {
     (packet_identifier / 64, 1 << (packet_identifier % 64))
 }
 
-impl Incoming {
+impl UnreleasedIdentifiers {
     /// Whether a message with this identifier was taken already.
     pub fn has(&self, packet_identifier: u16) -> bool {
         let (key, bit) = place(packet_identifier);
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn identifiers_are_remembered_until_they_are_released() {
-        let mut incoming = Incoming::default();
+        let mut incoming = UnreleasedIdentifiers::default();
         for identifier in [1, 63, 64, u16::MAX, 64] {
             incoming.add(identifier);
             assert!(incoming.has(identifier) && !incoming.has(identifier ^ 2));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use actix::prelude::Addr;
 use smol_str::SmolStr;
 
-use super::incoming::Incoming;
+use super::incoming::UnreleasedIdentifiers;
 use super::order::Logged;
 use super::topic_aliases::TopicAliases;
 use crate::actors::activity::{Activity, Reporter};
@@ -69,7 +69,7 @@ pub struct LiveSession {
     /// What its new subscriptions are still to be sent.
     pub(super) retained: RetainedReader,
     /// What it publishes with QoS 2.
-    pub(super) incoming: Incoming,
+    pub(super) incoming: UnreleasedIdentifiers,
     /// The topics that its numbers stand for (MQTT 5).
     pub(super) topic_aliases: TopicAliases,
     /// When it may publish at full speed again, see [`crate::domain::rate::Rate`].
@@ -100,7 +100,7 @@ impl LiveSession {
             last_route: None,
             logged: Logged::default(),
             retained: RetainedReader::default(),
-            incoming: Incoming::default(),
+            incoming: UnreleasedIdentifiers::default(),
             topic_aliases: TopicAliases::default(),
             full_at_ns: 0,
             reporter,

@@ -22,7 +22,7 @@ const CACHED_ROUTES_MAX: usize = 16_384;
 
 /// What is kept of a link from chunk to chunk: routes, which are looked up again when they are no longer current.
 #[derive(Default)]
-pub struct Incoming {
+pub struct ChunkRouter {
     routes: Vec<Route>,
     /// By space and topic: the index in `routes`.
     places: HashMap<SpaceId, HashMap<Box<str>, usize>>,
@@ -37,7 +37,7 @@ pub struct Unpacked {
     pub messages: u64,
 }
 
-impl Incoming {
+impl ChunkRouter {
     /// Finds out who gets the messages of a chunk. A topic or space that is not in use on this node has no subscribers.
     ///
     /// # Errors

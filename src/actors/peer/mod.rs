@@ -15,7 +15,7 @@ use super::dispatcher::Dispatcher;
 use super::forward::{Forwarding, Ticket};
 use super::shard::{Control, Shards};
 use crate::store::{BoxFuture, LinkSource, PeerService};
-use incoming::{Incoming, Unpacked};
+use incoming::{ChunkRouter, Unpacked};
 
 /// The node as its peers see it. Made before the storage is opened, and so before there is a [`Dispatcher`]; chunks
 /// that come in between wait.
@@ -24,7 +24,7 @@ pub struct Peers {
     forwarding: Arc<Forwarding>,
     /// Weak: the dispatcher holds the storage, and the storage this.
     dispatcher: watch::Sender<Option<Weak<Dispatcher>>>,
-    sources: Arc<Mutex<HashMap<LinkSource, Arc<Mutex<Source>>>>>,
+    sources: Arc<Mutex<HashMap<LinkSource, Arc<Mutex<LinkReceiver>>>>>,
     /// Who answers questions, once the node can.
     answering: OnceLock<Answering>,
 }
@@ -34,8 +34,8 @@ pub type Answering = Box<dyn Fn(Bytes) -> BoxFuture<Result<Bytes, String>> + Sen
 
 /// What is kept of one source.
 #[derive(Default)]
-struct Source {
-    incoming: Incoming,
+struct LinkReceiver {
+    incoming: ChunkRouter,
     /// Whether a malformed chunk was logged.
     has_complained: bool,
 }
@@ -64,7 +64,7 @@ impl Peers {
     }
 
     /// The source, made if it is new. One that it replaces, an earlier epoch of the node, is dropped.
-    fn source(&self, from: LinkSource) -> Arc<Mutex<Source>> {
+    fn source(&self, from: LinkSource) -> Arc<Mutex<LinkReceiver>> {
         let mut sources = self.sources.lock();
         sources.retain(|known, _| known.node_id != from.node_id || known.epoch >= from.epoch);
         Arc::clone(sources.entry(from).or_default())
@@ -124,7 +124,7 @@ impl PeerService for Peers {
     }
 }
 
-impl Source {
+impl LinkReceiver {
     /// `None` if the chunk cannot be read. It is dropped and acknowledged then: sent again it would be the same, and
     /// the link would stand still.
     fn unpack(&mut self, from: LinkSource, chunk: &[u8], dispatcher: &Dispatcher) -> Option<Unpacked> {

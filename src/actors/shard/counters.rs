@@ -48,7 +48,7 @@ macro_rules! counters {
 
             /// As metrics, under the same names and with the same words.
             pub fn samples(&self) -> Vec<Sample> {
-                let all = [$((Kind::$kind, stringify!($name), $help, self.$name)),+];
+                let all = [$((MetricKind::$kind, stringify!($name), $help, self.$name)),+];
                 all.into_iter().filter_map(|(kind, name, help, value)| kind.sample(name, help, value)).collect()
             }
         }
@@ -58,14 +58,14 @@ macro_rules! counters {
 /// How a number is shown as a metric.
 #[allow(non_camel_case_types, reason = "the table below reads like one")]
 #[derive(Clone, Copy)]
-enum Kind {
+enum MetricKind {
     counter,
     gauge,
     /// Not, or together with others.
     internal,
 }
 
-impl Kind {
+impl MetricKind {
     fn sample(self, name: &'static str, help: &'static str, value: u64) -> Option<Sample> {
         let help = help.trim().trim_end_matches('.');
         match self {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::wheel::TICK_MS;
 use crate::actors::message::{OutgoingMessage, OutgoingPayload, ReceivedPacket};
 use crate::actors::route::PacketOptions;
-use crate::domain::window::Delivery;
+use crate::domain::window::WindowMessage;
 use crate::mqtt::packet::publish::{
     SentProperties, TemplateOffsets, encode_publish_head_template, encode_publish_template,
 };
@@ -100,7 +100,7 @@ impl AcknowledgedFrame {
     }
 }
 
-impl Delivery for AcknowledgedFrame {
+impl WindowMessage for AcknowledgedFrame {
     fn is_exactly_once(&self) -> bool {
         self.flags == EXACTLY_ONCE
     }

@@ -6,11 +6,11 @@
 use prost_reflect::DynamicMessage;
 use tonic::Status;
 
-use super::method::{Method, Needed, Scope};
+use super::method::{FolderScope, Method, Needed};
 use super::named::{Name, Named, names_of};
 use crate::domain::catalog::Catalog;
 use crate::domain::id::FolderId;
-use crate::domain::token::{Action, ApiToken};
+use crate::domain::token::{ApiAction, ApiToken};
 
 /// What is known before the request is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,12 +18,12 @@ pub enum Verdict {
     /// The token allows it, whatever the request is.
     Allowed,
     /// It depends on the request. `Action` is the most that it may do.
-    Depends(Action),
+    Depends(ApiAction),
 }
 
 /// Why a call is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum AccessRefusal {
     /// The token does not allow it.
     #[error("{0}")]
     Denied(String),
@@ -37,11 +37,11 @@ pub enum Refusal {
     },
 }
 
-impl From<Refusal> for Status {
-    fn from(refusal: Refusal) -> Self {
+impl From<AccessRefusal> for Status {
+    fn from(refusal: AccessRefusal) -> Self {
         match refusal {
-            Refusal::Denied(text) => Self::permission_denied(text),
-            Refusal::Unknown { .. } => Self::not_found(refusal.to_string()),
+            AccessRefusal::Denied(text) => Self::permission_denied(text),
+            AccessRefusal::Unknown { .. } => Self::not_found(refusal.to_string()),
         }
     }
 }
@@ -49,17 +49,21 @@ impl From<Refusal> for Status {
 /// Decides by the method alone, as far as that is possible.
 ///
 /// # Errors
-/// [`Refusal::Denied`] if no request could be allowed.
-pub fn before_reading(token: &ApiToken, method: &Method) -> Result<Verdict, Refusal> {
+/// [`AccessRefusal::Denied`] if no request could be allowed.
+pub fn before_reading(token: &ApiToken, method: &Method) -> Result<Verdict, AccessRefusal> {
     let Needed::Action(action) = method.needed else { return Ok(Verdict::Allowed) };
     if token.allows(action) {
         return Ok(Verdict::Allowed);
     }
     let has_grants = !token.grants.is_empty();
     match method.scope {
-        Scope::Handler if token.grants.iter().any(|grant| grant.role.allows(action)) => Ok(Verdict::Allowed),
-        Scope::Named | Scope::Filtered if has_grants || method.is_eased() => Ok(Verdict::Depends(action)),
-        _ => Err(Refusal::Denied(denied(token, action, None))),
+        FolderScope::Handler if token.grants.iter().any(|grant| grant.role.allows(action)) => {
+            Ok(Verdict::Allowed)
+        }
+        FolderScope::Named | FolderScope::Filtered if has_grants || method.is_eased() => {
+            Ok(Verdict::Depends(action))
+        }
+        _ => Err(AccessRefusal::Denied(denied(token, action, None))),
     }
 }
 
@@ -67,43 +71,43 @@ pub fn before_reading(token: &ApiToken, method: &Method) -> Result<Verdict, Refu
 /// folders, unless its handler looks at them.
 ///
 /// # Errors
-/// [`Refusal`].
+/// [`AccessRefusal`].
 pub fn of_request(
     token: &ApiToken,
     method: &Method,
-    most: Action,
+    most: ApiAction,
     request: &DynamicMessage,
     catalog: &Catalog,
-) -> Result<(), Refusal> {
+) -> Result<(), AccessRefusal> {
     let action = method.action_of(most, request, catalog);
     if token.allows(action) {
         return Ok(());
     }
     let names = names_of(request);
     if token.grants.is_empty() {
-        return Err(Refusal::Denied(denied(token, action, None)));
+        return Err(AccessRefusal::Denied(denied(token, action, None)));
     }
-    if method.scope != Scope::Filtered && !names.iter().any(|name| name.is_own) {
+    if method.scope != FolderScope::Filtered && !names.iter().any(|name| name.is_own) {
         let text = format!("{}: name a folder, or something in one", denied(token, action, None));
-        return Err(Refusal::Denied(text));
+        return Err(AccessRefusal::Denied(text));
     }
     names.iter().try_for_each(|name| of_name(token, action, name, catalog))
 }
 
-fn of_name(token: &ApiToken, action: Action, name: &Name, catalog: &Catalog) -> Result<(), Refusal> {
-    if action == Action::Inspect && name.is_operation_of(&token.id, catalog) {
+fn of_name(token: &ApiToken, action: ApiAction, name: &Name, catalog: &Catalog) -> Result<(), AccessRefusal> {
+    if action == ApiAction::Inspect && name.is_operation_of(&token.id, catalog) {
         return Ok(());
     }
     let folder = name.folder(catalog).filter(|folder| name.named == Named::Folder || token.reaches(folder));
     match folder {
         Some(folder) if token.allows_in(&folder, action) => Ok(()),
-        Some(folder) => Err(Refusal::Denied(denied(token, action, Some(&folder)))),
-        None => Err(Refusal::Unknown { field: name.field.clone(), id: name.id.clone() }),
+        Some(folder) => Err(AccessRefusal::Denied(denied(token, action, Some(&folder)))),
+        None => Err(AccessRefusal::Unknown { field: name.field.clone(), id: name.id.clone() }),
     }
 }
 
 /// Which role is missing, and where if that is known.
-pub fn denied(token: &ApiToken, action: Action, folder: Option<&FolderId>) -> String {
+pub fn denied(token: &ApiToken, action: ApiAction, folder: Option<&FolderId>) -> String {
     let (role, roles) = (action.role(), token.roles());
     match folder {
         Some(folder) => format!("this needs the role {role} in folder {folder} (the token has {roles})"),

@@ -12,7 +12,7 @@ use crate::api::consistency::is_read;
 use crate::api::validate;
 use crate::domain::catalog::Catalog;
 use crate::domain::principal::Principal;
-use crate::domain::token::Action;
+use crate::domain::token::ApiAction;
 
 const REFLECTION_PREFIX: &str = "/grpc.reflection.";
 const HEALTH_PREFIX: &str = "/grpc.health.v1.Health/";
@@ -32,12 +32,12 @@ pub enum Needed {
     /// Who has a token, whatever it allows.
     Token,
     /// Whose token allows this. A single call may do less: [`Method::action_of`].
-    Action(Action),
+    Action(ApiAction),
 }
 
 /// Where roles in folders count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Scope {
+pub enum FolderScope {
     /// Nowhere: the method is about the cluster, or about all folders.
     Cluster,
     /// In the folders of what the request names.
@@ -64,7 +64,7 @@ pub struct Method {
     /// Who may call it.
     pub needed: Needed,
     /// Where roles in folders count.
-    pub scope: Scope,
+    pub scope: FolderScope,
     /// Whether the audit log has all its calls, not only those that were refused.
     pub is_audited: bool,
     /// What the audit log calls it.
@@ -85,7 +85,7 @@ static HEALTH: LazyLock<Method> = LazyLock::new(|| Method::foreign(Needed::Nothi
 static REFLECTION: LazyLock<Method> = LazyLock::new(|| Method::foreign(Needed::Token, "ServerReflection"));
 /// Nothing is there, which is told to whoever may change things.
 static UNKNOWN: LazyLock<Method> =
-    LazyLock::new(|| Method::foreign(Needed::Action(Action::Change), "UnknownMethod"));
+    LazyLock::new(|| Method::foreign(Needed::Action(ApiAction::Change), "UnknownMethod"));
 
 fn path_of(method: &MethodDescriptor) -> String {
     format!("/{}/{}", method.parent_service().full_name(), method.name())
@@ -105,7 +105,7 @@ impl Method {
     fn foreign(needed: Needed, name: &str) -> Self {
         Self {
             needed,
-            scope: Scope::Cluster,
+            scope: FolderScope::Cluster,
             is_audited: false,
             event_type: format!("rookery.audit.{name}"),
             request: None,
@@ -117,11 +117,11 @@ impl Method {
         let (service, name) = (method.parent_service().full_name().to_owned(), method.name());
         let (needed, easing) = needed(&service, name, &method.input());
         let scope = match (service.as_str(), name) {
-            ("rookery.fleet.v1.FleetService", "Apply") => Scope::Handler,
+            ("rookery.fleet.v1.FleetService", "Apply") => FolderScope::Handler,
             ("rookery.admin.v1.SessionService", "List")
-            | ("rookery.fleet.v1.StatusService", "ListDevices") => Scope::Filtered,
-            _ if method.is_client_streaming() || !names_anything(&method.input()) => Scope::Cluster,
-            _ => Scope::Named,
+            | ("rookery.fleet.v1.StatusService", "ListDevices") => FolderScope::Filtered,
+            _ if method.is_client_streaming() || !names_anything(&method.input()) => FolderScope::Cluster,
+            _ => FolderScope::Named,
         };
         let is_change = !is_read(name) && name != "Publish" && matches!(needed, Needed::Action(_));
         Self {
@@ -140,17 +140,17 @@ impl Method {
     }
 
     /// What a call does, of which `action` is the most that its method may do.
-    pub fn action_of(&self, action: Action, request: &DynamicMessage, catalog: &Catalog) -> Action {
+    pub fn action_of(&self, action: ApiAction, request: &DynamicMessage, catalog: &Catalog) -> ApiAction {
         match self.easing {
             Easing::Nothing => action,
             Easing::View if asks_for_monitoring(request) => action,
-            Easing::View => Action::Inspect,
+            Easing::View => ApiAction::Inspect,
             Easing::Publisher => {
                 let entity = request.get_field_by_name("entity_id");
                 let entity = entity.as_deref().and_then(|id| catalog.principal(id.as_str()?));
                 match entity {
-                    Some(Principal::Device { .. }) => Action::PublishAsDevice,
-                    Some(Principal::Registry(_)) => Action::PublishAsRegistry,
+                    Some(Principal::Device { .. }) => ApiAction::PublishAsDevice,
+                    Some(Principal::Registry(_)) => ApiAction::PublishAsRegistry,
                     Some(Principal::Broker(_)) | None => action,
                 }
             }
@@ -175,22 +175,24 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
         | ("yandex.cloud.iam.v1.IamTokenService", "Create") => Needed::Nothing,
         ("rookery.admin.v1.AccessService", _) => Needed::Token,
         ("rookery.admin.v1.TokenService" | "rookery.admin.v1.AuditService", _) => {
-            Needed::Action(Action::Administer)
+            Needed::Action(ApiAction::Administer)
         }
-        ("yandex.cloud.iot.devices.v1.DeviceDataService", _) => Needed::Action(Action::PublishAsDevice),
-        ("yandex.cloud.iot.devices.v1.RegistryDataService", _) => Needed::Action(Action::PublishAsRegistry),
+        ("yandex.cloud.iot.devices.v1.DeviceDataService", _) => Needed::Action(ApiAction::PublishAsDevice),
+        ("yandex.cloud.iot.devices.v1.RegistryDataService", _) => {
+            Needed::Action(ApiAction::PublishAsRegistry)
+        }
         ("rookery.messages.v1.MessageService", "Publish") => {
-            return (Needed::Action(Action::Change), Easing::Publisher);
+            return (Needed::Action(ApiAction::Change), Easing::Publisher);
         }
         _ if service.starts_with("yandex.") && INSPECTIONS.contains(&method) => {
             if request.get_field_by_name(VIEW.0).is_some() {
-                return (Needed::Action(Action::Read), Easing::View);
+                return (Needed::Action(ApiAction::Read), Easing::View);
             }
-            Needed::Action(Action::Inspect)
+            Needed::Action(ApiAction::Inspect)
         }
-        _ if is_read(method) => Needed::Action(Action::Read),
-        _ if service.starts_with(ADMINISTRATION_PREFIX) => Needed::Action(Action::Administer),
-        _ => Needed::Action(Action::Change),
+        _ if is_read(method) => Needed::Action(ApiAction::Read),
+        _ if service.starts_with(ADMINISTRATION_PREFIX) => Needed::Action(ApiAction::Administer),
+        _ => Needed::Action(ApiAction::Change),
     };
     (needed, Easing::Nothing)
 }

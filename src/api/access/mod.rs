@@ -32,7 +32,7 @@ use tonic::codegen::http::{HeaderMap, Request, Response};
 use tonic::{Code, Status};
 use tower::{Layer, Service};
 
-use self::decision::{Refusal, Verdict};
+use self::decision::{AccessRefusal, Verdict};
 use self::method::{Method, Needed};
 use self::named::{names_of, resource_of};
 use super::audit::{AuditedCall, Auditor, Concerned};
@@ -40,7 +40,7 @@ use super::connection::Peer;
 use super::consistency::Consistency;
 use super::error::ApiError;
 use crate::domain::catalog::Catalog;
-use crate::domain::token::{Action, ApiToken, TokenHash};
+use crate::domain::token::{ApiAction, ApiToken, TokenHash};
 
 /// Longest secret that is looked at, in bytes; longer ones are refused unread.
 pub const SECRET_BYTES_MAX: usize = 4096;
@@ -101,39 +101,39 @@ pub fn needs_token(path: &str) -> bool {
 /// Wraps the services of the API in the access check.
 #[derive(Clone)]
 pub struct AccessLayer {
-    gate: Arc<Gate>,
+    gate: Arc<AccessGate>,
 }
 
 impl AccessLayer {
     /// A check against the given tokens. Requests that it reads may have so many bytes.
     pub fn new(tokens: impl Tokens, auditor: Arc<Auditor>, request_bytes_max: usize) -> Self {
-        Self { gate: Arc::new(Gate { tokens: Box::new(tokens), auditor, request_bytes_max }) }
+        Self { gate: Arc::new(AccessGate { tokens: Box::new(tokens), auditor, request_bytes_max }) }
     }
 }
 
 impl<S> Layer<S> for AccessLayer {
-    type Service = Access<S>;
+    type Service = AccessCheck<S>;
 
-    fn layer(&self, inner: S) -> Access<S> {
-        Access { inner, gate: Arc::clone(&self.gate) }
+    fn layer(&self, inner: S) -> AccessCheck<S> {
+        AccessCheck { inner, gate: Arc::clone(&self.gate) }
     }
 }
 
 /// The check in front of one service.
 #[derive(Clone)]
-pub struct Access<S> {
+pub struct AccessCheck<S> {
     inner: S,
-    gate: Arc<Gate>,
+    gate: Arc<AccessGate>,
 }
 
 /// What the check needs.
-struct Gate {
+struct AccessGate {
     tokens: Box<dyn Tokens>,
     auditor: Arc<Auditor>,
     request_bytes_max: usize,
 }
 
-impl Gate {
+impl AccessGate {
     /// Decides about one call, when the state is new enough for it, and gives its handler what it has to know. Notes in `call`
     /// whose it is and what it is about.
     async fn admit(
@@ -206,13 +206,13 @@ impl Gate {
         &self,
         token: &ApiToken,
         method: &Method,
-        action: Action,
+        action: ApiAction,
         request: &DynamicMessage,
         headers: &HeaderMap,
     ) -> Result<(), Status> {
         let decide = || decision::of_request(token, method, action, request, &self.tokens.catalog());
         match decide() {
-            Err(Refusal::Unknown { .. }) => {
+            Err(AccessRefusal::Unknown { .. }) => {
                 // It may have been made a moment ago.
                 self.tokens.catch_up(Consistency::Linearizable.patience(headers)).await?;
                 Ok(decide()?)
@@ -261,7 +261,7 @@ impl Drop for Noted<'_> {
     }
 }
 
-impl<S, ResponseBody> Service<Request<Body>> for Access<S>
+impl<S, ResponseBody> Service<Request<Body>> for AccessCheck<S>
 where
     S: Service<Request<Body>, Response = Response<ResponseBody>, Error = Infallible>,
     S: Clone + Send + 'static,
@@ -352,9 +352,9 @@ mod tests {
 
     const ALL: [&str; 3] = ["viewer", "editor", "admin"];
 
-    fn known(here: &[&'static str], elsewhere: Option<&[&'static str]>) -> Gate {
+    fn known(here: &[&'static str], elsewhere: Option<&[&'static str]>) -> AccessGate {
         let tokens = Known { here: Mutex::new(here.to_vec()), elsewhere: elsewhere.map(<[&str]>::to_vec) };
-        Gate { tokens: Box::new(tokens), auditor: Arc::default(), request_bytes_max: 1000 }
+        AccessGate { tokens: Box::new(tokens), auditor: Arc::default(), request_bytes_max: 1000 }
     }
 
     fn headers(values: &[&str]) -> HeaderMap {
@@ -365,7 +365,7 @@ mod tests {
         outcome_of(&known(&ALL, Some(&ALL)), path, &headers(values)).await
     }
 
-    async fn outcome_of(gate: &Gate, path: &str, headers: &HeaderMap) -> Result<(), Code> {
+    async fn outcome_of(gate: &AccessGate, path: &str, headers: &HeaderMap) -> Result<(), Code> {
         let uri = if path.is_empty() { "/" } else { path };
         let mut request = Request::builder().uri(uri).body(Body::empty()).expect("a request");
         *request.headers_mut() = headers.clone();

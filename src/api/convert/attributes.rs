@@ -6,7 +6,7 @@ use rookery_proto::yandex::cloud::iot::{broker, devices};
 use smol_str::SmolStr;
 
 use crate::api::update_mask::UpdateMask;
-use crate::api::validate::Violation;
+use crate::api::validate::FieldViolation;
 use crate::domain::catalog::{AttributesPatch, Edits, EntriesPatch, TopicAliases};
 use crate::domain::labels::Labels;
 use crate::domain::log_options::{LogDestination, LogLevel, LogOptions, LogOptionsEdit};
@@ -15,8 +15,8 @@ use crate::domain::log_options::{LogDestination, LogLevel, LogOptions, LogOption
 ///
 /// # Errors
 /// A violation of `labels`.
-pub fn labels(pairs: &HashMap<String, String>) -> Result<Labels, Violation> {
-    Labels::parse(pairs).map_err(|error| Violation::new("labels", error))
+pub fn labels(pairs: &HashMap<String, String>) -> Result<Labels, FieldViolation> {
+    Labels::parse(pairs).map_err(|error| FieldViolation::new("labels", error))
 }
 
 /// Labels of a response.
@@ -43,10 +43,10 @@ pub fn attributes_patch(
     name: &str,
     description: &str,
     pairs: &HashMap<String, String>,
-) -> Result<AttributesPatch, Violation> {
+) -> Result<AttributesPatch, FieldViolation> {
     let edits = edits(mask, "labels", pairs);
     let set = edits.iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
-    Labels::parse(set).map_err(|error| Violation::new("labels", error))?;
+    Labels::parse(set).map_err(|error| FieldViolation::new("labels", error))?;
     Ok(AttributesPatch {
         name: mask.covers("name").then(|| SmolStr::new(name)),
         description: mask.covers("description").then(|| SmolStr::new(description)),
@@ -68,7 +68,7 @@ pub fn edits(mask: &UpdateMask, field: &str, pairs: &HashMap<String, String>) ->
 pub fn log_options_edit(
     mask: &UpdateMask,
     given: Option<&LogOptions>,
-) -> Result<Option<LogOptionsEdit>, Violation> {
+) -> Result<Option<LogOptionsEdit>, FieldViolation> {
     let mut edit = LogOptionsEdit::default();
     for field in mask.entries("log_options") {
         match field {
@@ -79,7 +79,7 @@ pub fn log_options_edit(
                 let rule = format!(
                     "must list only disabled, log_group_id, folder_id, min_level of log_options (got {field:?})"
                 );
-                return Err(Violation::new("update_mask", rule));
+                return Err(FieldViolation::new("update_mask", rule));
             }
         }
     }
@@ -92,7 +92,7 @@ pub fn log_options_edit(
 ///
 /// # Errors
 /// A violation of a field of `log_options`.
-pub fn log_options_of_registry(options: devices::v1::LogOptions) -> Result<LogOptions, Violation> {
+pub fn log_options_of_registry(options: devices::v1::LogOptions) -> Result<LogOptions, FieldViolation> {
     use devices::v1::log_options::Destination;
     let destination = options.destination.map(|destination| match destination {
         Destination::LogGroupId(id) => LogDestination::LogGroup(SmolStr::new(id)),
@@ -105,7 +105,7 @@ pub fn log_options_of_registry(options: devices::v1::LogOptions) -> Result<LogOp
 ///
 /// # Errors
 /// A violation of a field of `log_options`.
-pub fn log_options_of_broker(options: broker::v1::LogOptions) -> Result<LogOptions, Violation> {
+pub fn log_options_of_broker(options: broker::v1::LogOptions) -> Result<LogOptions, FieldViolation> {
     use broker::v1::log_options::Destination;
     let destination = options.destination.map(|destination| match destination {
         Destination::LogGroupId(id) => LogDestination::LogGroup(SmolStr::new(id)),
@@ -118,10 +118,11 @@ fn log_options(
     disabled: bool,
     destination: Option<LogDestination>,
     min_level: i32,
-) -> Result<LogOptions, Violation> {
-    let min_level = LogLevel::try_from(min_level).map_err(|error| Violation::new("log_options", error))?;
+) -> Result<LogOptions, FieldViolation> {
+    let min_level =
+        LogLevel::try_from(min_level).map_err(|error| FieldViolation::new("log_options", error))?;
     let options = LogOptions { disabled, destination, min_level };
-    options.check().map_err(|error| Violation::new("log_options", error))?;
+    options.check().map_err(|error| FieldViolation::new("log_options", error))?;
     Ok(options)
 }
 

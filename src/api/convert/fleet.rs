@@ -9,7 +9,7 @@ use super::attributes::{labels, labels_to_pb, topic_aliases, topic_aliases_to_pb
 use super::rule::{rule, rules_of_request};
 use super::timestamp;
 use crate::api::credential::read_certificate;
-use crate::api::validate::Violation;
+use crate::api::validate::FieldViolation;
 use crate::domain::catalog::{
     Broker, Device, NewCertificate, NewPassword, PutAttributes, PutCredentials, PutEntity, Registry,
     RegistryReference, RegistryStatus,
@@ -47,7 +47,7 @@ pub struct Context {
 pub type Parts = (PutAttributes, PutCredentials, PutEntity);
 
 /// The fields that all kinds of objects have.
-struct Common<'a> {
+struct ObjectFields<'a> {
     id: &'a str,
     name: &'a str,
     description: Option<String>,
@@ -62,8 +62,8 @@ impl Context {
     ///
     /// # Errors
     /// The first rule that it breaks, with its field.
-    pub fn read(&mut self, object: pb::FleetObject) -> Result<Parts, Violation> {
-        let missing = || Violation::new("object", "must be a registry, device or broker");
+    pub fn read(&mut self, object: pb::FleetObject) -> Result<Parts, FieldViolation> {
+        let missing = || FieldViolation::new("object", "must be a registry, device or broker");
         match object.object.ok_or_else(missing)? {
             Object::Registry(registry) => self.registry(registry),
             Object::Device(device) => self.device(device),
@@ -71,7 +71,7 @@ impl Context {
         }
     }
 
-    fn registry(&mut self, registry: pb::Registry) -> Result<Parts, Violation> {
+    fn registry(&mut self, registry: pb::Registry) -> Result<Parts, FieldViolation> {
         let folder_id = self.folder(&registry.folder_id)?;
         let id = &registry.id;
         // Also if it is refused: its devices must not get into the one before.
@@ -82,9 +82,9 @@ impl Context {
         let log_options = registry.log.map(|log| log_options(log, &folder_id)).transpose()?;
         let rules = registry.rules.map(|list| rules_of_request(&list.rules));
         if let Some(mistake) = check_rules(rules.as_deref().unwrap_or_default()).into_iter().next() {
-            return Err(Violation::new(mistake.place, mistake.error));
+            return Err(FieldViolation::new(mistake.place, mistake.error));
         }
-        let (attributes, credentials) = self.common(Common {
+        let (attributes, credentials) = self.common(ObjectFields {
             id,
             name: &registry.name,
             description: registry.description,
@@ -100,12 +100,15 @@ impl Context {
         ))
     }
 
-    fn device(&self, device: pb::Device) -> Result<Parts, Violation> {
+    fn device(&self, device: pb::Device) -> Result<Parts, FieldViolation> {
         let registry = match device.registry_id.as_str() {
-            "" => self.registry.clone().ok_or_else(|| Violation::new("registry_id", "must not be empty"))?,
+            "" => self
+                .registry
+                .clone()
+                .ok_or_else(|| FieldViolation::new("registry_id", "must not be empty"))?,
             id => RegistryReference::Id(RegistryId::new(id)),
         };
-        let (attributes, credentials) = self.common(Common {
+        let (attributes, credentials) = self.common(ObjectFields {
             id: &device.id,
             name: &device.name,
             description: device.description,
@@ -118,10 +121,10 @@ impl Context {
         Ok((attributes, credentials, PutEntity::Device { registry, topic_aliases }))
     }
 
-    fn broker(&self, broker: pb::Broker) -> Result<Parts, Violation> {
+    fn broker(&self, broker: pb::Broker) -> Result<Parts, FieldViolation> {
         let folder_id = self.folder(&broker.folder_id)?;
         let log_options = broker.log.map(|log| log_options(log, &folder_id)).transpose()?;
-        let (attributes, credentials) = self.common(Common {
+        let (attributes, credentials) = self.common(ObjectFields {
             id: &broker.id,
             name: &broker.name,
             description: broker.description,
@@ -133,32 +136,33 @@ impl Context {
         Ok((attributes, credentials, PutEntity::Broker { folder_id, log_options, retained: broker.retained }))
     }
 
-    fn folder(&self, given: &str) -> Result<FolderId, Violation> {
+    fn folder(&self, given: &str) -> Result<FolderId, FieldViolation> {
         let folder = if given.is_empty() { self.folder_id.as_str() } else { given };
         match folder.chars().count() {
-            0 => Err(Violation::new("folder_id", "must not be empty")),
+            0 => Err(FieldViolation::new("folder_id", "must not be empty")),
             1..=id::ID_CHARACTERS_MAX => Ok(FolderId::new(folder)),
             count => {
                 let rule = format!("must have at most {} characters (got {count})", id::ID_CHARACTERS_MAX);
-                Err(Violation::new("folder_id", rule))
+                Err(FieldViolation::new("folder_id", rule))
             }
         }
     }
 
-    fn common(&self, common: Common<'_>) -> Result<(PutAttributes, PutCredentials), Violation> {
-        let Common { id, name, description, labels: pairs, created_at, certificates, passwords } = common;
+    fn common(&self, common: ObjectFields<'_>) -> Result<(PutAttributes, PutCredentials), FieldViolation> {
+        let ObjectFields { id, name, description, labels: pairs, created_at, certificates, passwords } =
+            common;
         if id.is_empty() && name.is_empty() {
-            return Err(Violation::new("name", "must not be empty, unless there is an id"));
+            return Err(FieldViolation::new("name", "must not be empty, unless there is an id"));
         }
         if !id.is_empty() {
-            id::check(id).map_err(|error| Violation::new("id", error))?;
+            id::check(id).map_err(|error| FieldViolation::new("id", error))?;
         }
         if !self.new_id.is_empty() {
-            id::check(&self.new_id).map_err(|error| Violation::new("new_id", error))?;
+            id::check(&self.new_id).map_err(|error| FieldViolation::new("new_id", error))?;
         }
-        check_name(name).map_err(|error| Violation::new("name", error))?;
+        check_name(name).map_err(|error| FieldViolation::new("name", error))?;
         let described = description.as_deref().unwrap_or_default();
-        check_description(described).map_err(|error| Violation::new("description", error))?;
+        check_description(described).map_err(|error| FieldViolation::new("description", error))?;
         let text = |text: &str| (!text.is_empty()).then(|| SmolStr::new(text));
         let attributes = PutAttributes {
             id: text(id),
@@ -179,8 +183,8 @@ impl Context {
         Ok((attributes, credentials))
     }
 
-    fn password(&self, password: &pb::Password) -> Result<NewPassword, Violation> {
-        id::check(&password.id).map_err(|error| Violation::new("passwords", format!("id {error}")))?;
+    fn password(&self, password: &pb::Password) -> Result<NewPassword, FieldViolation> {
+        id::check(&password.id).map_err(|error| FieldViolation::new("passwords", format!("id {error}")))?;
         let hash = match password.hash.as_str() {
             "" if self.is_dry_run => HASH_OF_DRY_RUN,
             // The catalog knows whether it is there.
@@ -191,42 +195,42 @@ impl Context {
                     "hash of {:?} must be Argon2id in PHC string format, or one of Mosquitto",
                     password.id
                 );
-                return Err(Violation::new("passwords", rule));
+                return Err(FieldViolation::new("passwords", rule));
             }
         };
         Ok(NewPassword { id: PasswordId::new(&password.id), hash: Arc::from(hash) })
     }
 }
 
-fn new_certificate(certificate: pb::Certificate) -> Result<NewCertificate, Violation> {
+fn new_certificate(certificate: pb::Certificate) -> Result<NewCertificate, FieldViolation> {
     const FIELD: &str = "certificates";
     match certificate.certificate {
         Some(pb::certificate::Certificate::Pem(text)) => read_certificate(FIELD, &text),
         Some(pb::certificate::Certificate::Sha256(digest)) => {
             let digest = CertificateDigest::try_from(&*digest).map_err(|_| {
-                Violation::new(FIELD, format!("sha256 must have 32 bytes (got {})", digest.len()))
+                FieldViolation::new(FIELD, format!("sha256 must have 32 bytes (got {})", digest.len()))
             })?;
             let fingerprint = match certificate.fingerprint.as_str() {
                 "" => Fingerprint::from_sha1(digest.first_chunk().expect("a digest has 32 bytes")),
-                text => Fingerprint::parse(text).map_err(|error| Violation::new(FIELD, error))?,
+                text => Fingerprint::parse(text).map_err(|error| FieldViolation::new(FIELD, error))?,
             };
             Ok(NewCertificate { digest, fingerprint, certificate_data: Arc::from("") })
         }
-        None => Err(Violation::new(FIELD, "must each have pem or sha256")),
+        None => Err(FieldViolation::new(FIELD, "must each have pem or sha256")),
     }
 }
 
-fn time(at: prost_types::Timestamp) -> Result<Timestamp, Violation> {
+fn time(at: prost_types::Timestamp) -> Result<Timestamp, FieldViolation> {
     let seconds = u64::try_from(at.seconds).ok();
     let nanoseconds = seconds.and_then(|seconds| seconds.checked_mul(1_000_000_000));
     let nanoseconds = nanoseconds.zip(u64::try_from(at.nanos).ok().filter(|nanos| *nanos < 1_000_000_000));
     let nanoseconds = nanoseconds.and_then(|(whole, rest)| whole.checked_add(rest));
-    let missed = || Violation::new("created_at", "must be from 1970 to 2554");
+    let missed = || FieldViolation::new("created_at", "must be from 1970 to 2554");
     nanoseconds.map(Timestamp::from_nanoseconds).ok_or_else(missed)
 }
 
-fn log_options(log: pb::LogOptions, folder_id: &FolderId) -> Result<LogOptions, Violation> {
-    let invalid = |error| Violation::new("log", error);
+fn log_options(log: pb::LogOptions, folder_id: &FolderId) -> Result<LogOptions, FieldViolation> {
+    let invalid = |error| FieldViolation::new("log", error);
     let destination = match log.destination {
         None => LogOptions::default_for(folder_id).destination,
         Some(pb::log_options::Destination::LogGroupId(id)) => Some(LogDestination::LogGroup(id.into())),

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use rookery_proto::rookery::messages::v1 as pb;
 
 use super::timestamp;
-use crate::api::publish::Message;
-use crate::api::validate::Violation;
+use crate::api::publish::ApiMessage;
+use crate::api::validate::FieldViolation;
 use crate::clock;
 use crate::domain::catalog::StoredMessage;
 use crate::domain::principal::SpaceId;
@@ -17,18 +17,19 @@ use crate::mqtt::qos::QoS;
 /// A message to publish.
 ///
 /// # Errors
-/// [`Violation`] of the first field that cannot be sent.
-pub fn to_publish(message: &pb::Message) -> Result<Message<'_>, Violation> {
+/// [`FieldViolation`] of the first field that cannot be sent.
+pub fn to_publish(message: &pb::Message) -> Result<ApiMessage<'_>, FieldViolation> {
     let qos =
         QoS::from_bits(u8::try_from(message.qos).unwrap_or(u8::MAX)).filter(|qos| *qos <= QoS::AtLeastOnce);
-    let qos = qos
-        .ok_or_else(|| Violation::new("message.qos", format_args!("must be 0 or 1 (got {})", message.qos)))?;
+    let qos = qos.ok_or_else(|| {
+        FieldViolation::new("message.qos", format_args!("must be 0 or 1 (got {})", message.qos))
+    })?;
     let (topic, payload, retain) = (message.topic.as_str(), message.payload.clone(), message.retain);
-    Ok(Message { topic, payload, properties: properties(message)?, qos, retain })
+    Ok(ApiMessage { topic, payload, properties: properties(message)?, qos, retain })
 }
 
 /// The properties of a message in the encoding of MQTT 5.
-fn properties(message: &pb::Message) -> Result<Bytes, Violation> {
+fn properties(message: &pb::Message) -> Result<Bytes, FieldViolation> {
     let text = |text: &str| !text.is_empty();
     let single = [
         ("is_text", message.is_text.then_some(Property::PayloadFormat(1))),
@@ -50,7 +51,7 @@ fn properties(message: &pb::Message) -> Result<Bytes, Violation> {
     let mut bytes = Vec::new();
     for (field, property) in single.chain(own) {
         let start = bytes.len();
-        let refused = |rule: &dyn std::fmt::Display| Violation::new(format!("message.{field}"), rule);
+        let refused = |rule: &dyn std::fmt::Display| FieldViolation::new(format!("message.{field}"), rule);
         property.write(&mut bytes).map_err(|error| refused(&error))?;
         Properties::check(&bytes[start..]).map_err(|violation| refused(&violation))?;
     }

@@ -3,7 +3,7 @@
 use rookery_proto::rookery::admin::v1::{self as pb, token::Role as WireRole};
 
 use super::timestamp;
-use crate::api::validate::Violation;
+use crate::api::validate::FieldViolation;
 use crate::domain::id::FolderId;
 use crate::domain::token::{ApiToken, FolderGrant, Role};
 use crate::verify::certificate::sha256;
@@ -12,9 +12,12 @@ use crate::verify::certificate::sha256;
 ///
 /// # Errors
 /// A violation if there is none at all, or an unknown one.
-pub fn roles(number: i32, grants: Vec<pb::Grant>) -> Result<(Option<Role>, Vec<FolderGrant>), Violation> {
+pub fn roles(
+    number: i32,
+    grants: Vec<pb::Grant>,
+) -> Result<(Option<Role>, Vec<FolderGrant>), FieldViolation> {
     if number == WireRole::Unspecified as i32 && grants.is_empty() {
-        return Err(Violation::new("role", "must be set, unless there are grants"));
+        return Err(FieldViolation::new("role", "must be set, unless there are grants"));
     }
     let is_set = number != WireRole::Unspecified as i32;
     let everywhere = is_set.then(|| role(number, "role")).transpose()?;
@@ -22,10 +25,10 @@ pub fn roles(number: i32, grants: Vec<pb::Grant>) -> Result<(Option<Role>, Vec<F
         let role = role(grant.role, &format!("grants[{place}].role"))?;
         Ok(FolderGrant { folder_id: FolderId::new(grant.folder_id), role })
     });
-    Ok((everywhere, in_folders.collect::<Result<_, Violation>>()?))
+    Ok((everywhere, in_folders.collect::<Result<_, FieldViolation>>()?))
 }
 
-fn role(number: i32, field: &str) -> Result<Role, Violation> {
+fn role(number: i32, field: &str) -> Result<Role, FieldViolation> {
     match WireRole::try_from(number) {
         Ok(WireRole::Viewer) => Ok(Role::Viewer),
         Ok(WireRole::Editor) => Ok(Role::Editor),
@@ -35,7 +38,7 @@ fn role(number: i32, field: &str) -> Result<Role, Violation> {
         Ok(WireRole::RegistryWriter) => Ok(Role::RegistryWriter),
         Ok(WireRole::Unspecified) | Err(_) => {
             let rule = "must be VIEWER, EDITOR, ADMIN, AUDITOR, DEVICE_WRITER or REGISTRY_WRITER";
-            Err(Violation::new(field, format!("{rule} (got {number})")))
+            Err(FieldViolation::new(field, format!("{rule} (got {number})")))
         }
     }
 }

@@ -7,7 +7,7 @@ use rookery_proto::rookery::node::v1::{answer, question};
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
-use crate::api::operators::{Answers, ask_all};
+use crate::api::operators::{ClusterAnswers, ask_all};
 
 /// Records of one answer, if nothing is said.
 const RECORDS_DEFAULT: usize = 100;
@@ -38,7 +38,7 @@ impl AuditService for AuditApi {
             answer::Answer::AuditRecords(found) => Some(found.records),
             _ => None,
         });
-        let Answers { told, silent_nodes } = answers.await;
+        let ClusterAnswers { told, silent_nodes } = answers.await;
         let mut response = pb::ListAuditRecordsResponse { silent_nodes, ..Default::default() };
         for (node, records) in told {
             let records = records.into_iter().map(|record| pb::AuditRecord { node: node.clone(), ..record });

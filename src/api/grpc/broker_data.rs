@@ -6,7 +6,7 @@ use rookery_proto::yandex::cloud::iot::broker::v1::{
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
-use crate::api::publish::Message;
+use crate::api::publish::ApiMessage;
 use crate::domain::catalog::Catalog;
 use crate::domain::principal::Principal;
 
@@ -32,7 +32,7 @@ impl BrokerDataService for BrokerDataApi {
         let (_, request) = accept(request)?;
         let find =
             |catalog: &Catalog| Ok(Principal::Broker(catalog.require_broker(&request.broker_id)?.id.clone()));
-        self.backend.publish(find, Message::new(&request.topic, request.data.clone())).await?;
+        self.backend.publish(find, ApiMessage::new(&request.topic, request.data.clone())).await?;
         Ok(Response::new(pb::PublishBrokerDataResponse {}))
     }
 }

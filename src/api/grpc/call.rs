@@ -13,10 +13,10 @@ use crate::api::access::{CalledMethod, Caller};
 use crate::api::audit::{Auditor, Concerned};
 use crate::api::convert;
 use crate::api::error::ApiError;
-use crate::api::follow::Sessions;
+use crate::api::follow::SessionOpener;
 use crate::api::operators::Operators;
-use crate::api::publish::{Message, PublishError, Publisher};
-use crate::api::validate::{Violation, check};
+use crate::api::publish::{ApiMessage, PublishError, Publisher};
+use crate::api::validate::{FieldViolation, check};
 use crate::domain::catalog::{Catalog, Change, IdempotencyKey, Rejection, Resource};
 use crate::domain::principal::Principal;
 use crate::store::{CatalogHandle, MutationContext};
@@ -33,7 +33,7 @@ pub struct Backend {
     /// The message path.
     pub publisher: Arc<dyn Publisher>,
     /// Sessions for callers.
-    pub sessions: Arc<dyn Sessions>,
+    pub sessions: Arc<dyn SessionOpener>,
     /// Hashes new passwords.
     pub passwords: Arc<PasswordVerifier>,
     /// The node and the cluster.
@@ -87,7 +87,7 @@ fn timeout(metadata: &MetadataMap) -> Option<Duration> {
 fn idempotency_key(
     metadata: &MetadataMap,
     method: &CalledMethod,
-) -> Result<Option<IdempotencyKey>, Violation> {
+) -> Result<Option<IdempotencyKey>, FieldViolation> {
     let Some(value) = metadata.get("idempotency-key") else { return Ok(None) };
     match value.to_str() {
         Ok("") => Ok(None),
@@ -96,7 +96,7 @@ fn idempotency_key(
         }
         _ => {
             let rule = format!("must be visible ASCII of at most {IDEMPOTENCY_KEY_BYTES_MAX} bytes");
-            Err(Violation::new("idempotency-key", rule))
+            Err(FieldViolation::new("idempotency-key", rule))
         }
     }
 }
@@ -130,7 +130,7 @@ impl Backend {
     pub async fn publish(
         &self,
         find: impl Fn(&Catalog) -> Result<Principal, Rejection> + Send + Sync,
-        message: Message<'_>,
+        message: ApiMessage<'_>,
     ) -> Result<(), ApiError> {
         match self.publish_as_known(&find, message.clone()).await {
             Err(ApiError::Rejected(_) | ApiError::Publish(PublishError::NotAllowed { .. })) => {}
@@ -145,7 +145,7 @@ impl Backend {
     async fn publish_as_known(
         &self,
         find: &(impl Fn(&Catalog) -> Result<Principal, Rejection> + Send + Sync),
-        message: Message<'_>,
+        message: ApiMessage<'_>,
     ) -> Result<(), ApiError> {
         let principal = self.catalog.read(find)?;
         Ok(self.publisher.publish(principal, message).await?)

@@ -6,7 +6,7 @@ use rookery_proto::yandex::cloud::iot::devices::v1::{
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
-use crate::api::publish::Message;
+use crate::api::publish::ApiMessage;
 use crate::domain::catalog::Catalog;
 use crate::domain::principal::Principal;
 
@@ -34,7 +34,7 @@ impl DeviceDataService for DeviceDataApi {
             let entry = catalog.require_device(&request.device_id)?;
             Ok(Principal::Device { device: entry.id.clone(), registry: entry.registry_id.clone() })
         };
-        self.backend.publish(find, Message::new(&request.topic, request.data.clone())).await?;
+        self.backend.publish(find, ApiMessage::new(&request.topic, request.data.clone())).await?;
         Ok(Response::new(pb::PublishDeviceDataResponse {}))
     }
 }

@@ -4,7 +4,7 @@ use rookery_proto::yandex::cloud::endpoint::{self as pb, api_endpoint_service_se
 use tonic::{Request, Response, Status};
 
 use crate::api::access::CalledHost;
-use crate::api::validate::Violation;
+use crate::api::validate::FieldViolation;
 
 /// What the clients call the services; all of them are here.
 const SERVICES: [&str; 8] =
@@ -31,7 +31,7 @@ impl ApiEndpointService for EndpointApi {
         let id = request.into_inner().api_endpoint_id;
         if !SERVICES.contains(&id.as_str()) {
             let rule = format!("must be one of {}", SERVICES.join(", "));
-            return Err(Status::not_found(Violation::new("api_endpoint_id", rule).to_string()));
+            return Err(Status::not_found(FieldViolation::new("api_endpoint_id", rule).to_string()));
         }
         Ok(Response::new(pb::ApiEndpoint { id, address }))
     }

@@ -15,11 +15,11 @@ use super::call::{Backend, accept};
 use crate::api::connection::Peer;
 use crate::api::convert;
 use crate::api::error::ApiError;
-use crate::api::follow::{Caller, Viewer};
-use crate::api::validate::Violation;
+use crate::api::follow::{ViewSender, Viewer};
+use crate::api::validate::FieldViolation;
 use crate::clock;
 use crate::domain::catalog::{
-    Catalog, Command, PageRequest, Rejection, Resource, SetPermanent, StoredFilter, StoredMessage, StoredPage,
+    Catalog, Command, PageRequest, Rejection, Resource, SetPermanent, StoredMessage, StoredPage, StoredQuery,
 };
 use crate::domain::id::TokenId;
 use crate::domain::principal::{Principal, SpaceId};
@@ -60,7 +60,7 @@ impl MessageApi {
 
     async fn stored(
         &self,
-        filter: StoredFilter,
+        filter: StoredQuery,
         after: String,
         size: usize,
         bytes_max: u64,
@@ -98,11 +98,11 @@ fn client_id(catalog: &Catalog, token: &TokenId) -> String {
     format!("live view of token {}", if name.is_empty() { token.as_str() } else { name })
 }
 
-fn stored_filter(space: SpaceId, topics: &str, holder: &str) -> Result<StoredFilter, ApiError> {
+fn stored_filter(space: SpaceId, topics: &str, holder: &str) -> Result<StoredQuery, ApiError> {
     if !topics.is_empty() {
-        validate_topic_filter(topics).map_err(|error| Violation::new("filter", error))?;
+        validate_topic_filter(topics).map_err(|error| FieldViolation::new("filter", error))?;
     }
-    Ok(StoredFilter { space, topics: SmolStr::new(topics), holder: SmolStr::new(holder) })
+    Ok(StoredQuery { space, topics: SmolStr::new(topics), holder: SmolStr::new(holder) })
 }
 
 #[tonic::async_trait]
@@ -142,7 +142,7 @@ impl MessageService for MessageApi {
             .backend
             .catalog
             .read(|catalog| resolve::filter(&principal, &request.filter, catalog, options));
-        interest.map_err(|refusal| Violation::new("filter", refusal)).map_err(ApiError::from)?;
+        interest.map_err(|refusal| FieldViolation::new("filter", refusal)).map_err(ApiError::from)?;
         let Ok(view) = Arc::clone(&self.views).try_acquire_owned() else {
             let text = format!("this node has {VIEWS_MAX} live views already");
             return Err(Status::resource_exhausted(text));
@@ -151,7 +151,7 @@ impl MessageService for MessageApi {
         let client_id = self.backend.catalog.read(|catalog| client_id(catalog, &token));
         let stream = self.backend.sessions.connect(principal, token, peer.0).await?;
         let viewer = Viewer::subscribe(stream, &client_id, &request.filter).await?;
-        let (caller, answers) = Caller::new();
+        let (caller, answers) = ViewSender::new();
         tokio::spawn(async move {
             viewer.run(caller).await;
             drop(view);
@@ -187,7 +187,7 @@ impl MessageService for MessageApi {
         let (call, request) = accept(request)?;
         if request.filter.is_empty() && request.publisher_id.is_empty() {
             let rule = "must not be empty without publisher_id";
-            return Err(ApiError::from(Violation::new("filter", rule)).into());
+            return Err(ApiError::from(FieldViolation::new("filter", rule)).into());
         }
         let space = self.space(&request.space_id)?.space();
         let filter = stored_filter(space.clone(), &request.filter, &request.publisher_id)?;

@@ -1,6 +1,6 @@
 //! The filter of ListOperations (U-P4): empty, or `name = "<value>"`.
 
-use crate::api::validate::Violation;
+use crate::api::validate::FieldViolation;
 
 /// Which operations of a resource are listed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,7 +16,7 @@ impl<'a> OperationFilter<'a> {
     ///
     /// # Errors
     /// A violation of `filter` if it is of another form.
-    pub fn parse(text: &'a str) -> Result<Self, Violation> {
+    pub fn parse(text: &'a str) -> Result<Self, FieldViolation> {
         if text.trim().is_empty() {
             return Ok(Self::All);
         }
@@ -29,7 +29,7 @@ impl<'a> OperationFilter<'a> {
             .filter(|name| !name.contains(['"', '\\']));
         match name {
             Some(name) => Ok(Self::ResourceName(name)),
-            None => Err(Violation::new("filter", r#"must be empty or of the form name = "<value>""#)),
+            None => Err(FieldViolation::new("filter", r#"must be empty or of the form name = "<value>""#)),
         }
     }
 

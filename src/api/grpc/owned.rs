@@ -9,7 +9,7 @@ use super::operation_filter::OperationFilter;
 use crate::api::convert;
 use crate::api::credential::{hash_password, read_certificate, read_certificates};
 use crate::api::error::ApiError;
-use crate::api::validate::Violation;
+use crate::api::validate::FieldViolation;
 use crate::domain::catalog::{Catalog, Change, NewCredentials, Owner, PageRequest, Rejection};
 use crate::domain::credential::{Certificate, Fingerprint, Password};
 use crate::domain::id::PasswordId;
@@ -77,7 +77,7 @@ impl Backend {
         fingerprint: &str,
     ) -> Result<Response<pb::Operation>, Status> {
         let fingerprint = Fingerprint::parse(fingerprint)
-            .map_err(|error| ApiError::from(Violation::new("fingerprint", error)))?;
+            .map_err(|error| ApiError::from(FieldViolation::new("fingerprint", error)))?;
         self.mutate(call, Change::DeleteCertificate { owner, fingerprint }).await
     }
 

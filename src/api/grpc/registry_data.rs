@@ -6,7 +6,7 @@ use rookery_proto::yandex::cloud::iot::devices::v1::{
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
-use crate::api::publish::Message;
+use crate::api::publish::ApiMessage;
 use crate::domain::catalog::Catalog;
 use crate::domain::principal::Principal;
 
@@ -33,7 +33,7 @@ impl RegistryDataService for RegistryDataApi {
         let find = |catalog: &Catalog| {
             Ok(Principal::Registry(catalog.require_registry(&request.registry_id)?.id.clone()))
         };
-        self.backend.publish(find, Message::new(&request.topic, request.data.clone())).await?;
+        self.backend.publish(find, ApiMessage::new(&request.topic, request.data.clone())).await?;
         Ok(Response::new(pb::PublishRegistryDataResponse {}))
     }
 }

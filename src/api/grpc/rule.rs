@@ -6,7 +6,7 @@ use tonic::{Request, Response, Status};
 use super::call::{Backend, accept};
 use crate::api::convert::rule::{right, rule, rules_of_request};
 use crate::api::error::ApiError;
-use crate::api::validate::Violation;
+use crate::api::validate::FieldViolation;
 use crate::domain::catalog::{Catalog, Change, Device, Rejection, SetRules};
 use crate::domain::id::RegistryId;
 use crate::domain::permission::{Action, free_rights};
@@ -50,7 +50,8 @@ impl RuleService for RuleApi {
         let (call, request) = accept(request)?;
         let rules = rules_of_request(&request.rules);
         let mistakes = check_rules(&rules).into_iter();
-        let violations: Vec<_> = mistakes.map(|found| Violation::new(found.place, found.error)).collect();
+        let violations: Vec<_> =
+            mistakes.map(|found| FieldViolation::new(found.place, found.error)).collect();
         if !violations.is_empty() {
             return Err(ApiError::from(violations).into());
         }
@@ -116,9 +117,9 @@ impl<'a> Asked<'a> {
     }
 
     /// Whether the device may publish to a topic, by the same verdict as when it does.
-    fn publish(&self, topic: &str) -> Result<pb::Answer, Violation> {
+    fn publish(&self, topic: &str) -> Result<pb::Answer, FieldViolation> {
         match resolve::publish(&self.principal(), topic, self.catalog) {
-            Err(refusal) if refusal.is_malformed() => Err(Violation::new("publish", refusal)),
+            Err(refusal) if refusal.is_malformed() => Err(FieldViolation::new("publish", refusal)),
             Err(_) => {
                 let right = self.because(Action::Publish, topic, |_| false);
                 Ok(pb::Answer { allowed: false, topics: Vec::new(), right })
@@ -133,10 +134,10 @@ impl<'a> Asked<'a> {
 
     /// What the device gets if it subscribes to a filter. A filter that is granted and selects nothing that there is
     /// counts as not allowed: nobody who asks wants to hear that it may be sent.
-    fn subscribe(&self, filter: &str) -> Result<pb::Answer, Violation> {
+    fn subscribe(&self, filter: &str) -> Result<pb::Answer, FieldViolation> {
         let principal = self.principal();
         let granted = match resolve::filter(&principal, filter, self.catalog, self.topics) {
-            Err(refusal) if refusal.is_malformed() => return Err(Violation::new("subscribe", refusal)),
+            Err(refusal) if refusal.is_malformed() => return Err(FieldViolation::new("subscribe", refusal)),
             granted => granted.ok().filter(|interest| !self.catalog.is_in_vain(&principal, interest)),
         };
         let Some(interest) = granted else {

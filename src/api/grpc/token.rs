@@ -11,7 +11,7 @@ use crate::api::access::hash_secret;
 use crate::api::audit::Concerned;
 use crate::api::convert::token::{roles, token};
 use crate::api::error::ApiError;
-use crate::api::validate::Violation;
+use crate::api::validate::FieldViolation;
 use crate::clock;
 use crate::domain::catalog::PageRequest;
 use crate::domain::id::TokenId;
@@ -78,7 +78,8 @@ impl TokenService for TokenApi {
         let (call, request) = accept(request)?;
         let (role, grants) = roles(request.role, request.grants).map_err(ApiError::from)?;
         let public_key = service_key::parse_pem(&request.public_key);
-        let public_key = public_key.map_err(|error| ApiError::from(Violation::new("public_key", error)))?;
+        let public_key =
+            public_key.map_err(|error| ApiError::from(FieldViolation::new("public_key", error)))?;
         let key = ApiToken {
             id: TokenId::new(request.id),
             name: request.name.into(),

@@ -13,7 +13,7 @@ use tonic::codegen::http::{HeaderValue, Response, StatusCode};
 
 use super::convert;
 use super::failure;
-use super::routes::Route;
+use super::routes::RestRoute;
 
 /// Bytes in front of a message: whether it is compressed, and its length.
 const HEAD_BYTES: usize = 5;
@@ -25,13 +25,13 @@ const EMPTY_WITH_VALUE: &str = r#""@type":"type.googleapis.com/google.protobuf.E
 
 /// How messages of a method become JSON.
 #[derive(Clone)]
-struct Form {
+struct JsonStyle {
     descriptor: MessageDescriptor,
     is_published: bool,
 }
 
-impl Form {
-    fn of(route: &Route) -> Self {
+impl JsonStyle {
+    fn of(route: &RestRoute) -> Self {
         Self { descriptor: route.method.output(), is_published: route.is_published() }
     }
 
@@ -64,11 +64,11 @@ pub fn json_response(status: StatusCode, body: Body) -> Response<Body> {
 }
 
 /// What the caller of `route` gets for the answer of gRPC.
-pub async fn response(route: &Route, answer: Response<Body>) -> Response<Body> {
+pub async fn response(route: &RestRoute, answer: Response<Body>) -> Response<Body> {
     if let Some(status) = Status::from_header_map(answer.headers()) {
         return failure::response(&status);
     }
-    let form = Form::of(route);
+    let form = JsonStyle::of(route);
     if route.method.is_server_streaming() {
         return lines(form, answer.into_body());
     }
@@ -78,7 +78,7 @@ pub async fn response(route: &Route, answer: Response<Body>) -> Response<Body> {
     }
 }
 
-async fn object(form: Form, body: Body) -> Result<String, Status> {
+async fn object(form: JsonStyle, body: Body) -> Result<String, Status> {
     let body = body.collect().await?;
     match body.trailers().and_then(Status::from_header_map) {
         Some(status) if status.code() != tonic::Code::Ok => return Err(status),
@@ -102,7 +102,7 @@ fn next_message(received: &mut BytesMut) -> Option<Bytes> {
 
 /// A stream that is being handed on.
 struct Lines {
-    form: Form,
+    form: JsonStyle,
     body: Body,
     received: BytesMut,
     is_over: bool,
@@ -149,7 +149,7 @@ impl Lines {
     }
 }
 
-fn lines(form: Form, body: Body) -> Response<Body> {
+fn lines(form: JsonStyle, body: Body) -> Response<Body> {
     let lines = Lines { form, body, received: BytesMut::new(), is_over: false };
     let frames = stream::unfold(lines, async |mut lines| Some((lines.next().await?, lines)));
     let frames = frames.map(|text| Ok::<_, Status>(Frame::data(Bytes::from(text))));

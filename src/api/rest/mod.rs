@@ -29,7 +29,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::codegen::http::{HeaderValue, Method, Request, Response, Uri, Version};
 use tower::{Layer, Service};
 
-use self::routes::{Found, ROUTES};
+use self::routes::{ROUTES, RouteMatch};
 use super::access::{ANONYMOUS_REQUEST_BYTES_MAX, needs_token};
 use super::body::collect;
 use super::error::ApiError;
@@ -108,9 +108,9 @@ where
         return page;
     }
     let (route, captured) = match ROUTES.find(request.method(), request.uri().path()) {
-        Found::Route(route, captured) => (route, captured),
-        Found::OtherMethods(allowed) => return failure::method_not_allowed(request.method(), &allowed),
-        Found::Nothing => {
+        RouteMatch::Route(route, captured) => (route, captured),
+        RouteMatch::OtherMethods(allowed) => return failure::method_not_allowed(request.method(), &allowed),
+        RouteMatch::Nothing => {
             let text = "there is nothing at this path; /rookery/v1/openapi.json describes what there is";
             return failure::response(&Status::not_found(text));
         }

@@ -14,14 +14,15 @@ use tonic::body::Body;
 use tonic::codegen::http::{Response, StatusCode};
 
 use super::answer::json_response;
-use super::routes::{ROUTES, Route};
+use super::routes::{ROUTES, RestRoute};
 use crate::api::access;
 use crate::api::validate::{self, FieldRules, Range};
 
 /// Where the document is. Needs no token, as it tells nothing of this server.
 pub const PATH: &str = "/rookery/v1/openapi.json";
 
-static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| Bytes::from(Writer::default().document().to_string()));
+static DOCUMENT: LazyLock<Bytes> =
+    LazyLock::new(|| Bytes::from(SchemaWriter::default().document().to_string()));
 
 /// The document.
 pub fn response() -> Response<Body> {
@@ -30,13 +31,13 @@ pub fn response() -> Response<Body> {
 
 /// Writes schemas for every type that it meets.
 #[derive(Default)]
-struct Writer {
+struct SchemaWriter {
     schemas: BTreeMap<String, Json>,
     /// By file: comments by the path of what they are about.
     comments: HashMap<String, HashMap<Vec<i32>, String>>,
 }
 
-impl Writer {
+impl SchemaWriter {
     fn document(mut self) -> Json {
         let mut paths: BTreeMap<String, Map<String, Json>> = BTreeMap::new();
         let mut tags: BTreeMap<String, Json> = BTreeMap::new();
@@ -74,7 +75,7 @@ impl Writer {
         })
     }
 
-    fn operation(&mut self, route: &Route) -> Json {
+    fn operation(&mut self, route: &RestRoute) -> Json {
         let method = &route.method;
         let input = method.input();
         let rules = rules_of(&input);

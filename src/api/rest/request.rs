@@ -8,8 +8,8 @@ use serde::Deserializer;
 use serde_json::{Map, Value as Json};
 use serde_path_to_error::Track;
 
-use super::routes::{Captured, Route};
-use crate::api::validate::Violation;
+use super::routes::{Captured, RestRoute};
+use crate::api::validate::FieldViolation;
 use crate::input::text;
 
 /// What a violation of the whole body is called.
@@ -20,26 +20,26 @@ const BODY: &str = "body";
 /// # Errors
 /// What cannot be understood, by the name that the caller has used. Values are not repeated: they may be secret.
 pub fn message(
-    route: &Route,
+    route: &RestRoute,
     captured: Captured,
     query: &str,
     body: &[u8],
-) -> Result<DynamicMessage, Violation> {
+) -> Result<DynamicMessage, FieldViolation> {
     let descriptor = route.method.input();
     let mut fields = Map::new();
     for (name, value) in pairs(query) {
         if route.has_body {
-            return Err(Violation::new(name, "must be in the body"));
+            return Err(FieldViolation::new(name, "must be in the body"));
         }
         insert(&mut fields, &descriptor, &name, &name, &value?)?;
     }
-    let body = text::decode(body).map_err(|error| Violation::new(BODY, error))?;
+    let body = text::decode(body).map_err(|error| FieldViolation::new(BODY, error))?;
     let mut message = if route.has_body {
         from_json(descriptor, &body)?
     } else if matches!(body.trim(), "" | "{}") {
         read(descriptor, Json::Object(fields))?
     } else {
-        return Err(Violation::new(
+        return Err(FieldViolation::new(
             BODY,
             "must be empty: this method takes parameters in its path and query",
         ));
@@ -47,24 +47,24 @@ pub fn message(
     for (field, value) in captured {
         let value = Value::String(value);
         if message.has_field(&field) && *message.get_field(&field) != value {
-            return Err(Violation::new(field.json_name(), "must be the same as in the path"));
+            return Err(FieldViolation::new(field.json_name(), "must be the same as in the path"));
         }
         message.set_field(&field, value);
     }
     Ok(message)
 }
 
-fn from_json(descriptor: MessageDescriptor, body: &str) -> Result<DynamicMessage, Violation> {
+fn from_json(descriptor: MessageDescriptor, body: &str) -> Result<DynamicMessage, FieldViolation> {
     if body.trim().is_empty() {
         return Ok(DynamicMessage::new(descriptor));
     }
     let mut json = serde_json::Deserializer::from_str(body);
     let message = read(descriptor, &mut json)?;
-    json.end().map_err(|error| Violation::new(BODY, format!("must be one JSON object: {error}")))?;
+    json.end().map_err(|error| FieldViolation::new(BODY, format!("must be one JSON object: {error}")))?;
     Ok(message)
 }
 
-fn read<'a, D>(descriptor: MessageDescriptor, source: D) -> Result<DynamicMessage, Violation>
+fn read<'a, D>(descriptor: MessageDescriptor, source: D) -> Result<DynamicMessage, FieldViolation>
 where
     D: Deserializer<'a, Error = serde_json::Error>,
 {
@@ -72,10 +72,10 @@ where
     let source = serde_path_to_error::Deserializer::new(source, &mut track);
     DynamicMessage::deserialize(descriptor, source).map_err(|error| {
         if error.is_syntax() || error.is_eof() {
-            return Violation::new(BODY, format!("must be JSON: {error}"));
+            return FieldViolation::new(BODY, format!("must be JSON: {error}"));
         }
         let path = track.path().to_string();
-        Violation::new(if path == "." { BODY.to_owned() } else { path }, rule(&error.to_string()))
+        FieldViolation::new(if path == "." { BODY.to_owned() } else { path }, rule(&error.to_string()))
     })
 }
 
@@ -89,7 +89,7 @@ fn rule(error: &str) -> String {
 }
 
 /// The parameters of a query, decoded. A value that is no text is an error, so that nothing is read as something else.
-fn pairs(query: &str) -> impl Iterator<Item = (String, Result<String, Violation>)> {
+fn pairs(query: &str) -> impl Iterator<Item = (String, Result<String, FieldViolation>)> {
     let decoded = |text: &str| -> Option<String> {
         let spaced = text.replace('+', " ");
         percent_decode_str(&spaced).decode_utf8().ok().map(Cow::into_owned)
@@ -97,7 +97,7 @@ fn pairs(query: &str) -> impl Iterator<Item = (String, Result<String, Violation>
     query.split('&').filter(|pair| !pair.is_empty()).map(move |pair| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let name = decoded(name).unwrap_or_else(|| name.to_owned());
-        let value = decoded(value).ok_or_else(|| Violation::new(name.as_str(), "must be UTF-8"));
+        let value = decoded(value).ok_or_else(|| FieldViolation::new(name.as_str(), "must be UTF-8"));
         (name, value)
     })
 }
@@ -110,15 +110,15 @@ fn insert(
     whole: &str,
     name: &str,
     value: &str,
-) -> Result<(), Violation> {
+) -> Result<(), FieldViolation> {
     let (name, rest) = name.split_once('.').map_or((name, None), |(name, rest)| (name, Some(rest)));
     let field = message.get_field_by_json_name(name).or_else(|| message.get_field_by_name(name));
     let field = field.filter(|field| !field.is_map());
-    let field = field.ok_or_else(|| Violation::new(whole, "is no parameter of this method"))?;
+    let field = field.ok_or_else(|| FieldViolation::new(whole, "is no parameter of this method"))?;
     let key = field.json_name().to_owned();
     if let Some(rest) = rest {
         let Kind::Message(inner) = field.kind() else {
-            return Err(Violation::new(whole, "is no parameter of this method"));
+            return Err(FieldViolation::new(whole, "is no parameter of this method"));
         };
         let nested = fields.entry(key).or_insert_with(|| Json::Object(Map::new()));
         let Json::Object(nested) = nested else { return Err(twice(whole)) };
@@ -136,17 +136,17 @@ fn insert(
     Ok(())
 }
 
-fn twice(name: &str) -> Violation {
-    Violation::new(name, "must be there once")
+fn twice(name: &str) -> FieldViolation {
+    FieldViolation::new(name, "must be there once")
 }
 
 /// A parameter as JSON has it; numbers may be texts there.
-fn plain(field: &FieldDescriptor, name: &str, value: &str) -> Result<Json, Violation> {
+fn plain(field: &FieldDescriptor, name: &str, value: &str) -> Result<Json, FieldViolation> {
     match field.kind() {
         Kind::Bool => match value {
             "true" => Ok(Json::Bool(true)),
             "false" => Ok(Json::Bool(false)),
-            _ => Err(Violation::new(name, "must be true or false")),
+            _ => Err(FieldViolation::new(name, "must be true or false")),
         },
         // By name or number.
         Kind::Enum(_) => Ok(value.parse::<i32>().map_or_else(|_| Json::from(value), Json::from)),

@@ -14,10 +14,10 @@ pub static ROUTES: LazyLock<Routes> =
     LazyLock::new(|| Routes::compile().expect("the embedded descriptors have well-formed paths"));
 
 /// All paths, in the order of the definitions.
-pub struct Routes(Vec<Route>);
+pub struct Routes(Vec<RestRoute>);
 
 /// A method and the path by which REST calls it.
-pub struct Route {
+pub struct RestRoute {
     verb: Method,
     template: Template,
     /// Whether the fields that are not in the path are in the body; otherwise they are in the query.
@@ -28,7 +28,7 @@ pub struct Route {
     pub path: PathAndQuery,
 }
 
-impl Route {
+impl RestRoute {
     /// The verb of HTTP.
     pub fn verb(&self) -> &Method {
         &self.verb
@@ -61,9 +61,9 @@ impl Route {
 pub type Captured = Vec<(FieldDescriptor, String)>;
 
 /// What there is for a request.
-pub enum Found<'a> {
+pub enum RouteMatch<'a> {
     /// A method.
-    Route(&'a Route, Captured),
+    Route(&'a RestRoute, Captured),
     /// Methods, but by other verbs of HTTP.
     OtherMethods(Vec<Method>),
     /// Nothing at this path.
@@ -143,12 +143,12 @@ impl Routes {
     }
 
     /// All of them.
-    pub fn iter(&self) -> impl Iterator<Item = &Route> {
+    pub fn iter(&self) -> impl Iterator<Item = &RestRoute> {
         self.0.iter()
     }
 
     /// The method that a request means.
-    pub fn find(&self, verb: &Method, path: &str) -> Found<'_> {
+    pub fn find(&self, verb: &Method, path: &str) -> RouteMatch<'_> {
         let (mut allowed, mut suffix) = (Vec::new(), None::<&str>);
         for route in &self.0 {
             let template = &route.template;
@@ -158,17 +158,17 @@ impl Routes {
             }
             let Some(captured) = template.captured(path) else { continue };
             if route.verb == *verb {
-                return Found::Route(route, captured);
+                return RouteMatch::Route(route, captured);
             }
             suffix = Some(&template.suffix);
             allowed.push(route.verb.clone());
         }
-        if allowed.is_empty() { Found::Nothing } else { Found::OtherMethods(allowed) }
+        if allowed.is_empty() { RouteMatch::Nothing } else { RouteMatch::OtherMethods(allowed) }
     }
 }
 
 /// The route of a method, if it has one.
-fn route(method: &MethodDescriptor, option: &ExtensionDescriptor) -> Result<Option<Route>, String> {
+fn route(method: &MethodDescriptor, option: &ExtensionDescriptor) -> Result<Option<RestRoute>, String> {
     let options = method.options();
     if !options.has_extension(option) {
         return Ok(None);
@@ -186,7 +186,7 @@ fn route(method: &MethodDescriptor, option: &ExtensionDescriptor) -> Result<Opti
         other => return Err(format!("body {other:?} is more than this server reads")),
     };
     let grpc = format!("/{}/{}", method.parent_service().full_name(), method.name());
-    Ok(Some(Route {
+    Ok(Some(RestRoute {
         verb,
         template: Template::parse(&path, method)?,
         has_body,
@@ -217,12 +217,12 @@ mod tests {
 
     fn found(verb: &Method, path: &str) -> String {
         match ROUTES.find(verb, path) {
-            Found::Route(route, captured) => {
+            RouteMatch::Route(route, captured) => {
                 let values = captured.iter().map(|(field, value)| format!(" {}={value}", field.name()));
                 route.path.to_string() + &values.collect::<String>()
             }
-            Found::OtherMethods(allowed) => format!("{allowed:?}"),
-            Found::Nothing => "nothing".to_owned(),
+            RouteMatch::OtherMethods(allowed) => format!("{allowed:?}"),
+            RouteMatch::Nothing => "nothing".to_owned(),
         }
     }
 
@@ -272,7 +272,7 @@ mod tests {
         assert_eq!(published, 49, "of the original service, with discovery, operations and tokens");
         for route in &ROUTES.0 {
             let path = route.template().replace(['{', '}'], "");
-            let Found::Route(found, _) = ROUTES.find(&route.verb, &path) else {
+            let RouteMatch::Route(found, _) = ROUTES.find(&route.verb, &path) else {
                 panic!("{path} is not found")
             };
             assert_eq!(found.path, route.path, "{path}");

@@ -2,12 +2,12 @@ use prost_reflect::DynamicMessage;
 use tonic::codegen::http::Method;
 
 use super::request::message;
-use super::routes::{Found, ROUTES};
+use super::routes::{ROUTES, RouteMatch};
 
 /// The request as its own JSON form, or what is wrong with it.
 fn read(verb: &Method, path: &str, body: &[u8]) -> Result<String, String> {
     let (path, query) = path.split_once('?').unwrap_or((path, ""));
-    let Found::Route(route, captured) = ROUTES.find(verb, path) else { panic!("{path} is not found") };
+    let RouteMatch::Route(route, captured) = ROUTES.find(verb, path) else { panic!("{path} is not found") };
     let message: DynamicMessage =
         message(route, captured, query, body).map_err(|violation| violation.to_string())?;
     Ok(serde_json::to_string(&message).expect("JSON"))

@@ -33,14 +33,14 @@ pub fn rules_of(message: &MessageDescriptor) -> Option<&'static MessageRules> {
 /// A field of a request and the rule that it broke.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {rule}")]
-pub struct Violation {
+pub struct FieldViolation {
     /// Path of the field in the request, such as `log_options.folder_id`.
     pub field: String,
     /// The rule and the offending value, such as `must have at most 50 characters (got 51)`.
     pub rule: String,
 }
 
-impl Violation {
+impl FieldViolation {
     /// Names a field and the rule that it broke.
     pub fn new(field: impl Into<String>, rule: impl fmt::Display) -> Self {
         Self { field: field.into(), rule: rule.to_string() }
@@ -51,7 +51,7 @@ impl Violation {
 ///
 /// # Errors
 /// The first [`VIOLATIONS_MAX`] violations, in the order of the field numbers; never empty.
-pub fn check<M: Message + Name>(message: &M) -> Result<(), Vec<Violation>> {
+pub fn check<M: Message + Name>(message: &M) -> Result<(), Vec<FieldViolation>> {
     let descriptor = RULES.descriptor::<M>();
     let dynamic = DynamicMessage::decode(descriptor, message.encode_to_vec().as_slice())
         .expect("a message decodes with its own descriptor");
@@ -61,7 +61,7 @@ pub fn check<M: Message + Name>(message: &M) -> Result<(), Vec<Violation>> {
     if violations.is_empty() { Ok(()) } else { Err(violations) }
 }
 
-fn check_message(message: &DynamicMessage, prefix: &str, violations: &mut Vec<Violation>) {
+fn check_message(message: &DynamicMessage, prefix: &str, violations: &mut Vec<FieldViolation>) {
     let descriptor: MessageDescriptor = message.descriptor();
     let Some(rules) = RULES.of(&descriptor) else { return };
     check_oneofs(message, rules, prefix, violations);
@@ -73,7 +73,7 @@ fn check_message(message: &DynamicMessage, prefix: &str, violations: &mut Vec<Vi
         let is_set = message.has_field(&field.descriptor);
         if !is_set && (field.required || field.in_oneof) {
             if field.required {
-                violations.push(Violation::new(path, "must not be empty"));
+                violations.push(FieldViolation::new(path, "must not be empty"));
             }
             continue;
         }
@@ -85,7 +85,7 @@ fn check_oneofs(
     message: &DynamicMessage,
     rules: &MessageRules,
     prefix: &str,
-    violations: &mut Vec<Violation>,
+    violations: &mut Vec<FieldViolation>,
 ) {
     for oneof in &rules.exactly_one {
         // An empty string in the member selects nothing, so it does not count as a choice.
@@ -96,12 +96,12 @@ fn check_oneofs(
         if !chosen {
             let members: Vec<_> = oneof.fields().map(|field| field.name().to_owned()).collect();
             let rule = format!("exactly one of {} must be set", members.join(", "));
-            violations.push(Violation::new(format!("{prefix}{}", oneof.name()), rule));
+            violations.push(FieldViolation::new(format!("{prefix}{}", oneof.name()), rule));
         }
     }
 }
 
-fn check_value(value: &Value, rules: &FieldRules, path: &str, violations: &mut Vec<Violation>) {
+fn check_value(value: &Value, rules: &FieldRules, path: &str, violations: &mut Vec<FieldViolation>) {
     match value {
         Value::Map(map) => {
             check_range(rules.size.as_ref(), map.len(), "entries", path, violations);
@@ -131,18 +131,18 @@ fn check_value(value: &Value, rules: &FieldRules, path: &str, violations: &mut V
         Value::I64(number) => {
             if let Some(range) = rules.value.as_ref().filter(|range| !range.contains_signed(*number)) {
                 let rule = format!("must be {} (got {number})", range.as_value());
-                violations.push(Violation::new(path, rule));
+                violations.push(FieldViolation::new(path, rule));
             }
         }
         _ => {}
     }
 }
 
-fn check_text(text: &str, rules: &FieldRules, path: &str, violations: &mut Vec<Violation>) {
+fn check_text(text: &str, rules: &FieldRules, path: &str, violations: &mut Vec<FieldViolation>) {
     check_range(rules.length.as_ref(), text.chars().count(), "characters", path, violations);
     if let Some(pattern) = rules.pattern.as_ref().filter(|pattern| !pattern.matches(text)) {
         let rule = format!("must match {} (got {:?})", pattern.source, echo(text));
-        violations.push(Violation::new(path, rule));
+        violations.push(FieldViolation::new(path, rule));
     }
 }
 
@@ -151,10 +151,11 @@ fn check_range(
     count: usize,
     unit: &str,
     path: &str,
-    violations: &mut Vec<Violation>,
+    violations: &mut Vec<FieldViolation>,
 ) {
     if let Some(range) = range.filter(|range| !range.contains(count)) {
-        violations.push(Violation::new(path, format!("must have {} {unit} (got {count})", range.as_count())));
+        violations
+            .push(FieldViolation::new(path, format!("must have {} {unit} (got {count})", range.as_count())));
     }
 }
 

@@ -11,8 +11,8 @@ use prost_reflect::{
 use regex::Regex;
 
 /// The compiled rules. Deterministic: compiled from constants, and a test compiles them too.
-pub static RULES: LazyLock<Rules> =
-    LazyLock::new(|| Rules::compile().expect("the embedded descriptors carry well-formed rules"));
+pub static RULES: LazyLock<ValidationRules> =
+    LazyLock::new(|| ValidationRules::compile().expect("the embedded descriptors carry well-formed rules"));
 
 /// Why the annotations cannot be compiled: a mistake in a `.proto` file.
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +42,7 @@ pub enum RulesError {
 }
 
 /// All rules, by full message name.
-pub struct Rules {
+pub struct ValidationRules {
     pool: DescriptorPool,
     messages: HashMap<String, MessageRules>,
 }
@@ -66,7 +66,7 @@ pub struct FieldRules {
     /// Whether it must not be empty.
     pub required: bool,
     /// Of a text.
-    pub pattern: Option<Pattern>,
+    pub pattern: Option<FieldPattern>,
     /// Of a number.
     pub value: Option<Range>,
     /// Of a list or map, in entries.
@@ -78,13 +78,13 @@ pub struct FieldRules {
 }
 
 /// A regular expression that the whole value must match.
-pub struct Pattern {
+pub struct FieldPattern {
     /// As annotated, without anchors.
     pub source: String,
     regex: Regex,
 }
 
-impl Pattern {
+impl FieldPattern {
     /// Whether the whole text matches.
     pub fn matches(&self, text: &str) -> bool {
         self.regex.is_match(text)
@@ -174,7 +174,7 @@ impl Options {
     }
 }
 
-impl Rules {
+impl ValidationRules {
     /// Reads the rules of all messages of the embedded descriptors.
     ///
     /// # Errors
@@ -272,8 +272,8 @@ fn range(field: &str, text: &str) -> Result<Range, RulesError> {
     Range::parse(text).ok_or_else(|| RulesError::Range { field: field.to_owned(), text: text.to_owned() })
 }
 
-fn pattern(field: &str, source: String) -> Result<Pattern, RulesError> {
+fn pattern(field: &str, source: String) -> Result<FieldPattern, RulesError> {
     let regex = Regex::new(&format!("^(?:{source})$"))
         .map_err(|error| RulesError::Pattern { field: field.to_owned(), error })?;
-    Ok(Pattern { source, regex })
+    Ok(FieldPattern { source, regex })
 }

@@ -2,11 +2,11 @@
 
 use rookery_proto::yandex::cloud::iot::devices::v1 as pb;
 
-use super::rules::Rules;
-use super::{Violation, check};
+use super::rules::ValidationRules;
+use super::{FieldViolation, check};
 
 fn violations<M: prost::Message + prost::Name>(message: &M) -> Vec<String> {
-    check(message).err().unwrap_or_default().iter().map(Violation::to_string).collect()
+    check(message).err().unwrap_or_default().iter().map(FieldViolation::to_string).collect()
 }
 
 fn create_device() -> pb::CreateDeviceRequest {
@@ -15,7 +15,7 @@ fn create_device() -> pb::CreateDeviceRequest {
 
 #[test]
 fn every_annotation_of_the_wire_definitions_compiles() {
-    assert!(Rules::compile().is_ok());
+    assert!(ValidationRules::compile().is_ok());
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::target::{BrokerOwner, Targets};
 
 /// Changes of a broker.
 #[derive(Args, Clone, Debug)]
-pub struct UpdateBroker {
+pub struct UpdateBrokerArguments {
     #[command(flatten)]
     pub resource: UpdateResource,
     /// Whether it keeps retained messages, as new brokers do; false also removes what it has kept
@@ -25,7 +25,7 @@ pub enum BrokerCommand {
     #[command(after_help = "Example:\n  rookery broker create bus --generate-password")]
     Create(CreateResource),
     /// Change name, description, labels, logging, or whether retained messages are kept
-    Update(UpdateBroker),
+    Update(UpdateBrokerArguments),
     /// Show brokers
     #[command(visible_aliases = ["describe", "show"])]
     Get(Targets),

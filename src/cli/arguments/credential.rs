@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::AsyncArgument;
-use super::target::Owner;
+use super::target::OwnerArguments;
 
 /// Where the text of a password comes from.
 #[derive(Args, Clone)]
@@ -34,7 +34,7 @@ impl std::fmt::Debug for PasswordSource {
 
 /// The credentials of a new resource.
 #[derive(Args, Clone, Debug)]
-pub struct NewCredentials {
+pub struct CredentialArguments {
     /// File with a client certificate (PEM or DER); may be given several times; `-` is standard input
     #[arg(long = "certificate-file", value_name = "PATH")]
     pub certificate_files: Vec<PathBuf>,
@@ -45,7 +45,7 @@ pub struct NewCredentials {
 
 /// Certificates of one resource.
 #[derive(Subcommand, Clone, Debug)]
-pub enum CertificateCommand<O: Owner> {
+pub enum CertificateCommand<O: OwnerArguments> {
     /// Add a client certificate; it may be self-signed and must be new to the whole server
     Add {
         #[command(flatten)]
@@ -75,7 +75,7 @@ pub enum CertificateCommand<O: Owner> {
 
 /// Passwords of one resource.
 #[derive(Subcommand, Clone, Debug)]
-pub enum PasswordCommand<O: Owner> {
+pub enum PasswordCommand<O: OwnerArguments> {
     /// Add a password; without a flag that gives it, it is asked for
     ///
     /// A password has 14 characters or more of at least three of the groups lower-case letters,

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::credential::{CertificateCommand, NewCredentials, PasswordCommand};
+use super::credential::{CertificateCommand, CredentialArguments, PasswordCommand};
 use super::logs::LogsArguments;
 use super::presence::{FindDevices, WhyArguments};
 use super::rule::RightsArguments;
@@ -18,9 +18,9 @@ pub enum DeviceCommand {
         rookery device create pump-1 --registry-name plant-7 --certificate-file pump-1.pem\n  \
         rookery device create pump-2 --registry-name plant-7 --generate-password \\\n    \
         --topic-aliases 'commands=$devices/{id}/commands'")]
-    Create(CreateDevice),
+    Create(CreateDeviceArguments),
     /// Change name, description or topic aliases
-    Update(UpdateDevice),
+    Update(UpdateDeviceArguments),
     /// Show devices
     #[command(visible_aliases = ["describe", "show"])]
     Get(Targets),
@@ -64,7 +64,7 @@ pub enum DeviceCommand {
 
 /// A new device.
 #[derive(Args, Clone, Debug)]
-pub struct CreateDevice {
+pub struct CreateDeviceArguments {
     #[command(flatten)]
     pub registry: RegistryOwner,
     /// Name, unique in the registry
@@ -80,14 +80,14 @@ pub struct CreateDevice {
     #[arg(long, value_name = "ALIAS=PREFIX,...", value_delimiter = ',')]
     pub topic_aliases: Vec<String>,
     #[command(flatten)]
-    pub credentials: NewCredentials,
+    pub credentials: CredentialArguments,
     #[command(flatten)]
     pub wait: AsyncArgument,
 }
 
 /// Changes of a device.
 #[derive(Args, Clone, Debug)]
-pub struct UpdateDevice {
+pub struct UpdateDeviceArguments {
     #[command(flatten)]
     pub target: Target,
     /// New name

@@ -21,7 +21,7 @@ pub struct LogsArguments {
     pub limit: u32,
     /// Only these levels
     #[arg(long, value_delimiter = ',', value_name = "LEVEL,...")]
-    pub levels: Vec<LogLevel>,
+    pub levels: Vec<RecordLevel>,
     /// Only records that contain this text
     #[arg(long, value_name = "TEXT")]
     pub filter: Option<String>,
@@ -32,7 +32,7 @@ pub struct LogsArguments {
 
 /// How serious a record is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum LogLevel {
+pub enum RecordLevel {
     /// As it should be
     Info,
     /// A client was refused something, or cut off
@@ -41,7 +41,7 @@ pub enum LogLevel {
     Error,
 }
 
-impl LogLevel {
+impl RecordLevel {
     /// As the API spells it.
     pub const fn name(self) -> &'static str {
         match self {

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::cluster::Confirmed;
-use super::credential::{CertificateCommand, NewCredentials, PasswordCommand};
+use super::credential::{CertificateCommand, CredentialArguments, PasswordCommand};
 use super::logs::LogsArguments;
 use super::rule::RuleCommand;
 use super::target::{RegistryOwner, Target, Targets};
@@ -73,7 +73,7 @@ pub struct CreateResource {
     #[arg(long, value_name = "KEY=VALUE,...", value_delimiter = ',')]
     pub labels: Vec<String>,
     #[command(flatten)]
-    pub credentials: NewCredentials,
+    pub credentials: CredentialArguments,
     #[command(flatten)]
     pub log: LogArguments,
     #[command(flatten)]
@@ -114,13 +114,13 @@ pub struct LogArguments {
     pub log_folder_id: Option<String>,
     /// Drop log records below this level
     #[arg(help_heading = "Logging", long, value_enum, value_name = "LEVEL")]
-    pub min_log_level: Option<LogLevel>,
+    pub min_log_level: Option<LogLevelArgument>,
 }
 
 /// Severities of log records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 #[allow(missing_docs, reason = "the words say it")]
-pub enum LogLevel {
+pub enum LogLevelArgument {
     Trace,
     Debug,
     Info,

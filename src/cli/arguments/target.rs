@@ -70,7 +70,7 @@ impl Targets {
 }
 
 /// A resource that owns what the command is about, named by flags of its kind.
-pub trait Owner: Args + Clone {
+pub trait OwnerArguments: Args + Clone {
     /// The owner.
     fn reference(&self) -> Reference;
 }
@@ -117,19 +117,19 @@ fn one_of(id: Option<&String>, name: Option<&String>) -> Reference {
     id.cloned().map_or_else(by_name, Reference::Id)
 }
 
-impl Owner for RegistryOwner {
+impl OwnerArguments for RegistryOwner {
     fn reference(&self) -> Reference {
         one_of(self.registry_id.as_ref(), self.registry_name.as_ref())
     }
 }
 
-impl Owner for DeviceOwner {
+impl OwnerArguments for DeviceOwner {
     fn reference(&self) -> Reference {
         one_of(self.device_id.as_ref(), self.device_name.as_ref())
     }
 }
 
-impl Owner for BrokerOwner {
+impl OwnerArguments for BrokerOwner {
     fn reference(&self) -> Reference {
         one_of(self.broker_id.as_ref(), self.broker_name.as_ref())
     }

@@ -151,7 +151,12 @@ impl Client {
     }
 
     /// Calls a method that answers with a stream. Not repeated: the caller has seen a part of it already.
-    pub async fn watch(&mut self, service: &str, method: &str, request: Json) -> Result<Answers, CliError> {
+    pub async fn watch(
+        &mut self,
+        service: &str,
+        method: &str,
+        request: Json,
+    ) -> Result<AnswerStream, CliError> {
         let (method, message) = self.request(service, method, request)?;
         let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
         let path = PathAndQuery::try_from(path).expect("names of services are valid in a path");
@@ -165,7 +170,7 @@ impl Client {
         request.metadata_mut().insert("authorization", self.token.clone());
         let codec = DynamicCodec { answer: method.output() };
         match grpc.server_streaming(request, path, codec).await {
-            Ok(answers) => Ok(Answers(answers.into_inner())),
+            Ok(answers) => Ok(AnswerStream(answers.into_inner())),
             Err(status) => Err(self.failed(status)),
         }
     }
@@ -249,9 +254,9 @@ impl Client {
 }
 
 /// The answers of a method that goes on answering.
-pub struct Answers(Streaming<DynamicMessage>);
+pub struct AnswerStream(Streaming<DynamicMessage>);
 
-impl Answers {
+impl AnswerStream {
     /// The next answer; `None` when the server has ended the stream.
     pub async fn next(&mut self) -> Result<Option<DynamicMessage>, CliError> {
         Ok(self.0.message().await?)

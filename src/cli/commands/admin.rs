@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-use super::Session;
+use super::CommandContext;
 use super::list::tell_more;
 use crate::cli::arguments::Format;
 use crate::cli::arguments::admin::{
@@ -26,7 +26,7 @@ const TOKEN_PAGE_MAX: u32 = 1000;
 const TOKEN_COLUMNS: &[Column] =
     &[ID, NAME, Column::new("ROLE", "role"), CREATED_AT, Column::new("GRANTS", "grants")];
 
-impl Session {
+impl CommandContext {
     /// Runs one command.
     pub async fn operation(&mut self, command: &OperationCommand) -> Result<(), CliError> {
         match command {

@@ -3,7 +3,7 @@
 use serde_json::json;
 use tonic::Code;
 
-use super::Session;
+use super::CommandContext;
 use super::logs::moment;
 use crate::cli::arguments::Format;
 use crate::cli::arguments::audit::AuditArguments;
@@ -26,7 +26,7 @@ const COLUMNS: &[Column] = &[
     Column::new("NODE", "node").place(5),
 ];
 
-impl Session {
+impl CommandContext {
     /// Prints the audit log, the last record first.
     pub async fn audit(&mut self, arguments: &AuditArguments) -> Result<(), CliError> {
         let mut request = json!({ "limit": arguments.limit });

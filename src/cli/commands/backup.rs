@@ -9,7 +9,7 @@ use prost_reflect::DynamicMessage;
 use serde_json::json;
 use zeroize::Zeroizing;
 
-use super::{Session, series};
+use super::{CommandContext, series};
 use crate::cli::arguments::Format;
 use crate::cli::arguments::backup::{CreateArguments, KeyArguments, RestoreArguments, VerifyArguments};
 use crate::cli::error::{CliError, using};
@@ -27,7 +27,7 @@ const SECRET_BYTES_MIN: usize = 32;
 
 const BACKUP: &str = "rookery.admin.v1.BackupService";
 
-impl Session {
+impl CommandContext {
     /// Writes a backup where the arguments say.
     pub async fn create_backup(&mut self, arguments: &CreateArguments) -> Result<(), CliError> {
         let CreateArguments { file, directory, keep, key } = arguments;

@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use super::Session;
+use super::CommandContext;
 use super::change::folder_changes;
-use crate::cli::arguments::broker::{BrokerCommand, UpdateBroker};
+use crate::cli::arguments::broker::{BrokerCommand, UpdateBrokerArguments};
 use crate::cli::arguments::target::Reference;
 use crate::cli::error::CliError;
 use crate::cli::output::print_object;
@@ -14,7 +14,7 @@ use crate::cli::resource::{BROKER, id_in};
 
 const RETAINED: &str = "rookery.fleet.v1.RetainedService";
 
-impl Session {
+impl CommandContext {
     /// Runs one command.
     pub async fn broker(&mut self, command: &BrokerCommand) -> Result<(), CliError> {
         match command {
@@ -57,7 +57,7 @@ impl Session {
         }
     }
 
-    async fn update_broker(&mut self, arguments: &UpdateBroker) -> Result<(), CliError> {
+    async fn update_broker(&mut self, arguments: &UpdateBrokerArguments) -> Result<(), CliError> {
         let Some(enabled) = arguments.retained else {
             return self.update_in_folder(&BROKER, &arguments.resource).await;
         };

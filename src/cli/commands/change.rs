@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use prost_reflect::DynamicMessage;
 use serde_json::{Map, Value as Json, json};
 
-use super::Session;
+use super::CommandContext;
 use crate::cli::arguments::Format;
-use crate::cli::arguments::credential::NewCredentials;
+use crate::cli::arguments::credential::CredentialArguments;
 use crate::cli::arguments::registry::{
     ChangeLabels, CreateResource, DeleteResources, LogArguments, TargetsAndWait, UpdateResource,
 };
@@ -15,8 +15,8 @@ use crate::cli::arguments::target::{Reference, Targets};
 use crate::cli::error::CliError;
 use crate::cli::output::value::{Spelling, Value};
 use crate::cli::output::{print_message, print_object, print_objects};
-use crate::cli::resource::{Kind, id_in};
-use crate::cli::secret::{self, NewPassword};
+use crate::cli::resource::{ResourceKind, id_in};
+use crate::cli::secret::{self, RequestPassword};
 use crate::cli::{certificate, next, pairs};
 
 /// The fields of an update: whole ones, and entries within others.
@@ -69,7 +69,7 @@ impl Changes {
         self.fields.is_empty() && self.entries.is_empty()
     }
 
-    fn request(&self, kind: &Kind, id: &str) -> Json {
+    fn request(&self, kind: &ResourceKind, id: &str) -> Json {
         let mut mask: Vec<String> = self.fields.keys().cloned().collect();
         let mut request = self.fields.clone();
         for Entries { field, keys, set } in &self.entries {
@@ -102,9 +102,13 @@ pub(super) fn folder_changes(arguments: &UpdateResource) -> Result<Changes, CliE
     Ok(changes)
 }
 
-impl Session {
+impl CommandContext {
     /// `get`
-    pub(super) async fn get(&mut self, kind: &'static Kind, targets: &Targets) -> Result<(), CliError> {
+    pub(super) async fn get(
+        &mut self,
+        kind: &'static ResourceKind,
+        targets: &Targets,
+    ) -> Result<(), CliError> {
         let mut found = Vec::new();
         for reference in targets.references() {
             found.push(kind.find(&mut self.client, &reference).await?);
@@ -115,7 +119,7 @@ impl Session {
     /// `delete`: who types at a terminal is asked first.
     pub(super) async fn delete_each(
         &mut self,
-        kind: &'static Kind,
+        kind: &'static ResourceKind,
         arguments: &DeleteResources,
     ) -> Result<(), CliError> {
         let references = arguments.resources.targets.references();
@@ -129,7 +133,7 @@ impl Session {
     /// `enable`, `disable`
     pub(super) async fn change_each(
         &mut self,
-        kind: &'static Kind,
+        kind: &'static ResourceKind,
         method: &str,
         arguments: &TargetsAndWait,
     ) -> Result<(), CliError> {
@@ -140,7 +144,7 @@ impl Session {
     /// All are looked up before any is changed, so a misspelled name changes nothing.
     async fn ids_of(
         &mut self,
-        kind: &'static Kind,
+        kind: &'static ResourceKind,
         references: &[Reference],
     ) -> Result<Vec<String>, CliError> {
         let mut ids = Vec::new();
@@ -153,7 +157,7 @@ impl Session {
     /// One call per resource.
     async fn change_ids(
         &mut self,
-        kind: &'static Kind,
+        kind: &'static ResourceKind,
         method: &str,
         ids: Vec<String>,
         no_wait: bool,
@@ -177,7 +181,7 @@ impl Session {
     /// `create` of a registry or broker.
     pub(super) async fn create_in_folder(
         &mut self,
-        kind: &'static Kind,
+        kind: &'static ResourceKind,
         arguments: &CreateResource,
     ) -> Result<(), CliError> {
         let mut request = Map::new();
@@ -195,9 +199,9 @@ impl Session {
     /// Adds the credentials to a create request, makes the call and prints the result.
     pub(super) async fn create(
         &mut self,
-        kind: &'static Kind,
+        kind: &'static ResourceKind,
         mut request: Map<String, Json>,
-        credentials: &NewCredentials,
+        credentials: &CredentialArguments,
         no_wait: bool,
     ) -> Result<(), CliError> {
         let mut certificates = Vec::new();
@@ -222,7 +226,7 @@ impl Session {
     pub(super) fn print_with_password(
         &self,
         result: &DynamicMessage,
-        password: Option<&NewPassword>,
+        password: Option<&RequestPassword>,
     ) -> Result<(), CliError> {
         let mut value = Value::from_message(result, self.format.spelling())?;
         if let Some(password) = password.filter(|password| password.generated) {
@@ -234,7 +238,7 @@ impl Session {
     /// `update` of a registry or broker.
     pub(super) async fn update_in_folder(
         &mut self,
-        kind: &'static Kind,
+        kind: &'static ResourceKind,
         arguments: &UpdateResource,
     ) -> Result<(), CliError> {
         const FLAGS: &str = "--new-name, --description, --labels, --no-logging, --log-group-id, --log-folder-id, \
@@ -249,7 +253,7 @@ impl Session {
     /// Makes an update and prints the result.
     pub(super) async fn update(
         &mut self,
-        kind: &'static Kind,
+        kind: &'static ResourceKind,
         reference: &Reference,
         changes: Changes,
         flags: &'static str,
@@ -276,7 +280,7 @@ impl Session {
     /// `add-labels`, `add-topic-aliases`
     pub(super) async fn add_entries(
         &mut self,
-        kind: &'static Kind,
+        kind: &'static ResourceKind,
         reference: &Reference,
         field: &'static str,
         added: BTreeMap<String, String>,
@@ -292,7 +296,7 @@ impl Session {
     /// `remove-labels`, `remove-topic-aliases`: a key that is not there is an error.
     pub(super) async fn remove_entries(
         &mut self,
-        kind: &'static Kind,
+        kind: &'static ResourceKind,
         reference: &Reference,
         (field, flag): (&'static str, &'static str),
         keys: &[String],
@@ -311,7 +315,7 @@ impl Session {
     /// `add-labels`
     pub(super) async fn add_labels(
         &mut self,
-        kind: &'static Kind,
+        kind: &'static ResourceKind,
         arguments: &ChangeLabels,
     ) -> Result<(), CliError> {
         let added = pairs::parse("--labels", &arguments.labels)?;
@@ -322,7 +326,7 @@ impl Session {
     /// `remove-labels`
     pub(super) async fn remove_labels(
         &mut self,
-        kind: &'static Kind,
+        kind: &'static ResourceKind,
         arguments: &ChangeLabels,
     ) -> Result<(), CliError> {
         let (reference, field) = (arguments.target.reference(), ("labels", "--labels"));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use prost_reflect::DynamicMessage;
 use serde_json::json;
 
-use super::Session;
+use super::CommandContext;
 use super::health::{self, nodes};
 use super::leave::Leave;
 use crate::cli::arguments::Format;
@@ -58,7 +58,7 @@ const MEMBER_COLUMNS: &[Column] = &[
     Column::new("REGISTERED", "registered"),
 ];
 
-impl Session {
+impl CommandContext {
     /// Runs one command.
     pub async fn cluster(&mut self, command: &ClusterCommand) -> Result<(), CliError> {
         match command {

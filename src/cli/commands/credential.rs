@@ -2,25 +2,25 @@
 
 use serde_json::json;
 
-use super::Session;
+use super::CommandContext;
 use crate::cli::arguments::Format;
 use crate::cli::arguments::credential::{CertificateCommand, PasswordCommand};
-use crate::cli::arguments::target::Owner;
+use crate::cli::arguments::target::OwnerArguments;
 use crate::cli::certificate;
 use crate::cli::error::CliError;
 use crate::cli::output::table::{CREATED_AT, Column, ID};
 use crate::cli::output::value::Value;
 use crate::cli::output::{print_message, print_object, terminal};
-use crate::cli::resource::Kind;
+use crate::cli::resource::ResourceKind;
 use crate::cli::secret;
 
 const FINGERPRINT: Column = Column::new("FINGERPRINT", "fingerprint").whole();
 
-impl Session {
+impl CommandContext {
     /// `certificate add`, `list`, `delete`
-    pub(super) async fn certificate<O: Owner>(
+    pub(super) async fn certificate<O: OwnerArguments>(
         &mut self,
-        kind: &'static Kind,
+        kind: &'static ResourceKind,
         command: &CertificateCommand<O>,
     ) -> Result<(), CliError> {
         match command {
@@ -57,16 +57,18 @@ impl Session {
     }
 
     /// `password add`, `list`, `delete`
-    pub(super) async fn password<O: Owner>(
+    pub(super) async fn password<O: OwnerArguments>(
         &mut self,
-        kind: &'static Kind,
+        kind: &'static ResourceKind,
         command: &PasswordCommand<O>,
     ) -> Result<(), CliError> {
         match command {
             PasswordCommand::Add { owner, source, wait } => {
                 let password = match secret::obtain(source)? {
                     Some(password) => password,
-                    None => secret::NewPassword { text: secret::read("Password: ", true)?, generated: false },
+                    None => {
+                        secret::RequestPassword { text: secret::read("Password: ", true)?, generated: false }
+                    }
                 };
                 let id = kind.id_of(&mut self.client, &owner.reference()).await?;
                 let request = json!({ kind.id_field: id, "password": password.text.as_str() });

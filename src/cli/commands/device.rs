@@ -2,10 +2,12 @@
 
 use serde_json::{Map, json};
 
-use super::Session;
+use super::CommandContext;
 use super::change::{Changes, insert};
-use crate::cli::arguments::device::{CreateDevice, DeviceCommand, MaybeRegistry, UpdateDevice};
-use crate::cli::arguments::target::Owner as _;
+use crate::cli::arguments::device::{
+    CreateDeviceArguments, DeviceCommand, MaybeRegistry, UpdateDeviceArguments,
+};
+use crate::cli::arguments::target::OwnerArguments as _;
 use crate::cli::error::CliError;
 use crate::cli::output::table::ID_AND_NAME;
 use crate::cli::pairs;
@@ -14,7 +16,7 @@ use crate::cli::resource::{DEVICE, REGISTRY};
 const ALIASES: &str = "topic_aliases";
 const FLAG: &str = "--topic-aliases";
 
-impl Session {
+impl CommandContext {
     /// Runs one command.
     pub async fn device(&mut self, command: &DeviceCommand) -> Result<(), CliError> {
         match command {
@@ -41,7 +43,7 @@ impl Session {
         }
     }
 
-    async fn create_device(&mut self, arguments: &CreateDevice) -> Result<(), CliError> {
+    async fn create_device(&mut self, arguments: &CreateDeviceArguments) -> Result<(), CliError> {
         let aliases = pairs::parse(FLAG, &arguments.topic_aliases)?;
         let registry_id = REGISTRY.id_of(&mut self.client, &arguments.registry.reference()).await?;
         let mut request = Map::new();
@@ -52,7 +54,7 @@ impl Session {
         self.create(&DEVICE, request, &arguments.credentials, arguments.wait.no_wait).await
     }
 
-    async fn update_device(&mut self, arguments: &UpdateDevice) -> Result<(), CliError> {
+    async fn update_device(&mut self, arguments: &UpdateDeviceArguments) -> Result<(), CliError> {
         let mut changes = Changes::default();
         changes.set("name", arguments.new_name.as_ref().map(|name| json!(name)));
         changes.set("description", arguments.description.as_ref().map(|text| json!(text)));

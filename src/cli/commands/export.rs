@@ -2,10 +2,10 @@
 
 use serde_json::{Map, Value as Json, json};
 
-use super::Session;
+use super::CommandContext;
 use super::change::insert;
 use crate::cli::arguments::registry::ExportCommand;
-use crate::cli::arguments::target::Owner as _;
+use crate::cli::arguments::target::OwnerArguments as _;
 use crate::cli::error::CliError;
 use crate::cli::output::print_message;
 use crate::cli::output::table::{Column, ID, NAME};
@@ -20,7 +20,7 @@ const COLUMNS: &[Column] = &[
     Column::new("TOPIC FILTER", "mqtt_topic_filter").place(1),
 ];
 
-impl Session {
+impl CommandContext {
     /// `yds-export add`, `list`, `delete`
     pub(super) async fn export(&mut self, command: &ExportCommand) -> Result<(), CliError> {
         match command {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::Session;
+use super::CommandContext;
 use crate::cli::arguments::cluster::Confirmed;
 use crate::cli::error::CliError;
 use crate::cli::kubernetes::{self, Fate};
@@ -34,7 +34,7 @@ pub(super) struct Leave<'a> {
     pub(super) confirmed: Confirmed,
 }
 
-impl Session {
+impl CommandContext {
     /// Drains the node that the endpoint reaches, and removes it from its cluster; with `if_scaled_down` only if Kubernetes
     /// says that its pod is one too many. One that comes back first waits until the others can do without it.
     pub(super) async fn leave(&mut self, leave: &Leave<'_>, if_scaled_down: bool) -> Result<(), CliError> {
@@ -95,7 +95,7 @@ impl Session {
     }
 }
 
-impl Session {
+impl CommandContext {
     /// Whether the node knows that it was removed.
     async fn is_removed(&mut self) -> bool {
         let details = self.client.call(NODE, "GetStatus", json!({})).await;

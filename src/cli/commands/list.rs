@@ -2,18 +2,18 @@
 
 use serde_json::Value as Json;
 
-use super::Session;
+use super::CommandContext;
 use crate::cli::error::CliError;
 use crate::cli::output::table::Column;
 use crate::cli::output::{note, print_list};
-use crate::cli::resource::{Kind, Pages, entries};
+use crate::cli::resource::{Pages, ResourceKind, entries};
 
 /// Says that a limit has cut a list.
 pub(super) fn tell_more(limit: u32) {
     note(&format!("note: there are more than {limit}; list them with a higher --limit"));
 }
 
-impl Session {
+impl CommandContext {
     /// Lists the pages of a method, and says so when the limit cut them.
     pub(super) async fn list_pages(
         &mut self,
@@ -33,7 +33,7 @@ impl Session {
     /// Lists the resources of a kind.
     pub(super) async fn list_resources(
         &mut self,
-        kind: &'static Kind,
+        kind: &'static ResourceKind,
         request: Json,
         limit: u32,
         columns: &[Column],
@@ -45,7 +45,7 @@ impl Session {
     /// Lists what a method without pages returns.
     pub(super) async fn list_all(
         &mut self,
-        kind: &'static Kind,
+        kind: &'static ResourceKind,
         method: &str,
         field: &str,
         request: Json,

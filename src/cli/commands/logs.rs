@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::Session;
+use super::CommandContext;
 use crate::cli::arguments::Format;
-use crate::cli::arguments::logs::{LogLevel, LogsArguments};
+use crate::cli::arguments::logs::{LogsArguments, RecordLevel};
 use crate::cli::error::CliError;
 use crate::cli::output::table::seconds;
 use crate::cli::output::value::Value;
 use crate::cli::output::{json, print_object, terminal, write_while_read};
-use crate::cli::resource::{Kind, entries};
+use crate::cli::resource::{ResourceKind, entries};
 use crate::clock;
 use crate::domain::plain_text;
 use crate::domain::timestamp::Timestamp;
@@ -23,15 +23,15 @@ const FOLLOW_POLL: Duration = Duration::from_secs(1);
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-impl Session {
+impl CommandContext {
     /// Prints the connection log of one resource.
     pub(super) async fn logs(
         &mut self,
-        kind: &'static Kind,
+        kind: &'static ResourceKind,
         arguments: &LogsArguments,
     ) -> Result<(), CliError> {
         let entity = kind.id_as_known(&mut self.client, &arguments.target.reference()).await?;
-        let levels: Vec<_> = arguments.levels.iter().copied().map(LogLevel::name).collect();
+        let levels: Vec<_> = arguments.levels.iter().copied().map(RecordLevel::name).collect();
         let mut request = json!({ "entity_id": entity, "levels": levels, "limit": arguments.limit });
         for (field, flag, text) in
             [("since", "--since", &arguments.since), ("until", "--until", &arguments.until)]

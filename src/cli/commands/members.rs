@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::Session;
+use super::CommandContext;
 use super::cluster::CLUSTER;
 use super::health::nodes;
 use crate::cli::arguments::cluster::Confirmed;
@@ -10,7 +10,7 @@ use crate::cli::error::CliError;
 use crate::cli::output::value::Value;
 use crate::cli::output::{print_object, remark, terminal};
 
-impl Session {
+impl CommandContext {
     /// Removes a node; asks before it does so to one that serves clients.
     pub(super) async fn remove(&mut self, node: &str, confirmed: Confirmed) -> Result<(), CliError> {
         if confirmed.must_ask() {

@@ -6,7 +6,7 @@ use prost_reflect::{DynamicMessage, Value as Field};
 use rookery_proto::rookery::messages::v1::Message;
 use serde_json::json;
 
-use super::Session;
+use super::CommandContext;
 use crate::cli::arguments::Format;
 use crate::cli::arguments::message::{FollowMessages, MessageCommand, PublishMessages, StoredMessages};
 use crate::cli::entity::{self, ENTITIES, SPACES};
@@ -35,7 +35,7 @@ const COLUMNS: &[Column] = &[
     STORED_AT,
 ];
 
-impl Session {
+impl CommandContext {
     /// Runs one command.
     pub async fn message(&mut self, command: &MessageCommand) -> Result<(), CliError> {
         match command {

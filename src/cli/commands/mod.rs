@@ -29,7 +29,7 @@ use super::client::Client;
 use crate::store::Formats;
 
 /// What every command works with.
-pub struct Session {
+pub struct CommandContext {
     /// The connection.
     pub client: Client,
     /// What the connection was made of.

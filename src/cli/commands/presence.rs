@@ -3,7 +3,7 @@
 
 use serde_json::json;
 
-use super::Session;
+use super::CommandContext;
 use crate::cli::arguments::Format;
 use crate::cli::arguments::presence::{FindDevices, RefusedArguments, WhyArguments};
 use crate::cli::error::CliError;
@@ -45,7 +45,7 @@ const BACKLOG_COLUMNS: &[Column] = &[
     Column::new("NODE", "node").place(1),
 ];
 
-impl Session {
+impl CommandContext {
     /// Says why a device is online or offline.
     pub(super) async fn why(&mut self, arguments: &WhyArguments) -> Result<(), CliError> {
         let id = DEVICE.id_as_known(&mut self.client, &arguments.target.reference()).await?;

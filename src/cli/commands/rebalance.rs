@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::Session;
+use super::CommandContext;
 use super::cluster::{CLUSTER, NODE};
 use super::health::nodes;
 use crate::cli::error::CliError;
@@ -25,7 +25,7 @@ struct Share {
     to_move: u64,
 }
 
-impl Session {
+impl CommandContext {
     /// Ends what nodes have above their share, unless it is only to be shown.
     pub(super) async fn rebalance(
         &mut self,

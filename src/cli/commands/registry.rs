@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::Session;
+use super::CommandContext;
 use crate::cli::arguments::registry::RegistryCommand;
 use crate::cli::error::CliError;
 use crate::cli::output::table::{Column, ID, NAME};
@@ -16,7 +16,7 @@ const ALIAS_COLUMNS: &[Column] = &[
     Column::new("DEVICE ID", "device_id").whole().place(1),
 ];
 
-impl Session {
+impl CommandContext {
     /// Runs one command.
     pub async fn registry(&mut self, command: &RegistryCommand) -> Result<(), CliError> {
         match command {

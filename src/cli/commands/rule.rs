@@ -3,10 +3,10 @@
 use prost_reflect::DynamicMessage;
 use serde_json::{Value as Json, json};
 
-use super::Session;
+use super::CommandContext;
 use crate::cli::arguments::Format;
 use crate::cli::arguments::rule::{AddRule, RightsArguments, RuleCommand};
-use crate::cli::arguments::target::{Owner as _, Reference};
+use crate::cli::arguments::target::{OwnerArguments as _, Reference};
 use crate::cli::error::CliError;
 use crate::cli::output::table::{self, Column};
 use crate::cli::output::value::Value;
@@ -35,7 +35,7 @@ const RIGHT_COLUMNS: &[Column] = &[
     Column::new("NOTE", "note").place(2),
 ];
 
-impl Session {
+impl CommandContext {
     /// Runs one command.
     pub async fn rule(&mut self, command: &RuleCommand) -> Result<(), CliError> {
         match command {

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::Session;
+use super::CommandContext;
 use crate::cli::arguments::Format;
 use crate::cli::arguments::cluster::{SessionCommand, SpaceCommand};
 use crate::cli::entity::{self, ENTITIES};
@@ -10,7 +10,7 @@ use crate::cli::error::CliError;
 use crate::cli::output::table::{CONNECTED_AT, Column, ID, NAME};
 use crate::cli::output::value::Value;
 use crate::cli::output::{counted, note, print_facts, print_object, table, terminal, write};
-use crate::cli::resource::{Kind, Pages};
+use crate::cli::resource::{Pages, ResourceKind};
 use crate::domain::plain_text;
 
 const SESSIONS: &str = "rookery.admin.v1.SessionService";
@@ -49,7 +49,7 @@ const TARGET_COLUMNS: &[Column] = &[
     Column::new("TOPIC", "topic").place(2),
 ];
 
-impl Session {
+impl CommandContext {
     /// Runs one command.
     pub async fn session(&mut self, command: &SessionCommand) -> Result<(), CliError> {
         match command {
@@ -109,7 +109,7 @@ impl Session {
 
     async fn id_if_given(
         &mut self,
-        kinds: &[&'static Kind],
+        kinds: &[&'static ResourceKind],
         text: Option<&String>,
     ) -> Result<String, CliError> {
         match text {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Number, json};
 
-use super::Session;
+use super::CommandContext;
 use super::cluster::CLUSTER;
 use super::health::{self, nodes};
 use crate::cli::arguments::Format;
@@ -35,18 +35,18 @@ const WIDTH: usize = 100;
 
 /// Messages per second.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Flow {
+pub(super) struct MessageRates {
     /// From clients.
     pub(super) received: f64,
     /// To clients.
     pub(super) sent: f64,
 }
 
-/// The fields of a [`Flow`]; the second pair is that of the REST API.
+/// The fields of a [`MessageRates`]; the second pair is that of the REST API.
 pub(super) const FLOW_FIELDS: [&str; 2] = ["messages_received_per_second", "messages_sent_per_second"];
 const FLOW_FIELDS_REST: [&str; 2] = ["messagesReceivedPerSecond", "messagesSentPerSecond"];
 
-impl Flow {
+impl MessageRates {
     /// Between two looks at the same nodes, so many seconds apart. Only nodes count that answered both times: they count since
     /// they were started, so one that comes back would bring all that it ever had.
     pub(super) fn between<'a>(before: &[Value], now: impl Iterator<Item = &'a Value>, seconds: f64) -> Self {
@@ -78,7 +78,7 @@ impl Flow {
     }
 }
 
-impl Session {
+impl CommandContext {
     /// Prints the summary; fails if the cluster is not healthy, as `cluster status` does.
     pub async fn status(&mut self) -> Result<(), CliError> {
         let (before, begun) = (self.status_of_all().await?, clock::monotonic());
@@ -90,7 +90,8 @@ impl Session {
         };
         tokio::time::sleep(MOMENT).await;
         let status = self.status_of_all().await?;
-        let flow = Flow::between(nodes(&before), nodes(&status).iter(), begun.elapsed().as_secs_f64());
+        let flow =
+            MessageRates::between(nodes(&before), nodes(&status).iter(), begun.elapsed().as_secs_f64());
         let summary = Summary { status: &status, fleet: fleet.map(|fleet| (fleet, flow)) };
         match self.format {
             Format::Text => write(&summary.text(terminal::width().unwrap_or(WIDTH)))?,
@@ -103,7 +104,7 @@ impl Session {
 struct Summary<'a> {
     status: &'a Value,
     /// Who is there and how much flows, if the server tells.
-    fleet: Option<(Value, Flow)>,
+    fleet: Option<(Value, MessageRates)>,
 }
 
 /// The kinds of clients, as fields of the answer.
@@ -218,7 +219,7 @@ mod tests {
     fn summary(status: &Value) -> Summary<'_> {
         let fleet =
             r#"{"devices":{"total":7,"online":5},"registries":{"total":2,"online":1},"brokers":{"total":0}}"#;
-        let flow = Flow { received: 12.5, sent: 300.0 };
+        let flow = MessageRates { received: 12.5, sent: 300.0 };
         Summary { status, fleet: Some((serde_json::from_str(fleet).unwrap(), flow)) }
     }
 
@@ -272,6 +273,9 @@ mod tests {
             node(3, "learner", 3),
             node(4, "unreachable", 0),
         ];
-        assert_eq!(Flow::between(&before, now.iter(), 2.0), Flow { received: 2.5, sent: 5.0 });
+        assert_eq!(
+            MessageRates::between(&before, now.iter(), 2.0),
+            MessageRates { received: 2.5, sent: 5.0 }
+        );
     }
 }

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::Session;
+use super::CommandContext;
 use super::health::{self, nodes};
 use super::session::{SPACE_COLUMNS, SPACES};
-use super::status::{FLOW_FIELDS, Flow};
+use super::status::{FLOW_FIELDS, MessageRates};
 use crate::cli::arguments::Format;
 use crate::cli::arguments::cluster::TopArguments;
 use crate::cli::error::CliError;
@@ -44,7 +44,7 @@ const NODE_COLUMNS: &[Column] = &[
     Column::new("REASON", "reason"),
 ];
 
-impl Session {
+impl CommandContext {
     /// Shows the cluster until interrupted, or so many times.
     pub async fn top(&mut self, arguments: &TopArguments) -> Result<(), CliError> {
         let clears = self.format == Format::Text && stdout().is_terminal();
@@ -125,9 +125,9 @@ impl Look {
     }
 
     /// What has flowed since an earlier look, through the nodes that are meant.
-    fn flow(&self, before: &Self, is_meant: impl Fn(&Value) -> bool) -> Flow {
+    fn flow(&self, before: &Self, is_meant: impl Fn(&Value) -> bool) -> MessageRates {
         let meant = nodes(&self.status).iter().filter(|node| is_meant(node));
-        Flow::between(nodes(&before.status), meant, self.seconds_since(before))
+        MessageRates::between(nodes(&before.status), meant, self.seconds_since(before))
     }
 
     fn page(&self, before: &Self) -> String {
@@ -140,7 +140,7 @@ impl Look {
         let per_second = |now: u64, then: u64| (now as f64 - then as f64) / seconds;
         let moved = per_second(connections, before.sum("connections"));
         let entries = per_second(self.log_index(), before.log_index());
-        let Flow { received, sent } = self.flow(before, |_| true);
+        let MessageRates { received, sent } = self.flow(before, |_| true);
         let nodes = self.nodes(before);
         let head = format!(
             "cluster {}, leader {leader}\n{}, {}, {}\nmessages {received}/s in, {sent}/s out; connections {moved:+.1}/s, \

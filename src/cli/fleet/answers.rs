@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::stream;
 use rookery_proto::rookery::fleet::v1 as pb;
 
-use super::read::{Fleet, Object, Path};
+use super::read::{FleetFile, Object, Path};
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::output::{grouped, terminal};
@@ -19,11 +19,11 @@ use pb::fleet_object::Object as Message;
 const STEPS: usize = 500;
 
 /// A line for somebody who waits at a terminal.
-pub(super) struct Progress {
+pub(super) struct ProgressLine {
     is_watched: bool,
 }
 
-impl Progress {
+impl ProgressLine {
     pub(super) fn new() -> Self {
         Self { is_watched: terminal::is_watched() }
     }
@@ -39,7 +39,7 @@ impl Progress {
 
 /// What became of one object, or of a device that no object is about.
 #[derive(Debug, Clone)]
-pub(super) struct Answer {
+pub(super) struct ObjectResult {
     /// `None` for a device that no object is about.
     pub(super) object: Option<usize>,
     pub(super) change: Change,
@@ -51,9 +51,9 @@ pub(super) struct Answer {
 
 /// All answers to a call.
 #[derive(Debug, Default)]
-pub(super) struct Answers {
+pub(super) struct ApplyResults {
     /// What differs, in the order of the file.
-    pub(super) changes: Vec<Answer>,
+    pub(super) changes: Vec<ObjectResult>,
     /// How many objects are as they should be.
     pub(super) unchanged: usize,
     /// Why the server ended the call before its end.
@@ -71,7 +71,7 @@ pub(super) struct Supplement {
     pub(super) new_ids: HashMap<usize, String>,
 }
 
-impl Answers {
+impl ApplyResults {
     pub(super) fn count(&self, change: Change) -> usize {
         self.changes.iter().filter(|answer| answer.change == change).count()
     }
@@ -80,12 +80,12 @@ impl Answers {
 /// Sends the objects with these numbers and collects the answers; refusals become mistakes of the fleet.
 pub(super) async fn call(
     client: &mut Client,
-    fleet: &mut Fleet,
+    fleet: &mut FleetFile,
     objects: &Arc<Vec<Object>>,
     order: Vec<usize>,
     options: pb::ApplyOptions,
     supplement: Supplement,
-) -> Result<Answers, CliError> {
+) -> Result<ApplyResults, CliError> {
     let what = if options.dry_run { "compared" } else { "done" };
     let (count, order) = (order.len(), Arc::new(order));
     let first = pb::ApplyRequest { options: Some(options), ..pb::ApplyRequest::default() };
@@ -93,7 +93,7 @@ pub(super) async fn call(
     let rest = (0..count).map(move |number| request(&sent, numbers[number], &supplement));
     let requests = stream::iter(std::iter::once(first).chain(rest));
     let mut answered = client.apply(requests).await?;
-    let (mut answers, mut refusals, progress) = (Answers::default(), Vec::new(), Progress::new());
+    let (mut answers, mut refusals, progress) = (ApplyResults::default(), Vec::new(), ProgressLine::new());
     let mut done = 0;
     loop {
         let answer = match answered.message().await {
@@ -113,7 +113,7 @@ pub(super) async fn call(
         match (answer.change(), answer.error) {
             (_, Some(error)) => refusals.push((object, answer.field, error.message)),
             (Change::None, None) => answers.unchanged += 1,
-            (change, None) => answers.changes.push(Answer {
+            (change, None) => answers.changes.push(ObjectResult {
                 object,
                 change,
                 details: answer.details,
@@ -148,9 +148,9 @@ fn request(objects: &[Object], index: usize, supplement: &Supplement) -> pb::App
 /// Notes refusals where the file has what they are about. The server knows new objects by ids that nobody has seen
 /// yet: here they get their names.
 fn note_refusals(
-    fleet: &mut Fleet,
+    fleet: &mut FleetFile,
     objects: &[Object],
-    answers: &Answers,
+    answers: &ApplyResults,
     mut refusals: Vec<(Option<usize>, String, String)>,
 ) {
     // Where a registry is refused, all its devices lack it: one mistake, not thousands.

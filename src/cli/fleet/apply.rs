@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use rookery_proto::rookery::fleet::v1 as pb;
 
-use super::answers::{self, Answers, Progress, Supplement};
-use super::read::{self, Fleet, Object};
+use super::answers::{self, ApplyResults, ProgressLine, Supplement};
+use super::read::{self, FleetFile, Object};
 use super::{report, secrets};
 use crate::cli::arguments::fleet::ApplyArguments;
-use crate::cli::commands::Session;
+use crate::cli::commands::CommandContext;
 use crate::cli::error::CliError;
 use crate::cli::output::note;
 use pb::apply_response::Change;
@@ -18,7 +18,7 @@ use pb::fleet_object::Object as Message;
 /// A dry run found something to do.
 const WOULD_CHANGE: u8 = 3;
 
-impl Session {
+impl CommandContext {
     /// Makes the server's fleet what a file says.
     ///
     /// # Errors
@@ -73,7 +73,7 @@ impl Session {
         self.finish(&fleet, &mut made, objects.len())
     }
 
-    fn finish(&self, fleet: &Fleet, made: &mut Answers, all: usize) -> Result<ExitCode, CliError> {
+    fn finish(&self, fleet: &FleetFile, made: &mut ApplyResults, all: usize) -> Result<ExitCode, CliError> {
         let changed = made.count(Change::Create) + made.count(Change::Update);
         let refused = fleet.mistakes.count();
         if let Some(ended) = made.ended.take() {
@@ -91,12 +91,12 @@ impl Session {
         Ok(ExitCode::SUCCESS)
     }
 
-    fn stop_at_mistakes(&self, fleet: &Fleet) -> Result<(), CliError> {
+    fn stop_at_mistakes(&self, fleet: &FleetFile) -> Result<(), CliError> {
         let count = fleet.mistakes.count();
         if count == 0 {
             return Ok(());
         }
-        report::mistakes(self.format, &Answers::default(), &fleet.mistakes)?;
+        report::mistakes(self.format, &ApplyResults::default(), &fleet.mistakes)?;
         let mistakes = if count == 1 { "mistake" } else { "mistakes" };
         Err(CliError::NotDone(format!("{count} {mistakes}; nothing was changed")))
     }
@@ -106,8 +106,8 @@ impl Session {
 fn prepare(
     arguments: &ApplyArguments,
     objects: &[Object],
-    planned: &Answers,
-    passwords: &[secrets::NewPassword],
+    planned: &ApplyResults,
+    passwords: &[secrets::MissingPassword],
 ) -> Result<Supplement, CliError> {
     let created = planned.changes.iter().filter(|answer| answer.change == Change::Create);
     let new_ids = created.filter_map(|answer| Some((answer.object?, answer.id.clone()))).collect();
@@ -121,12 +121,12 @@ fn prepare(
         let logins = planned.changes.iter().filter_map(|answer| Some((answer.object?, answer.id.as_str())));
         secrets::write(path, passwords, objects, &logins.collect())?;
     }
-    Ok(Supplement { hashes: secrets::hash(passwords, &Progress::new())?, new_ids })
+    Ok(Supplement { hashes: secrets::hash(passwords, &ProgressLine::new())?, new_ids })
 }
 
 /// What is sent in earnest: what differs, with every registry, because devices belong to the one before them. To
 /// remove what the file does not have, the server must know all that it has.
-fn changed(objects: &[Object], planned: &Answers, is_prune: bool) -> Vec<usize> {
+fn changed(objects: &[Object], planned: &ApplyResults, is_prune: bool) -> Vec<usize> {
     let differs: std::collections::HashSet<usize> =
         planned.changes.iter().filter_map(|answer| answer.object).collect();
     let is_sent = |index: &usize| {

@@ -9,7 +9,7 @@ use rookery_proto::rookery::fleet::v1 as pb;
 
 use crate::cli::arguments::Format;
 use crate::cli::arguments::fleet::ExportArguments;
-use crate::cli::commands::Session;
+use crate::cli::commands::CommandContext;
 use crate::cli::error::CliError;
 use crate::cli::output::value::Value;
 use crate::cli::output::{json, write_bytes, yaml};
@@ -20,13 +20,13 @@ use pb::fleet_object::Object as Message;
 /// Bytes that are written at once.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-impl Session {
+impl CommandContext {
     /// Writes all registries, devices and brokers.
     ///
     /// # Errors
     /// [`CliError`]; then there is no file.
     pub async fn export_fleet(&mut self, arguments: &ExportArguments) -> Result<(), CliError> {
-        let mut output = Output::open(arguments.out.as_deref().map(file::expand))?;
+        let mut output = ExportTarget::open(arguments.out.as_deref().map(file::expand))?;
         let written = self.write_fleet(arguments, &mut output).await;
         if written.is_err() {
             output.discard();
@@ -37,7 +37,7 @@ impl Session {
     async fn write_fleet(
         &mut self,
         arguments: &ExportArguments,
-        output: &mut Output,
+        output: &mut ExportTarget,
     ) -> Result<(), CliError> {
         let folder_id = arguments.only_folder.clone().unwrap_or_default();
         let request = pb::ExportRequest { folder_id, without_passwords: arguments.without_passwords };
@@ -58,12 +58,12 @@ impl Session {
 }
 
 /// Where the file goes.
-enum Output {
+enum ExportTarget {
     Standard,
     File(PathBuf, BufWriter<File>),
 }
 
-impl Output {
+impl ExportTarget {
     fn open(path: Option<PathBuf>) -> Result<Self, CliError> {
         let Some(path) = path else { return Ok(Self::Standard) };
         let file = OpenOptions::new().create_new(true).write(true).mode(0o600).open(&path);

@@ -2,7 +2,7 @@
 
 use rookery_proto::rookery::fleet::v1 as pb;
 
-use super::answers::{Answer, Answers};
+use super::answers::{ApplyResults, ObjectResult};
 use super::read::{Mistakes, Object};
 use crate::cli::arguments::Format;
 use crate::cli::error::CliError;
@@ -14,11 +14,11 @@ use pb::apply_response::Change;
 /// Says what a dry run has found.
 pub(super) fn plan(
     format: Format,
-    answers: &Answers,
+    answers: &ApplyResults,
     objects: &[Object],
     mistakes: &Mistakes,
 ) -> Result<(), CliError> {
-    let title = |answer: &Answer| match answer.object {
+    let title = |answer: &ObjectResult| match answer.object {
         Some(object) => objects[object].title.clone(),
         None => format!("device {}", answer.name),
     };
@@ -51,7 +51,7 @@ pub(super) fn plan(
 /// Says how much was done.
 pub(super) fn summary(
     format: Format,
-    answers: &Answers,
+    answers: &ApplyResults,
     unchanged: usize,
     mistakes: &Mistakes,
 ) -> Result<(), CliError> {
@@ -63,7 +63,7 @@ pub(super) fn summary(
 }
 
 /// Says what is wrong: to people on standard error, to programs in the result.
-pub(super) fn mistakes(format: Format, answers: &Answers, mistakes: &Mistakes) -> Result<(), CliError> {
+pub(super) fn mistakes(format: Format, answers: &ApplyResults, mistakes: &Mistakes) -> Result<(), CliError> {
     if format != Format::Text {
         return print_object(format, &numbers(answers, 0, mistakes, None));
     }
@@ -78,7 +78,7 @@ pub(super) fn mistakes(format: Format, answers: &Answers, mistakes: &Mistakes) -
     Ok(())
 }
 
-fn counts(answers: &Answers) -> [usize; 3] {
+fn counts(answers: &ApplyResults) -> [usize; 3] {
     [Change::Create, Change::Update, Change::Delete].map(|change| answers.count(change))
 }
 
@@ -93,7 +93,12 @@ fn sentence(parts: &[(usize, &str)], unchanged: usize) -> String {
     }
 }
 
-fn numbers(answers: &Answers, unchanged: usize, mistakes: &Mistakes, more: Option<(String, Value)>) -> Value {
+fn numbers(
+    answers: &ApplyResults,
+    unchanged: usize,
+    mistakes: &Mistakes,
+    more: Option<(String, Value)>,
+) -> Value {
     let number = |count: usize| Value::Number((count as u64).into());
     let [created, changed, deleted] = counts(answers);
     let told = mistakes.sorted().into_iter().map(|mistake| {

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use zeroize::Zeroizing;
 
-use super::answers::{Answers, Hashes, Progress};
-use super::read::{Fleet, Object, Password, Path, Source};
+use super::answers::{ApplyResults, Hashes, ProgressLine};
+use super::read::{FleetFile, Object, PasswordLocation, PasswordReference, Path};
 use crate::cli::error::CliError;
 use crate::input::file;
 use crate::verify::hash::{HashCost, Hasher};
@@ -19,7 +19,7 @@ use crate::verify::hash::{HashCost, Hasher};
 const OTHERS: u32 = 0o077;
 
 /// A password that the server does not have yet.
-pub(super) struct NewPassword {
+pub(super) struct MissingPassword {
     /// Of the object that it belongs to.
     pub(super) object: usize,
     pub(super) id: String,
@@ -28,15 +28,21 @@ pub(super) struct NewPassword {
 }
 
 /// Reads the passwords that the server does not have, as its dry run has answered. What cannot be read is a mistake.
-pub(super) fn obtain(fleet: &mut Fleet, objects: &[Object], planned: &Answers) -> Vec<NewPassword> {
+pub(super) fn obtain(
+    fleet: &mut FleetFile,
+    objects: &[Object],
+    planned: &ApplyResults,
+) -> Vec<MissingPassword> {
     let mut found = Vec::new();
     for answer in &planned.changes {
         let Some(object) = answer.object else { continue };
-        let is_new = |password: &&Password| answer.new_passwords.contains(&password.id);
+        let is_new = |password: &&PasswordReference| answer.new_passwords.contains(&password.id);
         for password in objects[object].passwords.iter().filter(is_new) {
-            let is_generated = password.source == Source::Generate;
+            let is_generated = password.source == PasswordLocation::Generate;
             match password.obtain() {
-                Ok(text) => found.push(NewPassword { object, id: password.id.clone(), text, is_generated }),
+                Ok(text) => {
+                    found.push(MissingPassword { object, id: password.id.clone(), text, is_generated })
+                }
                 Err(rule) => blame(fleet, password, rule),
             }
         }
@@ -46,7 +52,12 @@ pub(super) fn obtain(fleet: &mut Fleet, objects: &[Object], planned: &Answers) -
 
 /// Notes generated passwords that somebody else has set under the same name meanwhile: those in the table are worth
 /// nothing.
-pub(super) fn note_unused(fleet: &mut Fleet, objects: &[Object], passwords: &[NewPassword], made: &Answers) {
+pub(super) fn note_unused(
+    fleet: &mut FleetFile,
+    objects: &[Object],
+    passwords: &[MissingPassword],
+    made: &ApplyResults,
+) {
     let mut used: HashSet<(usize, &str)> = HashSet::new();
     for answer in &made.changes {
         let object = answer.object.unwrap_or(usize::MAX);
@@ -62,13 +73,13 @@ pub(super) fn note_unused(fleet: &mut Fleet, objects: &[Object], passwords: &[Ne
     }
 }
 
-fn blame(fleet: &mut Fleet, password: &Password, rule: impl std::fmt::Display) {
+fn blame(fleet: &mut FleetFile, password: &PasswordReference, rule: impl std::fmt::Display) {
     let path = Path::Key(&Path::Root, "passwords");
     fleet.mistakes.add(password.place, &Path::Key(&path, &password.id), rule);
 }
 
 /// Hashes on all cores. It takes about 20 ms for each password, on purpose.
-pub(super) fn hash(passwords: &[NewPassword], progress: &Progress) -> Result<Hashes, CliError> {
+pub(super) fn hash(passwords: &[MissingPassword], progress: &ProgressLine) -> Result<Hashes, CliError> {
     let failed = || CliError::NotDone("a password cannot be hashed on this machine".to_owned());
     let hasher = Hasher::new(HashCost::default()).map_err(|_| failed())?;
     let (next, done) = (AtomicUsize::new(0), AtomicUsize::new(0));
@@ -97,7 +108,7 @@ pub(super) fn hash(passwords: &[NewPassword], progress: &Progress) -> Result<Has
 /// Of several lines for one password the last counts.
 pub(super) fn write(
     path: &FilePath,
-    passwords: &[NewPassword],
+    passwords: &[MissingPassword],
     objects: &[Object],
     logins: &HashMap<usize, &str>,
 ) -> Result<(), CliError> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use zeroize::Zeroizing;
 
 use super::folder;
-use super::mistakes::{Mistakes, Place};
+use super::mistakes::{FileLine, ImportMistakes};
 use crate::cli::error::CliError;
 use crate::cli::tree::look;
 use crate::cli::tree::node::Node;
@@ -20,9 +20,9 @@ const DEPTH_MAX: usize = 8;
 pub const FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
 /// What a file of an export holds.
-pub struct Source {
+pub struct ExportFile {
     /// The file, as a place for mistakes.
-    pub place: Place,
+    pub place: FileLine,
     /// Its name below the folder that was given, without its last extension.
     pub stem: String,
     /// Its content.
@@ -43,7 +43,7 @@ pub enum SourceContent {
 ///
 /// # Errors
 /// [`CliError`] if the folder cannot be listed. What is wrong with a file is added to the mistakes.
-pub fn read(root: &Path, mistakes: &mut Mistakes) -> Result<Vec<Source>, CliError> {
+pub fn read(root: &Path, mistakes: &mut ImportMistakes) -> Result<Vec<ExportFile>, CliError> {
     let root = file::expand(root);
     let mut paths = Vec::new();
     match fs::metadata(&root).map_err(CliError::reading(&root))?.is_dir() {
@@ -54,10 +54,10 @@ pub fn read(root: &Path, mistakes: &mut Mistakes) -> Result<Vec<Source>, CliErro
     let base = if root.is_dir() { root.as_path() } else { root.parent().unwrap_or(Path::new("")) };
     let mut sources = Vec::with_capacity(paths.len());
     for path in &paths {
-        let place = Place { file: Arc::from(path.display().to_string()), line: 0 };
+        let place = FileLine { file: Arc::from(path.display().to_string()), line: 0 };
         let stem = path.strip_prefix(base).unwrap_or(path).with_extension("").display().to_string();
         if let Some(content) = content(path, &place, mistakes) {
-            sources.push(Source { place, stem, content });
+            sources.push(ExportFile { place, stem, content });
         }
     }
     Ok(sources)
@@ -78,7 +78,7 @@ fn collect(parent: &Path, depth: usize, paths: &mut Vec<PathBuf>) -> Result<(), 
 }
 
 /// `None` if there is a mistake.
-fn content(path: &Path, place: &Place, mistakes: &mut Mistakes) -> Option<SourceContent> {
+fn content(path: &Path, place: &FileLine, mistakes: &mut ImportMistakes) -> Option<SourceContent> {
     let extension = path.extension().map(|extension| extension.to_string_lossy().to_lowercase());
     let text = match extension.as_deref() {
         Some("json" | "jsonl" | "ndjson" | "yaml" | "yml") => file::long_text(path, FILE_BYTES_MAX),
@@ -99,7 +99,7 @@ fn content(path: &Path, place: &Place, mistakes: &mut Mistakes) -> Option<Source
     }
 }
 
-fn values(text: &str, place: &Place, mistakes: &mut Mistakes) -> Option<SourceContent> {
+fn values(text: &str, place: &FileLine, mistakes: &mut ImportMistakes) -> Option<SourceContent> {
     if text.trim().is_empty() {
         mistakes.add(
             place,
@@ -117,7 +117,7 @@ fn values(text: &str, place: &Place, mistakes: &mut Mistakes) -> Option<SourceCo
 }
 
 /// An object in each line.
-fn lines(text: &str, place: &Place, mistakes: &mut Mistakes) -> Option<SourceContent> {
+fn lines(text: &str, place: &FileLine, mistakes: &mut ImportMistakes) -> Option<SourceContent> {
     let found = look::parse_lines(text);
     let found = found.map_err(|errors| {
         errors.into_iter().for_each(|error| mistakes.add(&place.at(error.line), error.message));
@@ -140,7 +140,7 @@ mod tests {
         fs::write(path("a.jsonl"), "{\"id\": \"1\"}\n\n{\"id\":\"2\", \"x\": [7]}\n").unwrap();
         fs::write(path("notes.txt"), "x").unwrap();
         fs::write(path(".hidden.json"), "x: [").unwrap();
-        let mut mistakes = Mistakes::default();
+        let mut mistakes = ImportMistakes::default();
         let sources = read(folder.path(), &mut mistakes).unwrap();
         let stems: Vec<_> = sources.iter().map(|source| source.stem.as_str()).collect();
         assert_eq!(stems, ["a", "b/x", "notes"]);
@@ -153,7 +153,7 @@ mod tests {
         fs::write(path("c.json"), "").unwrap();
         fs::write(path("d.yaml"), "a: 1\nb: [\n").unwrap();
         fs::write(path("e.json"), b"caf\xe9").unwrap();
-        let mut mistakes = Mistakes::default();
+        let mut mistakes = ImportMistakes::default();
         read(folder.path(), &mut mistakes).unwrap();
         let text = mistakes.check().unwrap_err().to_string();
         for part in ["3 mistakes", "c.json: is empty", "d.yaml:2: ", "e.json: must be UTF-8"] {

@@ -9,27 +9,27 @@ pub const IMPORTED: &str = "imported";
 
 /// What a folder for `rookery apply` says.
 #[derive(Debug, Default)]
-pub struct Fleet {
+pub struct ImportedFleet {
     /// Registries with their devices.
-    pub registries: Vec<Registry>,
+    pub registries: Vec<ImportedRegistry>,
     /// Brokers.
-    pub brokers: Vec<Space>,
+    pub brokers: Vec<ImportedSpace>,
 }
 
 /// A registry.
 #[derive(Debug, Default)]
-pub struct Registry {
+pub struct ImportedRegistry {
     /// What it has in common with a broker.
-    pub space: Space,
+    pub space: ImportedSpace,
     /// What its devices may do with topics of their own.
-    pub rules: Vec<Rule>,
+    pub rules: Vec<ImportedRule>,
     /// Its devices.
-    pub devices: Vec<Device>,
+    pub devices: Vec<ImportedDevice>,
 }
 
 /// A broker, or what a registry has in common with one.
 #[derive(Debug, Default)]
-pub struct Space {
+pub struct ImportedSpace {
     /// Empty if the server is to choose one.
     pub id: String,
     /// May be empty.
@@ -53,14 +53,14 @@ pub struct Space {
     /// The folder whose log group it goes to; may be empty.
     pub log_folder: String,
     /// Certificates of its own login, the back end.
-    pub certificates: Vec<Certificate>,
+    pub certificates: Vec<ImportedCertificate>,
     /// Passwords of its own login.
-    pub passwords: Vec<Password>,
+    pub passwords: Vec<ImportedPassword>,
 }
 
 /// A device.
 #[derive(Debug, Default, Clone)]
-pub struct Device {
+pub struct ImportedDevice {
     /// Its login. Empty if the server is to choose one.
     pub id: String,
     /// May be empty if there is an id.
@@ -74,14 +74,14 @@ pub struct Device {
     /// RFC 3339, or empty.
     pub created_at: String,
     /// Certificates.
-    pub certificates: Vec<Certificate>,
+    pub certificates: Vec<ImportedCertificate>,
     /// Passwords.
-    pub passwords: Vec<Password>,
+    pub passwords: Vec<ImportedPassword>,
 }
 
 /// A certificate: its text, or only its digest where no text is left.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Certificate {
+pub enum ImportedCertificate {
     /// Its PEM text, and its fingerprint if the former server showed the same as this one does.
     Pem {
         /// The text, byte for byte.
@@ -95,7 +95,7 @@ pub enum Certificate {
 
 /// A password.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Password {
+pub enum ImportedPassword {
     /// Its hash.
     Hash(String),
     /// `rookery apply` makes one.
@@ -104,7 +104,7 @@ pub enum Password {
 
 /// What devices may do with topics of their own.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Rule {
+pub struct ImportedRule {
     /// What they have in common, such as `id` or `label.KEY`; empty for all devices.
     pub devices: BTreeMap<String, String>,
     /// Where they may publish.
@@ -113,7 +113,7 @@ pub struct Rule {
     pub subscribe: Vec<String>,
 }
 
-impl Device {
+impl ImportedDevice {
     /// Whether it can log in.
     pub fn has_credential(&self) -> bool {
         !self.certificates.is_empty() || !self.passwords.is_empty()
@@ -126,7 +126,7 @@ impl Device {
 
     /// One line of `devices.jsonl`.
     pub fn to_value(&self) -> Value {
-        let mut fields = Fields::default();
+        let mut fields = WrittenFields::default();
         fields.text("id", &self.id).text("name", &self.name).text("description", &self.description);
         fields.map("labels", &self.labels).map("topic_aliases", &self.topic_aliases);
         fields.text("created_at", &self.created_at).credentials(&self.certificates, &self.passwords);
@@ -134,7 +134,7 @@ impl Device {
     }
 }
 
-impl Fleet {
+impl ImportedFleet {
     /// The number of devices.
     pub fn device_count(&self) -> usize {
         self.registries.iter().map(|registry| registry.devices.len()).sum()
@@ -144,44 +144,44 @@ impl Fleet {
     pub fn generate_passwords(&mut self) {
         for registry in &mut self.registries {
             for device in registry.devices.iter_mut().filter(|device| !device.has_credential()) {
-                device.passwords.push(Password::Generate);
+                device.passwords.push(ImportedPassword::Generate);
             }
         }
         let spaces = self.registries.iter_mut().map(|registry| &mut registry.space).chain(&mut self.brokers);
         for space in spaces.filter(|space| !space.has_credential()) {
-            space.passwords.push(Password::Generate);
+            space.passwords.push(ImportedPassword::Generate);
         }
     }
 
     /// `fleet.yaml`. The devices stand in files of their own, one for each registry that has any.
-    pub fn to_value(&self, devices_file: impl Fn(&Registry) -> String) -> Value {
-        let registry = |registry: &Registry| {
+    pub fn to_value(&self, devices_file: impl Fn(&ImportedRegistry) -> String) -> Value {
+        let registry = |registry: &ImportedRegistry| {
             let mut fields = registry.space.fields();
-            fields.list("rules", registry.rules.iter().map(Rule::to_value).collect());
+            fields.list("rules", registry.rules.iter().map(ImportedRule::to_value).collect());
             if !registry.devices.is_empty() {
                 fields.list("devices_from", vec![Value::Text(devices_file(registry))]);
             }
             fields.finish()
         };
-        let mut file = Fields::default();
+        let mut file = WrittenFields::default();
         file.list("registries", self.registries.iter().map(registry).collect());
         file.list("brokers", self.brokers.iter().map(|broker| broker.fields().finish()).collect());
         file.finish()
     }
 }
 
-impl Space {
+impl ImportedSpace {
     /// Whether its back end can log in.
     pub fn has_credential(&self) -> bool {
         !self.certificates.is_empty() || !self.passwords.is_empty()
     }
 
-    fn fields(&self) -> Fields {
-        let mut fields = Fields::default();
+    fn fields(&self) -> WrittenFields {
+        let mut fields = WrittenFields::default();
         fields.text("id", &self.id).text("name", &self.name).text("folder", &self.folder);
         fields.text("description", &self.description).map("labels", &self.labels);
         fields.text("created_at", &self.created_at).flag("disabled", self.disabled);
-        let mut log = Fields::default();
+        let mut log = WrittenFields::default();
         log.text("level", &self.log_level).flag("off", self.log_off);
         log.text("group", &self.log_group).text("folder", &self.log_folder);
         fields.object("log", log).credentials(&self.certificates, &self.passwords);
@@ -189,19 +189,19 @@ impl Space {
     }
 }
 
-impl Rule {
+impl ImportedRule {
     fn to_value(&self) -> Value {
         let texts = |texts: &[String]| texts.iter().cloned().map(Value::Text).collect();
-        let mut fields = Fields::default();
+        let mut fields = WrittenFields::default();
         fields.map("devices", &self.devices).list("publish", texts(&self.publish));
         fields.list("subscribe", texts(&self.subscribe));
         fields.finish()
     }
 }
 
-impl Certificate {
+impl ImportedCertificate {
     fn to_value(&self) -> Value {
-        let mut fields = Fields::default();
+        let mut fields = WrittenFields::default();
         match self {
             Self::Pem { pem, fingerprint } => fields.text("pem", pem).text("fingerprint", fingerprint),
             Self::Sha256(digest) => fields.text("sha256", digest),
@@ -212,9 +212,9 @@ impl Certificate {
 
 /// The fields of an object. What is empty is left out.
 #[derive(Default)]
-struct Fields(Vec<(String, Value)>);
+struct WrittenFields(Vec<(String, Value)>);
 
-impl Fields {
+impl WrittenFields {
     fn add(&mut self, name: &str, value: Value, is_empty: bool) -> &mut Self {
         if !is_empty {
             self.0.push((name.to_owned(), value));
@@ -246,14 +246,18 @@ impl Fields {
     }
 
     /// Passwords have names; further ones are numbered.
-    fn credentials(&mut self, certificates: &[Certificate], passwords: &[Password]) -> &mut Self {
-        self.list("certificates", certificates.iter().map(Certificate::to_value).collect());
+    fn credentials(
+        &mut self,
+        certificates: &[ImportedCertificate],
+        passwords: &[ImportedPassword],
+    ) -> &mut Self {
+        self.list("certificates", certificates.iter().map(ImportedCertificate::to_value).collect());
         let passwords = (1..).zip(passwords).map(|(number, password)| {
             let name = if number == 1 { IMPORTED.to_owned() } else { format!("{IMPORTED}-{number}") };
             let mut fields = Self::default();
             match password {
-                Password::Hash(hash) => fields.text("hash", hash),
-                Password::Generate => fields.flag("generate", true),
+                ImportedPassword::Hash(hash) => fields.text("hash", hash),
+                ImportedPassword::Generate => fields.flag("generate", true),
             };
             (name, fields.finish())
         });

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use tempfile::NamedTempFile;
 
-use super::fleet::{Fleet, Registry};
-use super::report::Report;
+use super::fleet::{ImportedFleet, ImportedRegistry};
+use super::report::ImportReport;
 use crate::cli::arguments::import::Destination;
 use crate::cli::error::CliError;
 use crate::cli::output::{json, yaml};
@@ -22,7 +22,11 @@ const REPORT: &str = "report.md";
 /// # Errors
 /// [`CliError`] if a file cannot be written, or if it has another content and must not be replaced: somebody may have
 /// edited it.
-pub fn write(fleet: &Fleet, report: &Report, destination: &Destination) -> Result<String, CliError> {
+pub fn write(
+    fleet: &ImportedFleet,
+    report: &ImportReport,
+    destination: &Destination,
+) -> Result<String, CliError> {
     let folder = expand(&destination.out);
     let mut files: Vec<(String, String)> = Vec::new();
     let with_devices = || fleet.registries.iter().filter(|registry| !registry.devices.is_empty());
@@ -67,7 +71,7 @@ pub fn is_written(folder: &Path) -> bool {
 }
 
 /// Ids and names have no sign that means something in a path.
-fn devices_file(registry: &Registry, is_alone: bool) -> String {
+fn devices_file(registry: &ImportedRegistry, is_alone: bool) -> String {
     let space = &registry.space;
     match is_alone {
         true => "devices.jsonl".to_owned(),

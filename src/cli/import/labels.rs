@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::report::{Report, code};
+use super::report::{ImportReport, code};
 use crate::domain::labels::{LABEL_CHARACTERS_MAX, Labels};
 
 /// Texts that had to change to be values of labels: label, text, value.
@@ -26,7 +26,7 @@ pub fn value(key: &str, text: &str, changed: &mut Changed) -> String {
 }
 
 /// Says which texts had to change.
-pub fn report(changed: &Changed, report: &mut Report) {
+pub fn report(changed: &Changed, report: &mut ImportReport) {
     report.missing(
         "Values of labels that had to change",
         "Rules that name a label must use the second form.",

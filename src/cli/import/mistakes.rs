@@ -11,14 +11,14 @@ const SHOWN_MAX: usize = 100;
 
 /// A line of a file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct FileLine {
     /// The file as it was named.
     pub file: Arc<str>,
     /// From 1; 0 is the whole file.
     pub line: u64,
 }
 
-impl Place {
+impl FileLine {
     /// A file as a whole.
     pub fn file(name: impl AsRef<str>) -> Self {
         Self { file: Arc::from(name.as_ref()), line: 0 }
@@ -30,7 +30,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for FileLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
             0 => f.write_str(&self.file),
@@ -41,11 +41,11 @@ impl fmt::Display for Place {
 
 /// The mistakes that were found so far.
 #[derive(Debug, Default)]
-pub struct Mistakes(Vec<(Place, String)>);
+pub struct ImportMistakes(Vec<(FileLine, String)>);
 
-impl Mistakes {
+impl ImportMistakes {
     /// Notes one. Reading goes on, so that the next is found too.
-    pub fn add(&mut self, place: &Place, message: impl fmt::Display) {
+    pub fn add(&mut self, place: &FileLine, message: impl fmt::Display) {
         self.0.push((place.clone(), message.to_string()));
     }
 
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn all_mistakes_are_named_in_the_order_of_their_lines() {
-        let (place, mut mistakes) = (Place::file("a.json"), Mistakes::default());
+        let (place, mut mistakes) = (FileLine::file("a.json"), ImportMistakes::default());
         for line in (1..=102).rev() {
             mistakes.add(&place.at(line), "is wrong");
         }
@@ -85,6 +85,6 @@ mod tests {
             text.starts_with("102 mistakes; nothing was written\na.json:1: is wrong\na.json:2: is wrong\n")
         );
         assert!(text.ends_with("a.json:100: is wrong\nand 2 more"), "{text}");
-        Mistakes::default().check().unwrap();
+        ImportMistakes::default().check().unwrap();
     }
 }

@@ -19,8 +19,8 @@ mod rights;
 mod table;
 mod yandex;
 
-use self::fleet::{Device, Fleet, Registry, Space};
-use self::report::{Report, code, codes};
+use self::fleet::{ImportedDevice, ImportedFleet, ImportedRegistry, ImportedSpace};
+use self::report::{ImportReport, code, codes};
 use super::arguments::ClientArguments;
 use super::arguments::import::{Destination, ImportCommand, RegistryArguments};
 use super::error::CliError;
@@ -60,7 +60,7 @@ pub fn run(command: &ImportCommand, client: &ClientArguments) -> Result<(), CliE
 }
 
 /// The registry that was asked for, without devices.
-fn registry_of(arguments: &RegistryArguments) -> Result<Registry, CliError> {
+fn registry_of(arguments: &RegistryArguments) -> Result<ImportedRegistry, CliError> {
     const USUAL: &str = "fleet";
     let id = arguments.registry_id.clone().unwrap_or_default();
     // A name beside an id would rename a registry that exists.
@@ -74,14 +74,14 @@ fn registry_of(arguments: &RegistryArguments) -> Result<Registry, CliError> {
             return Err(CliError::Argument { flag, rule, value: value.clone() });
         }
     }
-    let space = Space { id, name, ..Space::default() };
-    Ok(Registry { space, ..Registry::default() })
+    let space = ImportedSpace { id, name, ..ImportedSpace::default() };
+    Ok(ImportedRegistry { space, ..ImportedRegistry::default() })
 }
 
 /// Says how many there are of everything, and who could not log in.
-fn report_credentials(fleet: &Fleet, destination: &Destination, report: &mut Report) {
+fn report_credentials(fleet: &ImportedFleet, destination: &Destination, report: &mut ImportReport) {
     let registries = &fleet.registries;
-    let devices: Vec<&Device> = registries.iter().flat_map(|registry| &registry.devices).collect();
+    let devices: Vec<&ImportedDevice> = registries.iter().flat_map(|registry| &registry.devices).collect();
     let certificates: usize = devices.iter().map(|device| device.certificates.len()).sum();
     let passwords: usize = devices.iter().map(|device| device.passwords.len()).sum();
     let rules: usize = registries.iter().map(|registry| registry.rules.len()).sum();
@@ -119,11 +119,11 @@ fn report_credentials(fleet: &Fleet, destination: &Destination, report: &mut Rep
     );
 }
 
-fn title(space: &Space) -> String {
+fn title(space: &ImportedSpace) -> String {
     codes([space.id.as_str(), space.name.as_str()].into_iter().filter(|text| !text.is_empty()))
 }
 
-fn report_steps(fleet: &Fleet, destination: &Destination, report: &mut Report) {
+fn report_steps(fleet: &ImportedFleet, destination: &Destination, report: &mut ImportReport) {
     let folder = code(&destination.out.display().to_string());
     report.step("Go through what is missing above.");
     let secrets = match destination.generate_passwords {

@@ -20,13 +20,13 @@ fn is_allowed(character: char) -> bool {
 
 /// Gives each text a form of its own that fits.
 #[derive(Debug, Default)]
-pub struct Names {
+pub struct NameMapper {
     given: HashSet<String>,
     /// What had to change: the text and its new form.
     pub changed: BTreeMap<String, String>,
 }
 
-impl Names {
+impl NameMapper {
     /// For these texts. Those that fit keep their form, whatever becomes of the others.
     pub fn among<'a>(texts: impl IntoIterator<Item = &'a str>) -> Self {
         let given = texts.into_iter().filter(|text| fits(text)).map(str::to_owned).collect();
@@ -81,7 +81,7 @@ mod tests {
             &"ж".repeat(90),
             &"y".repeat(90),
         ];
-        let mut names = Names::among(texts);
+        let mut names = NameMapper::among(texts);
         let forms: Vec<String> = texts.iter().map(|text| names.form(text)).collect();
         assert_eq!(forms[..2], texts[..2]);
         assert!(forms[2].starts_with("pump-1-") && forms[3].starts_with("pump-1-"), "{forms:?}");
@@ -89,8 +89,8 @@ mod tests {
         assert_eq!(forms.iter().collect::<HashSet<_>>().len(), texts.len());
         assert_eq!(names.changed.len(), 8);
         assert_eq!(names.form("pump 1"), forms[2]);
-        assert_eq!(Names::default().form("pump 1"), forms[2], "whatever else there is");
-        let mut taken = Names::among([forms[2].as_str()]);
+        assert_eq!(NameMapper::default().form("pump 1"), forms[2], "whatever else there is");
+        let mut taken = NameMapper::among([forms[2].as_str()]);
         assert_ne!(taken.form("pump 1"), forms[2]);
     }
 }

@@ -10,22 +10,22 @@ const TEXT_CHARACTERS_MAX: usize = 200;
 
 /// The parts of the report in their order.
 #[derive(Debug, Default)]
-pub struct Report {
+pub struct ImportReport {
     /// Where the fleet comes from.
     pub source: String,
     taken: Vec<String>,
-    missing: Vec<Section>,
+    missing: Vec<ReportSection>,
     steps: Vec<String>,
 }
 
 #[derive(Debug)]
-struct Section {
+struct ReportSection {
     heading: String,
     advice: String,
     entries: Vec<String>,
 }
 
-impl Report {
+impl ImportReport {
     /// An empty report.
     pub fn new(source: &str) -> Self {
         Self { source: source.to_owned(), ..Self::default() }
@@ -41,7 +41,7 @@ impl Report {
     pub fn missing(&mut self, heading: &str, advice: &str, entries: Vec<String>) {
         if !entries.is_empty() {
             let heading = format!("{heading}: {}", entries.len());
-            self.missing.push(Section { heading, advice: advice.to_owned(), entries });
+            self.missing.push(ReportSection { heading, advice: advice.to_owned(), entries });
         }
     }
 
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn a_report_has_its_three_parts() {
-        let mut report = Report::new("a test");
+        let mut report = ImportReport::new("a test");
         report.took("1 device".into());
         report.missing("Nothing of it", "Do nothing.", Vec::new());
         report.missing("Devices without a credential", "Set a password.", vec![code("pump-1")]);

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::fleet::{Device, Rule};
-use super::report::{Report, code, codes};
+use super::fleet::{ImportedDevice, ImportedRule};
+use super::report::{ImportReport, code, codes};
 use crate::domain::rule::{GENERAL_RULES_MAX, PATTERNS_PER_RULE_MAX, RULES_MAX};
 use crate::mqtt::topic::{intersect, validate_topic_filter};
 
@@ -12,7 +12,7 @@ const LABEL: &str = "access";
 
 /// Patterns of topics, with `{id}`, `{name}` and `{label.KEY}` for values of the device.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Rights {
+pub struct ImportedRights {
     /// Where to publish.
     pub publish: BTreeSet<String>,
     /// What to read.
@@ -22,7 +22,7 @@ pub struct Rights {
 /// Patterns that were not taken, with the reason: for the report.
 pub type Refused = BTreeMap<(&'static str, String), BTreeSet<String>>;
 
-impl Rights {
+impl ImportedRights {
     /// Whether they allow nothing.
     pub fn is_empty(&self) -> bool {
         self.publish.is_empty() && self.subscribe.is_empty()
@@ -50,7 +50,7 @@ impl Rights {
     }
 
     /// Leaves out what goes beyond something that is denied: rules only allow, and a pattern cannot be given in part.
-    pub fn deny(&mut self, device: &Device, denied: &Self, refused: &mut Refused) {
+    pub fn deny(&mut self, device: &ImportedDevice, denied: &Self, refused: &mut Refused) {
         let who = device.title().first().copied().unwrap_or_default().to_owned();
         for (allowed, denied) in
             [(&mut self.publish, &denied.publish), (&mut self.subscribe, &denied.subscribe)]
@@ -88,7 +88,7 @@ pub fn refusal(pattern: &str) -> Option<&'static str> {
 }
 
 /// The pattern with the values of a device in it.
-pub fn expand(pattern: &str, device: &Device) -> String {
+pub fn expand(pattern: &str, device: &ImportedDevice) -> String {
     let mut text = pattern.replace("{id}", &device.id).replace("{name}", &device.name);
     for (key, value) in &device.labels {
         text = text.replace(&format!("{{label.{key}}}"), value);
@@ -99,14 +99,14 @@ pub fn expand(pattern: &str, device: &Device) -> String {
 /// Makes rules of the rights of all devices, in their order. What every device has becomes a rule for all if it is in
 /// `general` or about the device itself; of the rest, devices with equal rights share a rule and get a label for it.
 pub fn rules(
-    devices: &mut [Device],
-    mut rights: Vec<Rights>,
-    general: Rights,
-    report: &mut Report,
-) -> Vec<Rule> {
+    devices: &mut [ImportedDevice],
+    mut rights: Vec<ImportedRights>,
+    general: ImportedRights,
+    report: &mut ImportReport,
+) -> Vec<ImportedRule> {
     generalize(devices, &mut rights);
     let general = take_general(&mut rights, general);
-    let mut groups: BTreeMap<Rights, Vec<usize>> = BTreeMap::new();
+    let mut groups: BTreeMap<ImportedRights, Vec<usize>> = BTreeMap::new();
     for (index, own) in rights.into_iter().enumerate().filter(|(_, own)| !own.is_empty()) {
         groups.entry(own).or_default().push(index);
     }
@@ -114,7 +114,7 @@ pub fn rules(
     if !general.is_empty() {
         add(&mut rules, &BTreeMap::new(), &general);
     }
-    let mut groups: Vec<(Rights, Vec<usize>)> = groups.into_iter().collect();
+    let mut groups: Vec<(ImportedRights, Vec<usize>)> = groups.into_iter().collect();
     groups.sort_by_key(|(_, members)| (std::cmp::Reverse(members.len()), members[0]));
     // The largest groups come first, so these are the rules that name no device.
     let (mut number, mut general_count) = (0, rules.len());
@@ -144,7 +144,7 @@ pub fn rules(
 }
 
 /// Takes out what is for every device.
-fn take_general(rights: &mut [Rights], mut general: Rights) -> Rights {
+fn take_general(rights: &mut [ImportedRights], mut general: ImportedRights) -> ImportedRights {
     let mut about_itself = rights.first().cloned().unwrap_or_default();
     about_itself.retain(|pattern, _| pattern.contains('{'));
     general.extend(&about_itself);
@@ -156,8 +156,8 @@ fn take_general(rights: &mut [Rights], mut general: Rights) -> Rights {
 }
 
 /// Puts a placeholder where devices have their own id or name in a pattern that is the same otherwise.
-fn generalize(devices: &[Device], rights: &mut [Rights]) {
-    let template = |device: &Device, pattern: &str| {
+fn generalize(devices: &[ImportedDevice], rights: &mut [ImportedRights]) {
+    let template = |device: &ImportedDevice, pattern: &str| {
         let levels = pattern.split('/').map(|level| match level {
             "" => "",
             level if level == device.id => "{id}",
@@ -187,7 +187,7 @@ fn generalize(devices: &[Device], rights: &mut [Rights]) {
     }
 }
 
-fn add(rules: &mut Vec<Rule>, devices: &BTreeMap<String, String>, rights: &Rights) {
+fn add(rules: &mut Vec<ImportedRule>, devices: &BTreeMap<String, String>, rights: &ImportedRights) {
     let publish = rights.publish.iter().map(|pattern| (pattern, true));
     let all: Vec<(&String, bool)> =
         publish.chain(rights.subscribe.iter().map(|pattern| (pattern, false))).collect();
@@ -199,12 +199,12 @@ fn add(rules: &mut Vec<Rule>, devices: &BTreeMap<String, String>, rights: &Right
                 .map(|(pattern, _)| (*pattern).clone())
                 .collect()
         };
-        rules.push(Rule { devices: devices.clone(), publish: those(true), subscribe: those(false) });
+        rules.push(ImportedRule { devices: devices.clone(), publish: those(true), subscribe: those(false) });
     }
 }
 
 /// Says which patterns became no rules.
-pub fn report_refused(refused: Refused, report: &mut Report) {
+pub fn report_refused(refused: Refused, report: &mut ImportReport) {
     let entries = refused.into_iter().map(|((reason, pattern), who)| {
         let who: Vec<&str> = who.iter().map(String::as_str).collect();
         let whose = match who.as_slice() {
@@ -228,20 +228,24 @@ mod tests {
     use super::*;
     use crate::domain::rule;
 
-    fn device(id: &str) -> Device {
-        Device { id: id.to_owned(), name: id.to_owned(), ..Device::default() }
+    fn device(id: &str) -> ImportedDevice {
+        ImportedDevice { id: id.to_owned(), name: id.to_owned(), ..ImportedDevice::default() }
     }
 
-    fn rights(publish: &[&str], subscribe: &[&str]) -> Rights {
+    fn rights(publish: &[&str], subscribe: &[&str]) -> ImportedRights {
         let owned = |patterns: &[&str]| patterns.iter().map(|pattern| (*pattern).to_owned()).collect();
-        Rights { publish: owned(publish), subscribe: owned(subscribe) }
+        ImportedRights { publish: owned(publish), subscribe: owned(subscribe) }
     }
 
-    fn made(ids: &[&str], own: Vec<Rights>, general: Rights) -> (Vec<Device>, Vec<String>) {
-        let mut devices: Vec<Device> = ids.iter().map(|id| device(id)).collect();
-        let made = rules(&mut devices, own, general, &mut Report::default());
+    fn made(
+        ids: &[&str],
+        own: Vec<ImportedRights>,
+        general: ImportedRights,
+    ) -> (Vec<ImportedDevice>, Vec<String>) {
+        let mut devices: Vec<ImportedDevice> = ids.iter().map(|id| device(id)).collect();
+        let made = rules(&mut devices, own, general, &mut ImportReport::default());
         let texts = |texts: &[String]| texts.iter().map(Into::into).collect();
-        let as_server = |rule: &Rule| rule::Rule {
+        let as_server = |rule: &ImportedRule| rule::Rule {
             devices: rule.devices.iter().map(|(key, value)| (key.into(), value.into())).collect(),
             publish: texts(&rule.publish),
             subscribe: texts(&rule.subscribe),
@@ -283,7 +287,7 @@ mod tests {
     #[test]
     fn what_all_may_do_below_their_own_names_is_for_all() {
         let own = |id: &str| rights(&[&format!("dt/{id}/#"), "x"], &[]);
-        let (devices, made) = made(&["a", "b"], vec![own("a"), own("b")], Rights::default());
+        let (devices, made) = made(&["a", "b"], vec![own("a"), own("b")], ImportedRights::default());
         assert_eq!(made, [r#"{} ["dt/{id}/#"] []"#, r#"{"label.access": "group-1"} ["x"] []"#]);
         assert_eq!(devices[0].labels.len(), 1);
     }

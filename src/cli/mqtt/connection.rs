@@ -47,12 +47,12 @@ const TLS_ALERT: u8 = 0x15;
 /// Bytes read at a time.
 const READ_BYTES: usize = 16 * 1024;
 
-trait Stream: AsyncRead + AsyncWrite + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
+trait MqttStream: AsyncRead + AsyncWrite + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Unpin> MqttStream for S {}
 
 /// An open session.
 pub struct MqttSession {
-    stream: Box<dyn Stream>,
+    stream: Box<dyn MqttStream>,
     received: Vec<u8>,
     /// How much of `received` was handed out already.
     consumed: usize,
@@ -87,7 +87,7 @@ impl MqttSession {
         Self::new(Box::new(stream), Version::V3_1_1)
     }
 
-    fn new(stream: Box<dyn Stream>, version: Version) -> Self {
+    fn new(stream: Box<dyn MqttStream>, version: Version) -> Self {
         let announced = ConnackProperties::default().into();
         Self { stream, received: Vec::new(), consumed: 0, version, announced }
     }
@@ -146,7 +146,7 @@ impl MqttSession {
     async fn connect(
         client: &ClientArguments,
         arguments: &MqttConnection,
-    ) -> Result<Box<dyn Stream>, CliError> {
+    ) -> Result<Box<dyn MqttStream>, CliError> {
         let unreachable = |error: &dyn std::error::Error| {
             failed(format!("cannot connect to {}: {}", arguments.server, innermost(error)))
         };

@@ -42,7 +42,7 @@ pub async fn run(client: &ClientArguments, arguments: &PublishArguments) -> Resu
         properties: Properties::from_checked(&properties),
         ..PublishRef::default()
     };
-    let mut publisher = Publisher::new(session, message);
+    let mut publisher = MqttPublisher::new(session, message);
     if arguments.source.stdin {
         let ping_interval = publisher.session.ping_interval();
         publisher.publish_lines(lines_of_stdin(), ping_interval).await?;
@@ -71,7 +71,7 @@ pub fn lines_of_stdin() -> Lines {
     lines
 }
 
-struct Publisher<'a> {
+struct MqttPublisher<'a> {
     session: MqttSession,
     /// What all messages have in common.
     message: PublishRef<'a>,
@@ -80,7 +80,7 @@ struct Publisher<'a> {
     pings: u32,
 }
 
-impl<'a> Publisher<'a> {
+impl<'a> MqttPublisher<'a> {
     fn new(session: MqttSession, message: PublishRef<'a>) -> Self {
         Self { session, message, packet_identifier: PacketIdentifier::FIRST, pings: 0 }
     }
@@ -237,7 +237,7 @@ mod tests {
         };
         let client = async {
             let message = PublishRef { qos: QoS::ExactlyOnce, ..MESSAGE };
-            let mut publisher = Publisher::new(MqttSession::over(near), message);
+            let mut publisher = MqttPublisher::new(MqttSession::over(near), message);
             publisher.publish(b"m").await.unwrap();
             publisher.publish(b"m").await.unwrap_err()
         };
@@ -250,7 +250,7 @@ mod tests {
         // With QoS 0 nothing acknowledges a message. The command used to end with exit code 0 although the server had
         // closed the connection because of a forbidden topic, and the message was lost without a word.
         let (near, mut far) = duplex(1024);
-        let mut publisher = Publisher::new(MqttSession::over(near), MESSAGE);
+        let mut publisher = MqttPublisher::new(MqttSession::over(near), MESSAGE);
         publisher.publish(b"m").await.unwrap();
         let mut packet = [0; 6];
         far.read_exact(&mut packet).await.unwrap();
@@ -285,7 +285,7 @@ mod tests {
             message
         };
         let client = async {
-            let mut publisher = Publisher::new(MqttSession::over(near), MESSAGE);
+            let mut publisher = MqttPublisher::new(MqttSession::over(near), MESSAGE);
             publisher.publish_lines(lines, Duration::from_millis(1)).await.unwrap();
             publisher.confirm().await.unwrap();
             assert_eq!(publisher.pings, 0);

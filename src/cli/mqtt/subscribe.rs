@@ -34,7 +34,7 @@ pub async fn run(client: &ClientArguments, arguments: &SubscribeArguments) -> Re
 
     let mut ping = tokio::time::interval(session.ping_interval());
     ping.tick().await;
-    let mut subscriber = Subscriber {
+    let mut subscriber = MqttSubscriber {
         filters: &arguments.topics,
         print: Print::new(client.format, arguments.details, &arguments.topics),
         spelling: client.format.spelling(),
@@ -44,17 +44,17 @@ pub async fn run(client: &ClientArguments, arguments: &SubscribeArguments) -> Re
     while arguments.count.is_none_or(|count| messages < count) {
         let event = tokio::select! {
             event = session.receive(|packet| subscriber.take(packet)) => event??,
-            _ = ping.tick() => Event::Reply(pingreq()),
+            _ = ping.tick() => SubscriberEvent::Reply(pingreq()),
             interrupted = tokio::signal::ctrl_c() => {
                 interrupted.map_err(|error| failed(error.to_string()))?;
                 break;
             }
         };
         match event {
-            Event::Nothing => {}
-            Event::Subscribed => note("subscribed"),
-            Event::Reply(packet) => session.send(&packet).await?,
-            Event::Message { printed, acknowledgement } => {
+            SubscriberEvent::Nothing => {}
+            SubscriberEvent::Subscribed => note("subscribed"),
+            SubscriberEvent::Reply(packet) => session.send(&packet).await?,
+            SubscriberEvent::Message { printed, acknowledgement } => {
                 if !write_bytes(&printed)? {
                     break;
                 }
@@ -91,7 +91,7 @@ fn subscribe(version: Version, arguments: &SubscribeArguments) -> Result<Vec<u8>
     Ok(packet)
 }
 
-enum Event {
+enum SubscriberEvent {
     Nothing,
     /// The server confirmed all filters.
     Subscribed,
@@ -117,7 +117,7 @@ fn acknowledgement(packet_type: PacketType, packet_identifier: PacketIdentifier)
     packet
 }
 
-struct Subscriber<'a> {
+struct MqttSubscriber<'a> {
     filters: &'a [String],
     print: Print,
     spelling: Spelling,
@@ -125,23 +125,23 @@ struct Subscriber<'a> {
     unreleased: HashSet<PacketIdentifier>,
 }
 
-impl Subscriber<'_> {
-    fn take(&mut self, packet: ServerPacket<'_>) -> Result<Event, CliError> {
+impl MqttSubscriber<'_> {
+    fn take(&mut self, packet: ServerPacket<'_>) -> Result<SubscriberEvent, CliError> {
         match packet {
             ServerPacket::Suback(suback) => {
                 let refused = self.filters.iter().map(String::as_str).zip(suback.reasons());
                 let refused: Vec<_> = refused.filter(|(_, reason)| reason.is_error()).collect();
                 match refused.is_empty() {
-                    true => Ok(Event::Subscribed),
+                    true => Ok(SubscriberEvent::Subscribed),
                     false => Err(failed(refusal::subscription(&refused))),
                 }
             }
             ServerPacket::Publish(publish, identifiers) => self.message(&publish, identifiers),
             ServerPacket::Pubrel(released) => {
                 self.unreleased.remove(&released.packet_identifier);
-                Ok(Event::Reply(acknowledgement(PacketType::Pubcomp, released.packet_identifier)))
+                Ok(SubscriberEvent::Reply(acknowledgement(PacketType::Pubcomp, released.packet_identifier)))
             }
-            _ => Ok(Event::Nothing),
+            _ => Ok(SubscriberEvent::Nothing),
         }
     }
 
@@ -149,20 +149,20 @@ impl Subscriber<'_> {
         &mut self,
         publish: &PublishRef<'_>,
         identifiers: SubscriptionIdentifiers<'_>,
-    ) -> Result<Event, CliError> {
+    ) -> Result<SubscriberEvent, CliError> {
         let acknowledgement = match (publish.qos, publish.packet_identifier) {
             (QoS::AtLeastOnce, Some(identifier)) => acknowledgement(PacketType::Puback, identifier),
             (QoS::ExactlyOnce, Some(identifier)) => {
                 let received = acknowledgement(PacketType::Pubrec, identifier);
                 if !self.unreleased.insert(identifier) {
-                    return Ok(Event::Reply(received));
+                    return Ok(SubscriberEvent::Reply(received));
                 }
                 received
             }
             _ => Vec::new(),
         };
         let more = properties::received(publish, identifiers, self.spelling)?;
-        Ok(Event::Message { printed: self.print.message(publish, more), acknowledgement })
+        Ok(SubscriberEvent::Message { printed: self.print.message(publish, more), acknowledgement })
     }
 }
 
@@ -176,8 +176,12 @@ mod tests {
     fn a_message_with_qos_2_is_printed_once_however_often_it_comes() {
         let filters = ["t".to_owned()];
         let print = Print::new(Format::Text, false, &filters);
-        let mut subscriber =
-            Subscriber { filters: &filters, print, spelling: Spelling::Snake, unreleased: HashSet::new() };
+        let mut subscriber = MqttSubscriber {
+            filters: &filters,
+            print,
+            spelling: Spelling::Snake,
+            unreleased: HashSet::new(),
+        };
         let packet_identifier = PacketIdentifier::FIRST;
         let publish = PublishRef {
             topic: "t",
@@ -190,13 +194,13 @@ mod tests {
         for _ in 0..2 {
             let publish = ServerPacket::Publish(publish, SubscriptionIdentifiers::default());
             let first = subscriber.take(publish).unwrap();
-            let is_printed = |event| matches!(event, Event::Message { acknowledgement, .. } if acknowledgement == b"\x50\x02\0\x01");
+            let is_printed = |event| matches!(event, SubscriberEvent::Message { acknowledgement, .. } if acknowledgement == b"\x50\x02\0\x01");
             assert!(is_printed(first));
             assert!(
-                matches!(subscriber.take(publish).unwrap(), Event::Reply(packet) if packet == b"\x50\x02\0\x01")
+                matches!(subscriber.take(publish).unwrap(), SubscriberEvent::Reply(packet) if packet == b"\x50\x02\0\x01")
             );
             assert!(
-                matches!(subscriber.take(release).unwrap(), Event::Reply(packet) if packet == b"\x70\x02\0\x01")
+                matches!(subscriber.take(release).unwrap(), SubscriberEvent::Reply(packet) if packet == b"\x70\x02\0\x01")
             );
         }
     }

@@ -33,7 +33,7 @@ struct Text<'a> {
 }
 
 /// The entries of an object, as they are written.
-struct Entries<'a>(Vec<(&'a RawValue, &'a RawValue)>);
+struct JsonEntries<'a>(Vec<(&'a RawValue, &'a RawValue)>);
 /// The values of an array, as they are written.
 struct Values<'a>(Vec<&'a RawValue>);
 
@@ -70,7 +70,7 @@ impl<'a> Text<'a> {
         let text = raw.get();
         let content = match text.as_bytes().first() {
             Some(b'{') => {
-                let Entries(entries) = serde_json::from_str(text)?;
+                let JsonEntries(entries) = serde_json::from_str(text)?;
                 let entries = entries.into_iter().map(|(key, value)| {
                     let key = Key { text: serde_json::from_str(key.get())?, place: self.place_of(key) };
                     Ok((key, self.node(value)?))
@@ -89,25 +89,25 @@ impl<'a> Text<'a> {
     }
 }
 
-impl<'de> Deserialize<'de> for Entries<'de> {
+impl<'de> Deserialize<'de> for JsonEntries<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Object;
-        impl<'de> Visitor<'de> for Object {
-            type Value = Entries<'de>;
+        struct JsonObjectVisitor;
+        impl<'de> Visitor<'de> for JsonObjectVisitor {
+            type Value = JsonEntries<'de>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("an object")
             }
 
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Entries<'de>, A::Error> {
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<JsonEntries<'de>, A::Error> {
                 let mut entries = Vec::new();
                 while let Some(entry) = map.next_entry()? {
                     entries.push(entry);
                 }
-                Ok(Entries(entries))
+                Ok(JsonEntries(entries))
             }
         }
-        deserializer.deserialize_map(Object)
+        deserializer.deserialize_map(JsonObjectVisitor)
     }
 }
 

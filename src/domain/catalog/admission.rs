@@ -4,7 +4,7 @@
 use super::Catalog;
 use crate::domain::credential::CredentialReference;
 use crate::domain::principal::Principal;
-use crate::domain::token::Action;
+use crate::domain::token::ApiAction;
 
 /// Why a proven identity must not have a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -43,7 +43,8 @@ fn has_credential(catalog: &Catalog, principal: &Principal, credential: &Credent
         }),
         CredentialReference::Token(id) => {
             let (token, folder) = (catalog.token(id), catalog.folder_of(principal));
-            let may_read = token.zip(folder).is_some_and(|(token, it)| token.allows_in(it, Action::Change));
+            let may_read =
+                token.zip(folder).is_some_and(|(token, it)| token.allows_in(it, ApiAction::Change));
             may_read
                 && principal.device().is_none()
                 && catalog.principal(principal.id()).as_ref() == Some(principal)

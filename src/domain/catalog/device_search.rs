@@ -19,7 +19,7 @@ use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::principal::Principal;
 use crate::domain::session::Session;
 use crate::domain::timestamp::Timestamp;
-use crate::domain::token::{Action, ApiToken};
+use crate::domain::token::{ApiAction, ApiToken};
 
 /// Which devices, and which page of them. What is absent selects all.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -91,7 +91,7 @@ const SEPARATOR: char = '\n';
 pub struct DeviceDirectory {
     /// What it was made of.
     devices: OrdMap<DeviceId, Arc<Device>>,
-    entries: Vec<Entry>,
+    entries: Vec<DirectoryEntry>,
     /// Names, ids and labels of all, in lower case.
     text: String,
     places: HashMap<DeviceId, usize>,
@@ -99,7 +99,7 @@ pub struct DeviceDirectory {
 }
 
 #[derive(Debug)]
-struct Entry {
+struct DirectoryEntry {
     device: Arc<Device>,
     /// The number of its registry.
     registry: usize,
@@ -118,9 +118,9 @@ impl DeviceDirectory {
             device.labels.iter().for_each(|(key, value)| text.extend([key, "=", value, "\n"]));
             let next_number = registries.len();
             let registry = *registries.entry(device.registry_id.clone()).or_insert(next_number);
-            Entry { device: Arc::clone(device), registry, text_end: text.len() }
+            DirectoryEntry { device: Arc::clone(device), registry, text_end: text.len() }
         };
-        let entries: Vec<Entry> = sorted.into_iter().map(entry).collect();
+        let entries: Vec<DirectoryEntry> = sorted.into_iter().map(entry).collect();
         let places = entries.iter().enumerate().map(|(place, entry)| (entry.device.id.clone(), place));
         let places = places.collect();
         // Their alphabets are ASCII, so nothing moves.
@@ -144,7 +144,7 @@ impl DeviceDirectory {
                 && online.as_ref().is_none_or(|(wanted, online)| online[*place] == *wanted)
         };
         let start = search.after.as_ref().map_or(0, |after| {
-            let is_before = |entry: &Entry| {
+            let is_before = |entry: &DirectoryEntry| {
                 (entry.device.name.as_str(), entry.device.id.as_str()) <= (&after.name, &after.id)
             };
             self.entries.partition_point(is_before)
@@ -186,13 +186,13 @@ impl DeviceDirectory {
 
     /// For each registry, by its number, whether a token may read its devices; `None` if it may read all.
     fn readable(&self, token: &ApiToken, catalog: &Catalog) -> Option<Vec<bool>> {
-        if token.allows(Action::Read) {
+        if token.allows(ApiAction::Read) {
             return None;
         }
         let mut readable = vec![false; self.registries.len()];
         for (id, number) in &self.registries {
             let registry = catalog.registry(id.as_str());
-            readable[*number] = registry.is_some_and(|it| token.allows_in(&it.folder_id, Action::Read));
+            readable[*number] = registry.is_some_and(|it| token.allows_in(&it.folder_id, ApiAction::Read));
         }
         Some(readable)
     }

@@ -64,4 +64,4 @@ pub use rejection::{Limit, Rejection};
 pub use retained::{DueMessage, RetainedReader};
 pub use session_query::SessionFilter;
 pub use state::Catalog;
-pub use stored_query::{StoredFilter, StoredPage};
+pub use stored_query::{StoredPage, StoredQuery};

@@ -11,7 +11,7 @@ use crate::domain::credential::CredentialReference;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::{Session, SessionId};
 use crate::domain::timestamp::Timestamp;
-use crate::domain::token::{Action, ApiToken};
+use crate::domain::token::{ApiAction, ApiToken};
 
 /// Which sessions to list. What is absent selects all; what is given must all hold.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -32,7 +32,8 @@ impl SessionFilter {
     fn selects(&self, session: &Session, catalog: &Catalog) -> bool {
         let is_readable = |token: &Arc<ApiToken>| {
             let folder = catalog.folder_of(&session.principal);
-            token.allows(Action::Read) || folder.is_some_and(|folder| token.allows_in(folder, Action::Read))
+            token.allows(ApiAction::Read)
+                || folder.is_some_and(|folder| token.allows_in(folder, ApiAction::Read))
         };
         self.reader.as_ref().is_none_or(is_readable)
             && self.space.as_ref().is_none_or(|space| session.principal.space() == *space)

@@ -188,7 +188,7 @@ impl Catalog {
 struct Edit<'a> {
     /// In order; what was removed leaves a gap.
     list: Vec<Option<(&'a str, SubscriptionOptions)>>,
-    places: HashMap<&'a str, Place>,
+    places: HashMap<&'a str, FilterPosition>,
     bytes: usize,
     added: Vec<(SmolStr, SubscriptionOptions)>,
     removed: Vec<(SmolStr, SubscriptionOptions)>,
@@ -196,7 +196,7 @@ struct Edit<'a> {
 
 /// Where a filter is.
 #[derive(Clone, Copy)]
-struct Place {
+struct FilterPosition {
     in_list: usize,
     /// If this command has added it.
     in_added: Option<usize>,
@@ -207,7 +207,7 @@ impl<'a> Edit<'a> {
         let list: Vec<_> = subscriptions.iter().map(Some).collect();
         let filters = list.iter().flatten().map(|(filter, _)| *filter).enumerate();
         let places: HashMap<_, _> =
-            filters.map(|(in_list, filter)| (filter, Place { in_list, in_added: None })).collect();
+            filters.map(|(in_list, filter)| (filter, FilterPosition { in_list, in_added: None })).collect();
         let bytes = places.keys().map(|filter| filter.len()).sum();
         Self { list, places, bytes, added: Vec::new(), removed: Vec::new() }
     }
@@ -222,12 +222,12 @@ impl<'a> Edit<'a> {
 
     fn add(&mut self, filter: &'a SmolStr, options: SubscriptionOptions, max: usize) -> SubackCode {
         let in_list = match self.places.get(filter.as_str()).copied() {
-            Some(Place { in_list, in_added: Some(in_added) }) => {
+            Some(FilterPosition { in_list, in_added: Some(in_added) }) => {
                 self.list[in_list] = Some((filter, options));
                 self.added[in_added].1 = options;
                 return SubackCode::Granted(options.qos);
             }
-            Some(Place { in_list, in_added: None }) => {
+            Some(FilterPosition { in_list, in_added: None }) => {
                 let before = self.list[in_list].replace((filter, options));
                 self.removed.extend(before.map(|(filter, options)| (SmolStr::new(filter), options)));
                 in_list
@@ -242,7 +242,7 @@ impl<'a> Edit<'a> {
                 self.list.len() - 1
             }
         };
-        self.places.insert(filter, Place { in_list, in_added: Some(self.added.len()) });
+        self.places.insert(filter, FilterPosition { in_list, in_added: Some(self.added.len()) });
         self.added.push((filter.clone(), options));
         SubackCode::Granted(options.qos)
     }

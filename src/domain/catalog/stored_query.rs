@@ -10,7 +10,7 @@ use crate::domain::principal::SpaceId;
 
 /// Which stored messages are meant. What is empty selects all; what is given must all hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StoredFilter {
+pub struct StoredQuery {
     /// The space that they are in.
     pub space: SpaceId,
     /// A valid filter over canonical topics.
@@ -42,7 +42,7 @@ impl StoredMessage {
 impl Catalog {
     /// The stored messages behind the topic `after`: at most `size`, and no more than have `bytes_max` bytes together unless
     /// it is one alone. May look at all messages of the space, so do this on a view.
-    pub fn stored_page(&self, filter: &StoredFilter, after: &str, size: usize, bytes_max: u64) -> StoredPage {
+    pub fn stored_page(&self, filter: &StoredQuery, after: &str, size: usize, bytes_max: u64) -> StoredPage {
         let mut page = StoredPage::default();
         let mut bytes = 0;
         let found = self.stored_behind(&filter.space, &filter.topics, after);

@@ -45,7 +45,7 @@ pub struct Happening {
 
 /// What is known of a device.
 #[derive(Debug, Clone, Default)]
-pub struct Known {
+pub struct DeviceFacts {
     /// What its registry is called.
     pub registry: String,
     /// Whether the registry is disabled.
@@ -146,7 +146,7 @@ pub enum Rival {
 }
 
 /// The first reason that holds.
-pub fn diagnose(known: &Known) -> Finding {
+pub fn diagnose(known: &DeviceFacts) -> Finding {
     if known.is_disabled {
         return Finding::RegistryDisabled { registry: known.registry.clone() };
     }
@@ -173,7 +173,7 @@ pub fn diagnose(known: &Known) -> Finding {
 
 /// The last beginning or end of a session, unless the device has had another since: the log options may leave out its
 /// records, or the node that has them may be silent.
-fn last_session_event(known: &Known) -> Option<&Happening> {
+fn last_session_event(known: &DeviceFacts) -> Option<&Happening> {
     let is_of_session =
         |it: &&Happening| matches!(it.event, Some(ConnectionEvent::Connected | ConnectionEvent::Ended(_)));
     let last = known.happenings.iter().find(is_of_session)?;
@@ -186,7 +186,7 @@ fn last_heard(monitoring: &MonitoringRecord) -> Option<Timestamp> {
 }
 
 /// The newest refusal later than `since`; one of the device itself before those of clients that may be it.
-fn refusal_since(known: &Known, since: Option<Timestamp>) -> Option<Finding> {
+fn refusal_since(known: &DeviceFacts, since: Option<Timestamp>) -> Option<Finding> {
     let refusals = known.happenings.iter().filter_map(|it| match it.event {
         Some(ConnectionEvent::Refused(refusal)) if since.is_none_or(|since| it.at > since) => {
             Some((it, refusal))
@@ -198,7 +198,7 @@ fn refusal_since(known: &Known, since: Option<Timestamp>) -> Option<Finding> {
     Some(Finding::Refused { at: it.at, refusal, subject: it.subject.clone(), who: it.who.clone() })
 }
 
-fn ended(known: &Known, last: &Happening) -> Finding {
+fn ended(known: &DeviceFacts, last: &Happening) -> Finding {
     let end = match last.event {
         Some(ConnectionEvent::Ended(end)) => end,
         // The node had no time to write down the end.
@@ -216,7 +216,7 @@ fn ended(known: &Known, last: &Happening) -> Finding {
     Finding::Ended { at, end, subject, node, permission: Permission::default() }
 }
 
-fn rival(known: &Known, since: Timestamp) -> Option<Rival> {
+fn rival(known: &DeviceFacts, since: Timestamp) -> Option<Rival> {
     let is_takeover = |it: &&Happening| {
         it.event == Some(ConnectionEvent::Ended(End::TakenOver)) && it.at.plus_seconds(RIVALRY_S) >= known.now
     };

@@ -30,11 +30,11 @@ fn refused_for(second: u64, refusal: Refusal) -> Happening {
 }
 
 /// A device that could be online, with these happenings, the newest first.
-fn known(happenings: Vec<Happening>) -> Known {
-    Known { has_credential: true, happenings, now: at(3600), ..Known::default() }
+fn known(happenings: Vec<Happening>) -> DeviceFacts {
+    DeviceFacts { has_credential: true, happenings, now: at(3600), ..DeviceFacts::default() }
 }
 
-fn reason(known: &Known) -> String {
+fn reason(known: &DeviceFacts) -> String {
     match diagnose(known) {
         Finding::Refused { refusal, .. } => refusal.code().to_owned(),
         Finding::Ended { end, .. } => end.code().to_owned(),
@@ -64,16 +64,20 @@ fn a_refusal_is_the_reason_only_if_the_device_has_not_got_in_since() {
 #[test]
 fn the_first_reason_that_holds_is_given() {
     let refusal = refused_for(50, Refusal::WrongPassword);
-    let all =
-        Known { is_disabled: true, has_credential: false, online_since: Some(at(1)), ..known(vec![refusal]) };
+    let all = DeviceFacts {
+        is_disabled: true,
+        has_credential: false,
+        online_since: Some(at(1)),
+        ..known(vec![refusal])
+    };
     assert_eq!(reason(&all), "RegistryDisabled");
-    assert_eq!(reason(&Known { is_disabled: false, ..all.clone() }), "NoCredential");
-    let online = Known { is_disabled: false, has_credential: true, ..all };
+    assert_eq!(reason(&DeviceFacts { is_disabled: false, ..all.clone() }), "NoCredential");
+    let online = DeviceFacts { is_disabled: false, has_credential: true, ..all };
     let Finding::Online { rival: Some(Rival::Refused { address, .. }), .. } = diagnose(&online) else {
         panic!("a second client is refused")
     };
     assert_eq!(address, "192.0.2.7");
-    assert_eq!(reason(&Known { online_since: None, ..online }), "refused-wrong-password");
+    assert_eq!(reason(&DeviceFacts { online_since: None, ..online }), "refused-wrong-password");
     assert_eq!(reason(&known(Vec::new())), "NeverSeen");
 }
 
@@ -81,12 +85,12 @@ fn the_first_reason_that_holds_is_given() {
 fn two_clients_that_end_each_other_are_told_from_one_that_comes_back() {
     let takeovers = |count: u64| {
         let happenings = (0..count).rev().map(|second| ended_by(3000 + second, End::TakenOver)).collect();
-        Known { online_since: Some(at(3100)), ..known(happenings) }
+        DeviceFacts { online_since: Some(at(3100)), ..known(happenings) }
     };
     assert_eq!(diagnose(&takeovers(2)), Finding::Online { since: at(3100), rival: None });
 
     assert_eq!(diagnose(&takeovers(3)), Finding::Online { since: at(3100), rival: Some(Rival::TakesOver) });
-    let later = Known { now: at(9000), ..takeovers(3) };
+    let later = DeviceFacts { now: at(9000), ..takeovers(3) };
     assert_eq!(diagnose(&later), Finding::Online { since: at(3100), rival: None });
 }
 

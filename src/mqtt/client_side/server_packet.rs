@@ -9,8 +9,8 @@ use crate::mqtt::packet::publish::{self, PublishRef};
 use crate::mqtt::packet::subscribe::SubackCode;
 use crate::mqtt::packet_type::PacketType;
 use crate::mqtt::properties::SubscriptionIdentifiers;
-use crate::mqtt::properties::reader::{PropertyReader, Value};
-use crate::mqtt::property_identifier::{Place, PropertyIdentifier};
+use crate::mqtt::properties::reader::{PropertyReader, PropertyValue};
+use crate::mqtt::property_identifier::{PropertyIdentifier, PropertyOwner};
 use crate::mqtt::qos::PacketIdentifier;
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
@@ -121,9 +121,9 @@ fn decode_connack<'a>(frame: &Frame<'a>, version: Version) -> Result<ServerPacke
 
 fn read_connack_properties<'a>(reader: &mut FieldReader<'a>) -> Result<ConnackProperties<'a>, Violation> {
     let mut read = ConnackProperties::default();
-    for property in PropertyReader::open(reader, Place::packet(PacketType::Connack))? {
+    for property in PropertyReader::open(reader, PropertyOwner::packet(PacketType::Connack))? {
         match property? {
-            (property, Value::Number(value)) => {
+            (property, PropertyValue::Number(value)) => {
                 let small = value as u16;
                 match property {
                     PropertyIdentifier::SessionExpiry => read.session_expiry_s = Some(value),
@@ -137,10 +137,10 @@ fn read_connack_properties<'a>(reader: &mut FieldReader<'a>) -> Result<ConnackPr
                     _ => {}
                 }
             }
-            (PropertyIdentifier::AssignedClientIdentifier, Value::Text(text)) => {
+            (PropertyIdentifier::AssignedClientIdentifier, PropertyValue::Text(text)) => {
                 read.assigned_client_id = Some(text);
             }
-            (PropertyIdentifier::ReasonString, Value::Text(text)) => read.reason_string = Some(text),
+            (PropertyIdentifier::ReasonString, PropertyValue::Text(text)) => read.reason_string = Some(text),
             _ => {}
         }
     }
@@ -152,7 +152,7 @@ fn decode_filter_reasons<'a>(frame: &Frame<'a>, version: Version) -> Result<Filt
     let mut reader = FieldReader::new(frame.body);
     let packet_identifier = reader.packet_identifier(packet_type)?;
     if version.has_properties() {
-        PropertyReader::open(&mut reader, Place::packet(packet_type))?.check()?;
+        PropertyReader::open(&mut reader, PropertyOwner::packet(packet_type))?.check()?;
     } else if packet_type == PacketType::Unsuback {
         reader.finish(packet_type)?;
         return Ok(FilterReasons { packet_identifier, codes: &[] });
@@ -180,9 +180,12 @@ fn decode_disconnect<'a>(frame: &Frame<'a>) -> Result<ServerPacket<'a>, Violatio
         match property? {
             // MQTT 5, 3.14.2-2: only a client sends it.
             (property @ PropertyIdentifier::SessionExpiry, _) => {
-                return Err(Violation::PropertyNotAllowed { property, place: Place::packet(packet_type) });
+                return Err(Violation::PropertyNotAllowed {
+                    property,
+                    place: PropertyOwner::packet(packet_type),
+                });
             }
-            (PropertyIdentifier::ReasonString, Value::Text(text)) => reason_string = Some(text),
+            (PropertyIdentifier::ReasonString, PropertyValue::Text(text)) => reason_string = Some(text),
             _ => {}
         }
     }

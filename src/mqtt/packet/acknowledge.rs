@@ -4,7 +4,7 @@ use crate::mqtt::field::FieldReader;
 use crate::mqtt::frame::{Frame, prepend_fixed_header};
 use crate::mqtt::packet_type::PacketType;
 use crate::mqtt::properties::reader::PropertyReader;
-use crate::mqtt::property_identifier::Place;
+use crate::mqtt::property_identifier::PropertyOwner;
 use crate::mqtt::qos::PacketIdentifier;
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
@@ -58,7 +58,7 @@ pub(in crate::mqtt) fn read_reason<'a>(
         true => Reason::Success,
         false => reason_of(reader.byte("reason code")?, packet_type)?,
     };
-    Ok((reason, PropertyReader::open_optional(reader, Place::packet(packet_type))?))
+    Ok((reason, PropertyReader::open_optional(reader, PropertyOwner::packet(packet_type))?))
 }
 
 /// The reason for a byte, if a packet of this type may give it.

@@ -12,10 +12,10 @@ use thiserror::Error;
 use crate::mqtt::field::FieldReader;
 use crate::mqtt::frame::{Frame, prepend_fixed_header};
 use crate::mqtt::packet_type::PacketType;
-use crate::mqtt::properties::reader::{PropertyReader, Value};
+use crate::mqtt::properties::reader::{PropertyReader, PropertyValue};
 use crate::mqtt::properties::writer::{prepend_length, put_note, put_optional};
 use crate::mqtt::properties::{Properties, read_message_properties};
-use crate::mqtt::property_identifier::{Place, PropertyIdentifier};
+use crate::mqtt::property_identifier::{PropertyIdentifier, PropertyOwner};
 use crate::mqtt::qos::QoS;
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
@@ -234,30 +234,30 @@ fn read_version(reader: &mut FieldReader<'_>) -> Result<Version, ConnectError> {
 
 fn read_properties<'a>(reader: &mut FieldReader<'a>) -> Result<ConnectProperties<'a>, Violation> {
     let mut properties = ConnectProperties::default();
-    for property in PropertyReader::open(reader, Place::packet(PacketType::Connect))? {
+    for property in PropertyReader::open(reader, PropertyOwner::packet(PacketType::Connect))? {
         match property? {
-            (PropertyIdentifier::SessionExpiry, Value::Number(seconds)) => {
+            (PropertyIdentifier::SessionExpiry, PropertyValue::Number(seconds)) => {
                 properties.session_expiry_s = seconds;
             }
-            (PropertyIdentifier::ReceiveMaximum, Value::Number(messages)) => {
+            (PropertyIdentifier::ReceiveMaximum, PropertyValue::Number(messages)) => {
                 properties.receive_maximum = messages as u16;
             }
-            (PropertyIdentifier::MaximumPacketSize, Value::Number(bytes)) => {
+            (PropertyIdentifier::MaximumPacketSize, PropertyValue::Number(bytes)) => {
                 properties.packet_bytes_max = bytes;
             }
-            (PropertyIdentifier::TopicAliasMaximum, Value::Number(alias)) => {
+            (PropertyIdentifier::TopicAliasMaximum, PropertyValue::Number(alias)) => {
                 properties.topic_alias_maximum = alias as u16;
             }
-            (PropertyIdentifier::RequestResponseInformation, Value::Number(wanted)) => {
+            (PropertyIdentifier::RequestResponseInformation, PropertyValue::Number(wanted)) => {
                 properties.wants_response_information = wanted != 0;
             }
-            (PropertyIdentifier::RequestProblemInformation, Value::Number(wanted)) => {
+            (PropertyIdentifier::RequestProblemInformation, PropertyValue::Number(wanted)) => {
                 properties.wants_problem_information = wanted != 0;
             }
-            (PropertyIdentifier::AuthenticationMethod, Value::Text(method)) => {
+            (PropertyIdentifier::AuthenticationMethod, PropertyValue::Text(method)) => {
                 properties.authentication_method = Some(method);
             }
-            (PropertyIdentifier::AuthenticationData, Value::Binary(data)) => {
+            (PropertyIdentifier::AuthenticationData, PropertyValue::Binary(data)) => {
                 properties.authentication_data = Some(data);
             }
             _ => {}
@@ -300,7 +300,7 @@ fn read_will<'a>(
     version: Version,
 ) -> Result<WillRef<'a>, Violation> {
     let (properties, delay_s) = if version.has_properties() {
-        let read = read_message_properties(reader, Place::WILL)?;
+        let read = read_message_properties(reader, PropertyOwner::WILL)?;
         (read.travelling, read.staying.unwrap_or(0))
     } else {
         (Properties::EMPTY, 0)

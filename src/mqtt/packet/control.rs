@@ -4,7 +4,7 @@ use crate::mqtt::field::FieldReader;
 use crate::mqtt::frame::{Frame, prepend_fixed_header};
 use crate::mqtt::packet::acknowledge::read_reason;
 use crate::mqtt::packet_type::PacketType;
-use crate::mqtt::properties::reader::Value;
+use crate::mqtt::properties::reader::PropertyValue;
 use crate::mqtt::properties::writer::{prepend_length, put_note};
 use crate::mqtt::property_identifier::PropertyIdentifier;
 use crate::mqtt::reason::Reason;
@@ -44,7 +44,7 @@ pub fn decode_disconnect(frame: &Frame<'_>, version: Version) -> Result<Disconne
     let (reason, properties) = read_reason(&mut reader, PacketType::Disconnect)?;
     let mut session_expiry_s = None;
     for property in properties {
-        if let (PropertyIdentifier::SessionExpiry, Value::Number(seconds)) = property? {
+        if let (PropertyIdentifier::SessionExpiry, PropertyValue::Number(seconds)) = property? {
             session_expiry_s = Some(seconds);
         }
     }

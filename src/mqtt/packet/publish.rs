@@ -12,7 +12,7 @@ use crate::mqtt::frame::{
 use crate::mqtt::packet_type::PacketType;
 use crate::mqtt::properties::writer::put_number;
 use crate::mqtt::properties::{Properties, SubscriptionIdentifiers, read_message_properties};
-use crate::mqtt::property_identifier::{Place, PropertyIdentifier};
+use crate::mqtt::property_identifier::{PropertyIdentifier, PropertyOwner};
 use crate::mqtt::qos::{PacketIdentifier, QoS};
 use crate::mqtt::topic::validate_topic_name;
 use crate::mqtt::version::Version;
@@ -135,7 +135,8 @@ impl<'a> Start<'a> {
         mut self,
     ) -> Result<(PublishRef<'a>, SubscriptionIdentifiers<'a>), Violation> {
         let packet_identifier = self.read_packet_identifier()?;
-        let properties = read_message_properties(&mut self.reader, Place::packet(PacketType::Publish))?;
+        let properties =
+            read_message_properties(&mut self.reader, PropertyOwner::packet(PacketType::Publish))?;
         let topic_alias = properties.staying.map(|alias| alias as u16);
         if !self.is_checked && (topic_alias.is_none() || !self.topic.is_empty()) {
             validate_topic_name(self.topic)?;

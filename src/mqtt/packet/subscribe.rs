@@ -7,8 +7,8 @@ use crate::mqtt::field::FieldReader;
 use crate::mqtt::frame::Frame;
 use crate::mqtt::packet::acknowledge::put_reasons;
 use crate::mqtt::packet_type::PacketType;
-use crate::mqtt::properties::reader::{PropertyReader, Value};
-use crate::mqtt::property_identifier::{Place, PropertyIdentifier};
+use crate::mqtt::properties::reader::{PropertyReader, PropertyValue};
+use crate::mqtt::property_identifier::{PropertyIdentifier, PropertyOwner};
 use crate::mqtt::qos::{PacketIdentifier, QoS};
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
@@ -170,8 +170,8 @@ fn check_shared(shared: &str, options: SubscribeOptions) -> Result<(), Violation
 
 fn read_identifier(reader: &mut FieldReader<'_>) -> Result<Option<u32>, Violation> {
     let mut identifier = None;
-    for property in PropertyReader::open(reader, Place::packet(PacketType::Subscribe))? {
-        if let (PropertyIdentifier::SubscriptionIdentifier, Value::Number(number)) = property? {
+    for property in PropertyReader::open(reader, PropertyOwner::packet(PacketType::Subscribe))? {
+        if let (PropertyIdentifier::SubscriptionIdentifier, PropertyValue::Number(number)) = property? {
             identifier = Some(number);
         }
     }

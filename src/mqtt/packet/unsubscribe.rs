@@ -4,7 +4,7 @@ use crate::mqtt::field::FieldReader;
 use crate::mqtt::frame::Frame;
 use crate::mqtt::packet_type::PacketType;
 use crate::mqtt::properties::reader::PropertyReader;
-use crate::mqtt::property_identifier::Place;
+use crate::mqtt::property_identifier::PropertyOwner;
 use crate::mqtt::qos::PacketIdentifier;
 use crate::mqtt::version::Version;
 use crate::mqtt::violation::Violation;
@@ -62,7 +62,7 @@ pub fn decode<'a>(frame: &Frame<'a>, version: Version) -> Result<UnsubscribeRef<
     let mut reader = FieldReader::new(frame.body);
     let packet_identifier = reader.packet_identifier(PacketType::Unsubscribe)?;
     if version.has_properties() {
-        PropertyReader::open(&mut reader, Place::packet(PacketType::Unsubscribe))?.check()?;
+        PropertyReader::open(&mut reader, PropertyOwner::packet(PacketType::Unsubscribe))?.check()?;
     }
     let encoded = reader.rest();
     let mut count = 0;

@@ -4,8 +4,8 @@
 pub(in crate::mqtt) mod reader;
 pub(in crate::mqtt) mod writer;
 
-use crate::mqtt::property_identifier::{Place, PropertyIdentifier};
-use reader::{PropertyReader, Value, read_value, skip_value};
+use crate::mqtt::property_identifier::{PropertyIdentifier, PropertyOwner};
+use reader::{PropertyReader, PropertyValue, read_value, skip_value};
 use writer::{put_data, put_number};
 
 use crate::mqtt::encode_error::EncodeError;
@@ -72,7 +72,7 @@ impl<'a> Properties<'a> {
     /// # Errors
     /// The rule that they break; Topic Alias and Subscription Identifier do not travel and are not allowed.
     pub fn check(bytes: &'a [u8]) -> Result<Self, Violation> {
-        let place = Place::packet(PacketType::Publish);
+        let place = PropertyOwner::packet(PacketType::Publish);
         for property in PropertyReader::new(bytes, place) {
             let (property, value) = property?;
             if Property::new(property, value).is_none() {
@@ -144,16 +144,20 @@ pub enum Property<'a> {
 }
 
 impl<'a> Property<'a> {
-    fn new(property: PropertyIdentifier, value: Value<'a>) -> Option<Self> {
+    fn new(property: PropertyIdentifier, value: PropertyValue<'a>) -> Option<Self> {
         Some(match (property, value) {
-            (PropertyIdentifier::PayloadFormat, Value::Number(format)) => {
+            (PropertyIdentifier::PayloadFormat, PropertyValue::Number(format)) => {
                 Self::PayloadFormat(u8::from(format != 0))
             }
-            (PropertyIdentifier::MessageExpiry, Value::Number(seconds)) => Self::MessageExpiry(seconds),
-            (PropertyIdentifier::ContentType, Value::Text(text)) => Self::ContentType(text),
-            (PropertyIdentifier::ResponseTopic, Value::Text(topic)) => Self::ResponseTopic(topic),
-            (PropertyIdentifier::CorrelationData, Value::Binary(data)) => Self::CorrelationData(data),
-            (PropertyIdentifier::UserProperty, Value::Pair(name, value)) => Self::UserProperty(name, value),
+            (PropertyIdentifier::MessageExpiry, PropertyValue::Number(seconds)) => {
+                Self::MessageExpiry(seconds)
+            }
+            (PropertyIdentifier::ContentType, PropertyValue::Text(text)) => Self::ContentType(text),
+            (PropertyIdentifier::ResponseTopic, PropertyValue::Text(topic)) => Self::ResponseTopic(topic),
+            (PropertyIdentifier::CorrelationData, PropertyValue::Binary(data)) => Self::CorrelationData(data),
+            (PropertyIdentifier::UserProperty, PropertyValue::Pair(name, value)) => {
+                Self::UserProperty(name, value)
+            }
             _ => return None,
         })
     }
@@ -201,14 +205,16 @@ impl<'a> SubscriptionIdentifiers<'a> {
     /// The identifiers in the order of the packet.
     pub fn iter(&self) -> impl Iterator<Item = u32> + use<'a> {
         values(self.properties).filter_map(|property| match property {
-            (PropertyIdentifier::SubscriptionIdentifier, Value::Number(identifier)) => Some(identifier),
+            (PropertyIdentifier::SubscriptionIdentifier, PropertyValue::Number(identifier)) => {
+                Some(identifier)
+            }
             _ => None,
         })
     }
 }
 
 /// Properties that were checked before.
-fn values(properties: &[u8]) -> impl Iterator<Item = (PropertyIdentifier, Value<'_>)> {
+fn values(properties: &[u8]) -> impl Iterator<Item = (PropertyIdentifier, PropertyValue<'_>)> {
     let mut reader = FieldReader::new(properties);
     std::iter::from_fn(move || {
         let property = PropertyIdentifier::from_byte(reader.byte("property identifier").ok()?)?;
@@ -230,7 +236,7 @@ pub(in crate::mqtt) struct MessageProperties<'a> {
 /// Reads the properties of a PUBLISH or a will, their length first.
 pub(in crate::mqtt) fn read_message_properties<'a>(
     reader: &mut FieldReader<'a>,
-    place: Place,
+    place: PropertyOwner,
 ) -> Result<MessageProperties<'a>, Violation> {
     let mut properties = PropertyReader::open(reader, place)?;
     let all = properties.rest();
@@ -251,7 +257,7 @@ pub(in crate::mqtt) fn read_message_properties<'a>(
                 _ if property == PropertyIdentifier::SubscriptionIdentifier => {
                     subscription_identifiers.properties = all;
                 }
-                Value::Number(value) => staying = Some(value),
+                PropertyValue::Number(value) => staying = Some(value),
                 _ => {}
             }
         }

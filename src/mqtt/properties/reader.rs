@@ -1,12 +1,12 @@
 //! Reads the properties of one packet, and checks each of them.
 
 use crate::mqtt::field::FieldReader;
-use crate::mqtt::property_identifier::{Kind, Place, PropertyIdentifier};
+use crate::mqtt::property_identifier::{PropertyIdentifier, PropertyOwner, PropertyType};
 use crate::mqtt::violation::Violation;
 
 /// The value of a property.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::mqtt) enum Value<'a> {
+pub(in crate::mqtt) enum PropertyValue<'a> {
     /// An integer of any size.
     Number(u32),
     /// A string.
@@ -21,14 +21,17 @@ pub(in crate::mqtt) enum Value<'a> {
 #[derive(Clone, Debug)]
 pub(in crate::mqtt) struct PropertyReader<'a> {
     reader: FieldReader<'a>,
-    place: Place,
+    place: PropertyOwner,
     /// The identifiers that have occurred, a bit for each; all are below 64.
     seen: u64,
 }
 
 impl<'a> PropertyReader<'a> {
     /// Cuts the properties off the front of what `reader` has left, their length first.
-    pub(in crate::mqtt) fn open(reader: &mut FieldReader<'a>, place: Place) -> Result<Self, Violation> {
+    pub(in crate::mqtt) fn open(
+        reader: &mut FieldReader<'a>,
+        place: PropertyOwner,
+    ) -> Result<Self, Violation> {
         let length = reader.variable_integer("property length")?;
         Ok(Self::new(reader.bytes(length as usize, "properties")?, place))
     }
@@ -36,13 +39,13 @@ impl<'a> PropertyReader<'a> {
     /// As [`Self::open`], for packets that may end before the length of their properties.
     pub(in crate::mqtt) fn open_optional(
         reader: &mut FieldReader<'a>,
-        place: Place,
+        place: PropertyOwner,
     ) -> Result<Self, Violation> {
         if reader.is_empty() { Ok(Self::new(&[], place)) } else { Self::open(reader, place) }
     }
 
     /// Reads properties without their length.
-    pub(in crate::mqtt) const fn new(properties: &'a [u8], place: Place) -> Self {
+    pub(in crate::mqtt) const fn new(properties: &'a [u8], place: PropertyOwner) -> Self {
         Self { reader: FieldReader::new(properties), place, seen: 0 }
     }
 
@@ -56,7 +59,7 @@ impl<'a> PropertyReader<'a> {
         self.try_for_each(|property| property.map(|_| ()))
     }
 
-    fn read(&mut self) -> Result<(PropertyIdentifier, Value<'a>), Violation> {
+    fn read(&mut self) -> Result<(PropertyIdentifier, PropertyValue<'a>), Violation> {
         let byte = self.reader.byte("property identifier")?;
         let property =
             PropertyIdentifier::from_byte(byte).ok_or(Violation::PropertyUnknown { identifier: byte })?;
@@ -79,7 +82,7 @@ impl<'a> PropertyReader<'a> {
 }
 
 impl<'a> Iterator for PropertyReader<'a> {
-    type Item = Result<(PropertyIdentifier, Value<'a>), Violation>;
+    type Item = Result<(PropertyIdentifier, PropertyValue<'a>), Violation>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.reader.is_empty() {
@@ -97,16 +100,16 @@ impl<'a> Iterator for PropertyReader<'a> {
 pub(super) fn read_value<'a>(
     reader: &mut FieldReader<'a>,
     property: PropertyIdentifier,
-) -> Result<Value<'a>, Violation> {
+) -> Result<PropertyValue<'a>, Violation> {
     let field = property.name();
     Ok(match property.kind() {
-        Kind::Byte => Value::Number(reader.byte(field)?.into()),
-        Kind::TwoBytes => Value::Number(reader.two_bytes(field)?.into()),
-        Kind::FourBytes => Value::Number(reader.four_bytes(field)?),
-        Kind::Variable => Value::Number(reader.variable_integer(field)?),
-        Kind::Text => Value::Text(reader.string(field)?),
-        Kind::Binary => Value::Binary(reader.binary(field)?),
-        Kind::Pair => Value::Pair(reader.string(field)?, reader.string(field)?),
+        PropertyType::Byte => PropertyValue::Number(reader.byte(field)?.into()),
+        PropertyType::TwoBytes => PropertyValue::Number(reader.two_bytes(field)?.into()),
+        PropertyType::FourBytes => PropertyValue::Number(reader.four_bytes(field)?),
+        PropertyType::Variable => PropertyValue::Number(reader.variable_integer(field)?),
+        PropertyType::Text => PropertyValue::Text(reader.string(field)?),
+        PropertyType::Binary => PropertyValue::Binary(reader.binary(field)?),
+        PropertyType::Pair => PropertyValue::Pair(reader.string(field)?, reader.string(field)?),
     })
 }
 
@@ -117,22 +120,24 @@ pub(super) fn skip_value(
 ) -> Result<(), Violation> {
     let field = property.name();
     match property.kind() {
-        Kind::Byte => reader.bytes(1, field).map(|_| ()),
-        Kind::TwoBytes => reader.bytes(2, field).map(|_| ()),
-        Kind::FourBytes => reader.bytes(4, field).map(|_| ()),
-        Kind::Variable => reader.variable_integer(field).map(|_| ()),
-        Kind::Text | Kind::Binary => reader.binary(field).map(|_| ()),
-        Kind::Pair => reader.binary(field).and_then(|_| reader.binary(field)).map(|_| ()),
+        PropertyType::Byte => reader.bytes(1, field).map(|_| ()),
+        PropertyType::TwoBytes => reader.bytes(2, field).map(|_| ()),
+        PropertyType::FourBytes => reader.bytes(4, field).map(|_| ()),
+        PropertyType::Variable => reader.variable_integer(field).map(|_| ()),
+        PropertyType::Text | PropertyType::Binary => reader.binary(field).map(|_| ()),
+        PropertyType::Pair => reader.binary(field).and_then(|_| reader.binary(field)).map(|_| ()),
     }
 }
 
-fn check_value(property: PropertyIdentifier, value: Value<'_>) -> Result<(), Violation> {
+fn check_value(property: PropertyIdentifier, value: PropertyValue<'_>) -> Result<(), Violation> {
     match (property, value) {
-        (PropertyIdentifier::TopicAlias, Value::Number(0)) => Err(Violation::TopicAliasInvalid { alias: 0 }),
-        (_, Value::Number(value)) if !property.takes(value) => {
+        (PropertyIdentifier::TopicAlias, PropertyValue::Number(0)) => {
+            Err(Violation::TopicAliasInvalid { alias: 0 })
+        }
+        (_, PropertyValue::Number(value)) if !property.takes(value) => {
             Err(Violation::PropertyValue { property, value })
         }
-        (PropertyIdentifier::ResponseTopic, Value::Text(topic))
+        (PropertyIdentifier::ResponseTopic, PropertyValue::Text(topic))
             if topic.is_empty() || topic.contains(['+', '#']) =>
         {
             Err(Violation::ResponseTopic)

@@ -9,7 +9,7 @@ use crate::mqtt::frame::{FrameLimits, next_frame};
 use crate::mqtt::packet::connect::decode_first;
 use crate::mqtt::packet::decode_client_packet;
 use crate::mqtt::packet_type::PacketType;
-use crate::mqtt::property_identifier::{Place, PropertyIdentifier};
+use crate::mqtt::property_identifier::{PropertyIdentifier, PropertyOwner};
 use crate::mqtt::version::Version;
 use crate::mqtt::violation::{ConnectError, Violation};
 
@@ -86,8 +86,12 @@ fn decode(place: (&str, u8, &[u8], &[u8]), properties: &[u8], length: usize) -> 
     }
 }
 
-fn place_of(name: &str, first_byte: u8) -> Place {
-    if name == "WILL" { Place::WILL } else { Place::packet(PacketType::from_bits(first_byte >> 4).unwrap()) }
+fn place_of(name: &str, first_byte: u8) -> PropertyOwner {
+    if name == "WILL" {
+        PropertyOwner::WILL
+    } else {
+        PropertyOwner::packet(PacketType::from_bits(first_byte >> 4).unwrap())
+    }
 }
 
 #[test]
@@ -196,7 +200,7 @@ fn what_is_cut_differently_is_equal() {
 fn what_does_not_travel_is_refused_from_elsewhere() {
     for (bytes, identifier) in [(&b"\x23\0\x01"[..], 35), (b"\x0b\x01", 11), (b"\x18\0\0\0\x01", 24)] {
         let property = PropertyIdentifier::from_byte(identifier).unwrap();
-        let place = Place::packet(PacketType::Publish);
+        let place = PropertyOwner::packet(PacketType::Publish);
         assert_eq!(Properties::check(bytes), Err(Violation::PropertyNotAllowed { property, place }));
     }
 }

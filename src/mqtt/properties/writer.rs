@@ -3,16 +3,16 @@
 use crate::mqtt::encode_error::EncodeError;
 use crate::mqtt::field::{FIELD_BYTES_MAX, field_length, put_field};
 use crate::mqtt::frame::variable_integer;
-use crate::mqtt::property_identifier::{Kind, PropertyIdentifier};
+use crate::mqtt::property_identifier::{PropertyIdentifier, PropertyType};
 
 /// Appends a property whose value is an integer.
 pub(in crate::mqtt) fn put_number(out: &mut Vec<u8>, property: PropertyIdentifier, value: u32) {
     out.push(property as u8);
     let [_, _, high, low] = value.to_be_bytes();
     match property.kind() {
-        Kind::Byte => out.push(low),
-        Kind::TwoBytes => out.extend_from_slice(&[high, low]),
-        Kind::Variable => out.extend(variable_integer(value as usize)),
+        PropertyType::Byte => out.push(low),
+        PropertyType::TwoBytes => out.extend_from_slice(&[high, low]),
+        PropertyType::Variable => out.extend(variable_integer(value as usize)),
         _ => out.extend_from_slice(&value.to_be_bytes()),
     }
 }

@@ -11,7 +11,7 @@ use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
 use super::WebSockets;
-use super::frames::{Event, Frames, Misuse};
+use super::frames::{FrameEvent, Frames, Misuse};
 use super::request::{self, Opened};
 use crate::domain::connection_event::Cause;
 
@@ -26,7 +26,7 @@ const OUT_BYTES_KEPT: usize = 16;
 
 /// How far it has come.
 #[derive(Debug)]
-enum Stage {
+enum WebSocketStage {
     /// The request is not complete.
     Requested {
         received: Vec<u8>,
@@ -42,7 +42,7 @@ enum Stage {
 /// The WebSocket between a connection and its stream.
 #[derive(Debug)]
 pub struct Carrier {
-    stage: Stage,
+    stage: WebSocketStage,
     frames: Frames,
     /// Goes out before anything else: a response, control frames, the head of a data frame.
     out: Vec<u8>,
@@ -60,7 +60,7 @@ pub struct Carrier {
 impl Carrier {
     pub fn new(websockets: Arc<WebSockets>) -> Self {
         Self {
-            stage: Stage::Requested { received: Vec::new(), websockets },
+            stage: WebSocketStage::Requested { received: Vec::new(), websockets },
             frames: Frames::default(),
             out: Vec::new(),
             announced: 0,
@@ -72,13 +72,13 @@ impl Carrier {
     }
 
     pub fn is_of_foreign_page(&self) -> bool {
-        matches!(self.stage, Stage::Open(Opened { is_of_foreign_page: true }))
+        matches!(self.stage, WebSocketStage::Open(Opened { is_of_foreign_page: true }))
     }
 
     pub fn refusal(&self) -> Option<Cause> {
         match self.stage {
-            Stage::Ending(cause) | Stage::Ended(cause) => cause,
-            Stage::Requested { .. } | Stage::Open(_) => None,
+            WebSocketStage::Ending(cause) | WebSocketStage::Ended(cause) => cause,
+            WebSocketStage::Requested { .. } | WebSocketStage::Open(_) => None,
         }
     }
 
@@ -89,10 +89,10 @@ impl Carrier {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         match self.stage {
-            Stage::Ending(_) => return self.poll_end(stream, task),
-            Stage::Ended(_) => return Pin::new(stream).poll_read(task, buffer),
+            WebSocketStage::Ending(_) => return self.poll_end(stream, task),
+            WebSocketStage::Ended(_) => return Pin::new(stream).poll_read(task, buffer),
             // An answer that the client does not take must not keep its packets from being read.
-            Stage::Requested { .. } | Stage::Open(_) => {
+            WebSocketStage::Requested { .. } | WebSocketStage::Open(_) => {
                 if let Poll::Ready(Err(error)) = self.poll_answers(stream, task) {
                     return Poll::Ready(Err(error));
                 }
@@ -119,7 +119,7 @@ impl Carrier {
         if length > 0 {
             return Poll::Ready(Ok(()));
         }
-        if let Stage::Ending(_) = self.stage {
+        if let WebSocketStage::Ending(_) = self.stage {
             return self.poll_end(stream, task);
         }
         if let Poll::Ready(Err(error)) = self.poll_answers(stream, task) {
@@ -132,7 +132,9 @@ impl Carrier {
 
     /// Returns how much payload is now at the front of `bytes`.
     fn take_in(&mut self, bytes: &mut [u8]) -> usize {
-        let Stage::Requested { received, websockets } = &mut self.stage else { return self.payload(bytes) };
+        let WebSocketStage::Requested { received, websockets } = &mut self.stage else {
+            return self.payload(bytes);
+        };
         received.extend_from_slice(bytes);
         let Some(answer) = request::answer(received, &websockets.origins) else { return 0 };
         // Frames may follow at once, and lie within these bytes: before them the request was not complete.
@@ -141,13 +143,13 @@ impl Carrier {
         match answer.outcome {
             Ok(opened) => {
                 websockets.opened.fetch_add(1, Ordering::Relaxed);
-                self.stage = Stage::Open(opened);
+                self.stage = WebSocketStage::Open(opened);
                 bytes.copy_within(bytes.len() - rest.., 0);
                 self.payload(&mut bytes[..rest])
             }
             Err(cause) => {
                 self.is_closed = true;
-                self.stage = Stage::Ending(Some(cause));
+                self.stage = WebSocketStage::Ending(Some(cause));
                 0
             }
         }
@@ -156,14 +158,14 @@ impl Carrier {
     fn payload(&mut self, bytes: &mut [u8]) -> usize {
         let Self { stage, frames, ping, close, .. } = self;
         frames.payload(bytes, |event| match event {
-            Event::Ping(payload) => *ping = Some(payload),
-            Event::Close => {
+            FrameEvent::Ping(payload) => *ping = Some(payload),
+            FrameEvent::Close => {
                 *close = Some(CloseCode::Normal);
-                *stage = Stage::Ending(None);
+                *stage = WebSocketStage::Ending(None);
             }
-            Event::Misuse(Misuse { cause, code }) => {
+            FrameEvent::Misuse(Misuse { cause, code }) => {
                 *close = Some(code);
-                *stage = Stage::Ending(Some(cause));
+                *stage = WebSocketStage::Ending(Some(cause));
             }
         })
     }
@@ -176,7 +178,7 @@ impl Carrier {
     ) -> Poll<io::Result<()>> {
         ready!(self.poll_answers(stream, task))?;
         let cause = self.refusal();
-        self.stage = Stage::Ended(cause);
+        self.stage = WebSocketStage::Ended(cause);
         Poll::Ready(
             cause.map_or(Ok(()), |cause| Err(io::Error::new(io::ErrorKind::InvalidData, cause.problem))),
         )
@@ -258,7 +260,7 @@ impl Carrier {
     ) -> Poll<io::Result<()>> {
         match self.stage {
             // Nothing was answered yet that could be closed.
-            Stage::Requested { .. } => return Poll::Ready(Ok(())),
+            WebSocketStage::Requested { .. } => return Poll::Ready(Ok(())),
             _ => self.close = self.close.or(Some(CloseCode::Normal)),
         }
         self.poll_answers(stream, task)

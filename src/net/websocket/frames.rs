@@ -33,7 +33,7 @@ const fn broken(problem: &'static str) -> Misuse {
 
 /// What came beside payload.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum FrameEvent {
     /// A ping, which is to be answered with its payload.
     Ping(Vec<u8>),
     /// The client ends the connection. Nothing behind it counts.
@@ -44,7 +44,7 @@ pub enum Event {
 
 /// The frame that is being read.
 #[derive(Debug, Clone, Copy)]
-struct Frame {
+struct PartialFrame {
     kind: OpCode,
     /// Bytes of the payload that are still to come.
     left: u64,
@@ -59,7 +59,7 @@ pub struct Frames {
     /// The beginning of a head that is not complete yet.
     head: [u8; HEAD_BYTES_MAX],
     head_bytes: usize,
-    frame: Option<Frame>,
+    frame: Option<PartialFrame>,
     /// Whether the last data frame was not the end of its message.
     is_fragmented: bool,
     /// The payload of a control frame.
@@ -68,7 +68,7 @@ pub struct Frames {
 
 impl Frames {
     /// Moves the payload of data frames to the front of `bytes` and returns its length. `note` gets everything else.
-    pub fn payload(&mut self, bytes: &mut [u8], mut note: impl FnMut(Event)) -> usize {
+    pub fn payload(&mut self, bytes: &mut [u8], mut note: impl FnMut(FrameEvent)) -> usize {
         let (mut at, mut end) = (0, 0);
         loop {
             let mut frame = match self.frame.take() {
@@ -80,7 +80,7 @@ impl Frames {
                     }
                     Ok((_, None)) => return end,
                     Err(misuse) => {
-                        note(Event::Misuse(misuse));
+                        note(FrameEvent::Misuse(misuse));
                         return end;
                     }
                 },
@@ -102,9 +102,9 @@ impl Frames {
                 return end;
             }
             match frame.kind {
-                OpCode::Control(Control::Ping) => note(Event::Ping(std::mem::take(&mut self.control))),
+                OpCode::Control(Control::Ping) => note(FrameEvent::Ping(std::mem::take(&mut self.control))),
                 OpCode::Control(Control::Close) => {
-                    note(Event::Close);
+                    note(FrameEvent::Close);
                     return end;
                 }
                 _ => self.control = Vec::new(),
@@ -113,7 +113,7 @@ impl Frames {
     }
 
     /// Reads the head of a frame; the number says how many of the bytes belong to it.
-    fn begin(&mut self, bytes: &[u8]) -> Result<(usize, Option<Frame>), Misuse> {
+    fn begin(&mut self, bytes: &[u8]) -> Result<(usize, Option<PartialFrame>), Misuse> {
         let kept = self.head_bytes;
         let more = bytes.len().min(HEAD_BYTES_MAX - kept);
         self.head[kept..kept + more].copy_from_slice(&bytes[..more]);
@@ -129,7 +129,7 @@ impl Frames {
         self.head_bytes = 0;
         self.check(&header, length)?;
         let mask = header.mask.ok_or(broken("it sends WebSocket frames without a mask"))?;
-        Ok((consumed, Some(Frame { kind: header.opcode, left: length, mask })))
+        Ok((consumed, Some(PartialFrame { kind: header.opcode, left: length, mask })))
     }
 
     fn check(&mut self, header: &FrameHeader, length: u64) -> Result<(), Misuse> {

@@ -17,7 +17,7 @@ const PROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
 
 /// What is answered.
 #[derive(Debug)]
-pub struct Answer {
+pub struct HttpAnswer {
     /// How many bytes the request had.
     pub length: usize,
     /// The response.
@@ -34,13 +34,13 @@ pub struct Opened {
 }
 
 /// An error as the client reads it.
-struct Refusal {
+struct HttpRefusal {
     status: &'static str,
     /// For the log of the server too.
     cause: Cause,
 }
 
-const NO_HTTP: Refusal = Refusal {
+const NO_HTTP: HttpRefusal = HttpRefusal {
     status: "400 Bad Request",
     cause: Cause {
         problem: "its HTTP request cannot be read",
@@ -49,7 +49,7 @@ const NO_HTTP: Refusal = Refusal {
     },
 };
 
-const TOO_LONG: Refusal = Refusal {
+const TOO_LONG: HttpRefusal = HttpRefusal {
     status: "431 Request Header Fields Too Large",
     cause: Cause {
         problem: "its HTTP request has more than 8 KiB",
@@ -58,7 +58,7 @@ const TOO_LONG: Refusal = Refusal {
     },
 };
 
-const NO_WEBSOCKET: Refusal = Refusal {
+const NO_WEBSOCKET: HttpRefusal = HttpRefusal {
     status: "426 Upgrade Required",
     cause: Cause {
         problem: "its HTTP request opens no WebSocket",
@@ -67,7 +67,7 @@ const NO_WEBSOCKET: Refusal = Refusal {
     },
 };
 
-const OTHER_PATH: Refusal = Refusal {
+const OTHER_PATH: HttpRefusal = HttpRefusal {
     status: "404 Not Found",
     cause: Cause {
         problem: "its WebSocket request has another path than /mqtt",
@@ -76,7 +76,7 @@ const OTHER_PATH: Refusal = Refusal {
     },
 };
 
-const NO_PROTOCOL: Refusal = Refusal {
+const NO_PROTOCOL: HttpRefusal = HttpRefusal {
     status: "400 Bad Request",
     cause: Cause {
         problem: "its WebSocket request does not offer the sub-protocol mqtt",
@@ -86,10 +86,10 @@ const NO_PROTOCOL: Refusal = Refusal {
 };
 
 /// Answers what has come of a request; `None` if more of it is needed.
-pub fn answer(received: &[u8], origins: &[String]) -> Option<Answer> {
-    let refuse = |refusal: &Refusal| {
+pub fn answer(received: &[u8], origins: &[String]) -> Option<HttpAnswer> {
+    let refuse = |refusal: &HttpRefusal| {
         let bytes = refusal.response();
-        Some(Answer { length: received.len(), bytes, outcome: Err(refusal.cause) })
+        Some(HttpAnswer { length: received.len(), bytes, outcome: Err(refusal.cause) })
     };
     match Request::try_parse(received) {
         Ok(None) if received.len() >= REQUEST_BYTES_MAX => refuse(&TOO_LONG),
@@ -98,7 +98,7 @@ pub fn answer(received: &[u8], origins: &[String]) -> Option<Answer> {
         Ok(Some((length, request))) => match open(&request) {
             Ok(bytes) => {
                 let is_of_foreign_page = is_of_foreign_page(request.headers(), origins);
-                Some(Answer { length, bytes, outcome: Ok(Opened { is_of_foreign_page }) })
+                Some(HttpAnswer { length, bytes, outcome: Ok(Opened { is_of_foreign_page }) })
             }
             Err(refusal) => refuse(refusal),
         },
@@ -106,7 +106,7 @@ pub fn answer(received: &[u8], origins: &[String]) -> Option<Answer> {
     }
 }
 
-fn open(request: &Request) -> Result<Vec<u8>, &'static Refusal> {
+fn open(request: &Request) -> Result<Vec<u8>, &'static HttpRefusal> {
     let mut response = create_response(request).map_err(|_| &NO_WEBSOCKET)?;
     if !PATHS.contains(&request.uri().path()) {
         return Err(&OTHER_PATH);
@@ -138,7 +138,7 @@ fn is_of_foreign_page(headers: &HeaderMap, origins: &[String]) -> bool {
     })
 }
 
-impl Refusal {
+impl HttpRefusal {
     fn response(&self) -> Vec<u8> {
         let Self { status, cause: Cause { problem, remedy, .. } } = self;
         let body = format!("client refused: {problem}; {remedy}\n");

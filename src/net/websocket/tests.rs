@@ -3,7 +3,7 @@
 use proptest::prelude::{any, prop, prop_assert_eq, proptest};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
-use super::frames::{Event, Frames};
+use super::frames::{FrameEvent, Frames};
 use super::*;
 
 const REQUEST: &str = "GET /mqtt HTTP/1.1\r\nHost: a:1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
@@ -127,7 +127,7 @@ async fn the_client_ends_the_websocket_and_gets_its_answer_first() {
 }
 
 /// The payload of all reads, and the pings.
-fn read_all(bytes: &[u8], reads: &[usize]) -> (Vec<u8>, Vec<Event>) {
+fn read_all(bytes: &[u8], reads: &[usize]) -> (Vec<u8>, Vec<FrameEvent>) {
     let (mut frames, mut payload, mut events) = (Frames::default(), Vec::new(), Vec::new());
     let (mut rest, mut lengths) = (bytes, reads.iter().cycle());
     while !rest.is_empty() {
@@ -154,7 +154,7 @@ proptest! {
             continues = !is_final;
             let ping = &part[..part.len().min(125)];
             bytes.extend(frame(0x89, ping, *mask));
-            pings.push(Event::Ping(ping.to_vec()));
+            pings.push(FrameEvent::Ping(ping.to_vec()));
         }
         prop_assert_eq!(read_all(&bytes, &reads), (payload, pings));
     }

@@ -6,7 +6,7 @@
 use std::io;
 
 use libfuzzer_sys::fuzz_target;
-use rookery_fuzz::websocket_frames::{Event, Frames};
+use rookery_fuzz::websocket_frames::{FrameEvent, Frames};
 use rookery_fuzz::websocket_request::{REQUEST_BYTES_MAX, answer};
 use tungstenite::Message;
 use tungstenite::protocol::{Role, WebSocket, WebSocketConfig};
@@ -29,12 +29,12 @@ fn check_request(bytes: &[u8]) {
 }
 
 /// The payload and everything else, up to the end of the connection.
-fn read(bytes: &[u8], read_bytes: usize) -> (Vec<u8>, Vec<Event>) {
+fn read(bytes: &[u8], read_bytes: usize) -> (Vec<u8>, Vec<FrameEvent>) {
     let (mut frames, mut payload, mut events) = (Frames::default(), Vec::new(), Vec::new());
     for part in bytes.to_vec().chunks_mut(read_bytes) {
         let length = frames.payload(part, |event| events.push(event));
         payload.extend_from_slice(&part[..length]);
-        if matches!(events.last(), Some(Event::Close | Event::Misuse(_))) {
+        if matches!(events.last(), Some(FrameEvent::Close | FrameEvent::Misuse(_))) {
             break;
         }
     }

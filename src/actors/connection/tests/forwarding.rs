@@ -213,7 +213,7 @@ async fn the_api_waits_for_the_nodes_of_subscribers() {
     let world = World::new().await;
     world.subscribe_elsewhere(OTHER, "a", QoS::AtLeastOnce);
     let principal = broker();
-    let publication = publisher::Message {
+    let publication = publisher::ExternalMessage {
         topic: "a",
         payload: bytes::Bytes::from_static(b"x"),
         properties: bytes::Bytes::new(),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use prost_reflect::{DynamicMessage, ReflectMessage as _, Value};
 
 use super::*;
-use crate::api::access::decision::{Refusal, Verdict, before_reading, of_request};
+use crate::api::access::decision::{AccessRefusal, Verdict, before_reading, of_request};
 use crate::api::access::fixture::{fleet, session_id, token};
 use crate::domain::token::{ApiToken, Role};
 
@@ -40,7 +40,7 @@ fn request(method: &Method, number: u8) -> DynamicMessage {
     request
 }
 
-fn outcome(token: &ApiToken, method: &Method, request: &DynamicMessage) -> Result<(), Refusal> {
+fn outcome(token: &ApiToken, method: &Method, request: &DynamicMessage) -> Result<(), AccessRefusal> {
     match before_reading(token, method)? {
         Verdict::Allowed => Ok(()),
         Verdict::Depends(action) => of_request(token, method, action, request, &fleet()),
@@ -140,14 +140,15 @@ fn every_method_says_which_roles_in_a_folder_reach_it() {
 #[test]
 fn nobody_reaches_another_folder_or_learns_of_it() {
     let administrator = token(None, &[("own", Role::Administrator)]);
-    for (path, method) in
-        METHODS.iter().filter(|(_, method)| matches!(method.scope, Scope::Named | Scope::Filtered))
+    for (path, method) in METHODS
+        .iter()
+        .filter(|(_, method)| matches!(method.scope, FolderScope::Named | FolderScope::Filtered))
     {
         let Needed::Action(_) = method.needed else { continue };
         let (foreign, unknown) = (request(method, 2), request(method, 3));
         let texts = [foreign, unknown].map(|request| match outcome(&administrator, method, &request) {
-            Err(Refusal::Unknown { field, .. }) => field,
-            Err(Refusal::Denied(text)) => text,
+            Err(AccessRefusal::Unknown { field, .. }) => field,
+            Err(AccessRefusal::Denied(text)) => text,
             Ok(()) => panic!("{path} is open"),
         });
         assert_eq!(texts[0], texts[1], "{path}");
@@ -159,12 +160,12 @@ fn a_request_must_name_something_and_only_what_is_in_the_folder() {
     let editor = token(None, &[("own", Role::Editor)]);
     let export = &METHODS["/rookery.fleet.v1.FleetService/Export"];
     let everything = DynamicMessage::new(export.request.clone().expect("it is one of ours"));
-    assert!(matches!(outcome(&editor, export, &everything), Err(Refusal::Denied(_))));
+    assert!(matches!(outcome(&editor, export, &everything), Err(AccessRefusal::Denied(_))));
     assert_eq!(outcome(&editor, export, &request(export, 1)), Ok(()));
 
     let routes = &METHODS["/rookery.admin.v1.SpaceService/GetRoutes"];
     let nothing = DynamicMessage::new(routes.request.clone().expect("it is one of ours"));
-    assert!(matches!(outcome(&editor, routes, &nothing), Err(Refusal::Denied(_))));
+    assert!(matches!(outcome(&editor, routes, &nothing), Err(AccessRefusal::Denied(_))));
 
     let sessions = &METHODS["/rookery.admin.v1.SessionService/List"];
     let nothing = DynamicMessage::new(sessions.request.clone().expect("it is one of ours"));
@@ -172,7 +173,7 @@ fn a_request_must_name_something_and_only_what_is_in_the_folder() {
     let mut two = request(sessions, 1);
     assert_eq!(outcome(&editor, sessions, &two), Ok(()));
     two.set_field_by_name("entity_id", Value::String("d2".to_owned()));
-    let refused = Refusal::Unknown { field: "entity_id".to_owned(), id: "d2".to_owned() };
+    let refused = AccessRefusal::Unknown { field: "entity_id".to_owned(), id: "d2".to_owned() };
     assert_eq!(outcome(&editor, sessions, &two), Err(refused));
 }
 

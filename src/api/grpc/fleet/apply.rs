@@ -19,7 +19,7 @@ use tonic::{Status, Streaming};
 use super::author::Author;
 use crate::api::convert::fleet::{Context, Parts};
 use crate::api::error::ApiError;
-use crate::api::validate::Violation;
+use crate::api::validate::FieldViolation;
 use crate::clock;
 use crate::domain::catalog::{
     Catalog, Change, Command, Device, Limit, Mutation, Outcome, PageRequest, Put, PutChange, PutEntity,
@@ -70,7 +70,7 @@ pub(super) async fn run(
 
 /// Where commands go.
 #[derive(Clone)]
-enum Machine {
+enum PutTarget {
     /// A copy that is thrown away.
     Copy(Arc<Mutex<Catalog>>),
     Log(CatalogHandle),
@@ -78,8 +78,8 @@ enum Machine {
 
 /// What all attempts share.
 #[derive(Clone)]
-struct Shared {
-    machine: Machine,
+struct ApplyContext {
+    machine: PutTarget,
     author: Author,
     /// Credentials that were removed so far, and how many may be.
     removals: Arc<AtomicUsize>,
@@ -87,14 +87,14 @@ struct Shared {
 }
 
 /// An object that was tried.
-struct Attempt {
+struct PutAttempt {
     number: u64,
     outcome: Result<(Command, PutResult), (Option<Command>, ApiError)>,
 }
 
 /// One call.
 struct Apply {
-    shared: Shared,
+    shared: ApplyContext,
     options: pb::ApplyOptions,
     answers: Answers,
     postponed: Vec<(u64, Command, ApiError)>,
@@ -105,7 +105,7 @@ struct Apply {
     refused: u64,
 }
 
-impl Machine {
+impl PutTarget {
     async fn make(&self, command: &Command) -> Result<Outcome, StoreError> {
         match self {
             Self::Log(catalog) => catalog.make(command).await,
@@ -125,8 +125,8 @@ impl Machine {
     }
 }
 
-impl Shared {
-    async fn attempt(self, number: u64, command: Result<Command, Violation>) -> Attempt {
+impl ApplyContext {
+    async fn attempt(self, number: u64, command: Result<Command, FieldViolation>) -> PutAttempt {
         let outcome = match command {
             Ok(command) => match self.put(&command).await {
                 Ok(result) => Ok((command, result)),
@@ -134,7 +134,7 @@ impl Shared {
             },
             Err(violation) => Err((None, violation.into())),
         };
-        Attempt { number, outcome }
+        PutAttempt { number, outcome }
     }
 
     async fn put(&self, command: &Command) -> Result<PutResult, ApiError> {
@@ -154,7 +154,7 @@ impl Shared {
                 Err(error) => return Err(error.into()),
             }
         };
-        if let Machine::Copy(_) = self.machine {
+        if let PutTarget::Copy(_) = self.machine {
             self.removals.fetch_add(result.removals(), Ordering::Relaxed);
         }
         Ok(result)
@@ -173,7 +173,7 @@ impl Shared {
 
     /// A dry run counts all, so that it can say how many there are.
     fn check_removals(&self, command: &Command) -> Result<(), ApiError> {
-        let (Machine::Log(catalog), Command::Put(put)) = (&self.machine, command) else { return Ok(()) };
+        let (PutTarget::Log(catalog), Command::Put(put)) = (&self.machine, command) else { return Ok(()) };
         if !put.credentials.is_all {
             return Ok(());
         }
@@ -183,7 +183,7 @@ impl Shared {
         match removals > 0 && before + removals > self.deletions_max {
             true => {
                 let rule = format!("more than {} credentials would be removed", self.deletions_max);
-                Err(Violation::new("deletions_max", rule).into())
+                Err(FieldViolation::new("deletions_max", rule).into())
             }
             false => Ok(()),
         }
@@ -193,12 +193,12 @@ impl Shared {
 impl Apply {
     fn new(catalog: CatalogHandle, author: Author, options: pb::ApplyOptions, answers: Answers) -> Self {
         let machine = match options.dry_run {
-            true => Machine::Copy(Arc::new(Mutex::new(catalog.view()))),
-            false => Machine::Log(catalog),
+            true => PutTarget::Copy(Arc::new(Mutex::new(catalog.view()))),
+            false => PutTarget::Log(catalog),
         };
         let deletions_max = usize::try_from(options.deletions_max).unwrap_or(usize::MAX);
         Self {
-            shared: Shared { machine, author, removals: Arc::default(), deletions_max },
+            shared: ApplyContext { machine, author, removals: Arc::default(), deletions_max },
             options,
             answers,
             postponed: Vec::new(),
@@ -281,8 +281,8 @@ impl Apply {
         Ok(())
     }
 
-    async fn take(&mut self, attempt: Attempt) -> Result<(), Status> {
-        let Attempt { number, outcome } = attempt;
+    async fn take(&mut self, attempt: PutAttempt) -> Result<(), Status> {
+        let PutAttempt { number, outcome } = attempt;
         match outcome {
             Ok((command, result)) => {
                 self.remember(&command, &result);
@@ -383,12 +383,12 @@ impl Apply {
     }
 }
 
-fn read(context: &mut Context, request: pb::ApplyRequest) -> Result<Parts, Violation> {
-    let object = request.object.ok_or_else(|| Violation::new("object", "must not be empty"))?;
+fn read(context: &mut Context, request: pb::ApplyRequest) -> Result<Parts, FieldViolation> {
+    let object = request.object.ok_or_else(|| FieldViolation::new("object", "must not be empty"))?;
     match prost::Message::encoded_len(&object) {
         bytes if bytes > OBJECT_BYTES_MAX => {
             let rule = format!("must have at most {OBJECT_BYTES_MAX} bytes (got {bytes})");
-            Err(Violation::new("object", rule))
+            Err(FieldViolation::new("object", rule))
         }
         _ => {
             context.new_id = request.new_id;

@@ -13,7 +13,7 @@ use crate::api::audit::{AuditedCall, Auditor};
 use crate::api::error::ApiError;
 use crate::domain::catalog::{Catalog, PutChange, PutEntity, RegistryReference, Rejection, Resource};
 use crate::domain::id::FolderId;
-use crate::domain::token::{Action, ApiToken};
+use crate::domain::token::{ApiAction, ApiToken};
 
 /// The caller of one call.
 #[derive(Clone)]
@@ -39,7 +39,7 @@ impl Author {
     /// was revoked meanwhile.
     pub fn check(&self, entity: &PutEntity, catalog: &Catalog) -> Result<(), ApiError> {
         let token = catalog.token(&self.token.id).ok_or(ApiError::Revoked)?;
-        if token.allows(Action::Change) {
+        if token.allows(ApiAction::Change) {
             return Ok(());
         }
         let (folder, registry) = match entity {
@@ -56,11 +56,11 @@ impl Author {
             }
         };
         match registry {
-            _ if token.allows_in(folder, Action::Change) => Ok(()),
+            _ if token.allows_in(folder, ApiAction::Change) => Ok(()),
             Some(id) if !token.reaches(folder) => {
                 Err(Rejection::NotFound { resource: Resource::Registry, id: id.into() }.into())
             }
-            _ => Err(ApiError::Denied(denied(token, Action::Change, Some(folder)))),
+            _ => Err(ApiError::Denied(denied(token, ApiAction::Change, Some(folder)))),
         }
     }
 

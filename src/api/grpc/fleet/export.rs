@@ -16,7 +16,7 @@ use crate::domain::catalog::{Broker, Catalog, Owner, PageRequest, Registry};
 const DEVICES_AT_ONCE: usize = 100;
 
 /// What has still to be sent.
-struct Export {
+struct ExportCursor {
     catalog: Catalog,
     without_passwords: bool,
     registries: VecDeque<Arc<Registry>>,
@@ -38,7 +38,7 @@ pub(super) fn objects(
     let mut brokers: Vec<_> =
         catalog.all_brokers().filter(|entry| is_meant(entry.folder_id.as_str())).cloned().collect();
     brokers.sort_by(|one, other| (one.created_at, &one.id).cmp(&(other.created_at, &other.id)));
-    let export = Export {
+    let export = ExportCursor {
         without_passwords: request.without_passwords,
         registries: registries.into(),
         brokers: brokers.into(),
@@ -49,7 +49,7 @@ pub(super) fn objects(
     stream::unfold(export, |mut export| async { export.next().map(|object| (Ok(object), export)) })
 }
 
-impl Export {
+impl ExportCursor {
     fn next(&mut self) -> Option<pb::FleetObject> {
         loop {
             if let Some(object) = self.ready.pop_front() {

@@ -11,12 +11,12 @@ use tonic::Status;
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::grpc::call::Backend;
-use crate::api::operators::{Answers, ask_all};
+use crate::api::operators::{ClusterAnswers, ask_all};
 use crate::clock;
 use crate::domain::catalog::{Catalog, Device, Owner, RegistryStatus};
 use crate::domain::connection_event::{ConnectionEvent, End};
 use crate::domain::diagnosis::words::{self, Language};
-use crate::domain::diagnosis::{Finding, Happening, Known, Permission, Resemblance, diagnose};
+use crate::domain::diagnosis::{DeviceFacts, Finding, Happening, Permission, Resemblance, diagnose};
 use crate::domain::missing_rule::missing_rule;
 use crate::domain::principal::Principal;
 use crate::domain::resolve;
@@ -56,7 +56,7 @@ pub async fn status(
 }
 
 /// A happening with its text.
-struct Told {
+struct DescribedEvent {
     happening: Happening,
     text: String,
 }
@@ -67,9 +67,9 @@ struct Inquiry {
 }
 
 impl Inquiry {
-    fn answer(&self, answers: Answers<node::DeviceHistory>, language: Language) -> pb::DeviceStatus {
-        let Answers { told, silent_nodes } = answers;
-        let mut told: Vec<Told> =
+    fn answer(&self, answers: ClusterAnswers<node::DeviceHistory>, language: Language) -> pb::DeviceStatus {
+        let ClusterAnswers { told, silent_nodes } = answers;
+        let mut told: Vec<DescribedEvent> =
             told.into_iter().flat_map(|(node, history)| self.told(&node, history)).collect();
         told.sort_by_key(|it| Reverse(it.happening.at));
         let evidence = told.iter().take(EVIDENCE_MAX).map(|it| pb::Evidence {
@@ -95,7 +95,7 @@ impl Inquiry {
         }
     }
 
-    fn known(&self, happenings: Vec<Happening>, silent_nodes: Vec<String>) -> Known {
+    fn known(&self, happenings: Vec<Happening>, silent_nodes: Vec<String>) -> DeviceFacts {
         let (catalog, device) = (&self.catalog, &self.device);
         let registry = catalog.registry(device.registry_id.as_str());
         let owner = Owner::Device(device.id.clone());
@@ -103,7 +103,7 @@ impl Inquiry {
         let has_certificate =
             catalog.certificates_of(&owner).is_ok_and(|certificates| !certificates.is_empty());
         let name = registry.map(|registry| registry.name.as_str()).filter(|name| !name.is_empty());
-        Known {
+        DeviceFacts {
             registry: name.unwrap_or(device.registry_id.as_str()).to_owned(),
             is_disabled: registry.is_some_and(|registry| registry.status == RegistryStatus::Disabled),
             has_credential: has_password || has_certificate,
@@ -116,12 +116,13 @@ impl Inquiry {
     }
 
     /// What one node knows.
-    fn told(&self, node: &str, history: node::DeviceHistory) -> Vec<Told> {
-        let mut told: Vec<Told> = history.happenings.into_iter().map(|it| of_log(node, it)).collect();
+    fn told(&self, node: &str, history: node::DeviceHistory) -> Vec<DescribedEvent> {
+        let mut told: Vec<DescribedEvent> =
+            history.happenings.into_iter().map(|it| of_log(node, it)).collect();
         let in_log = told.len();
         for refused in history.refused {
             let Some(found) = self.of_memory(node, refused) else { continue };
-            let is_same = |known: &Told| {
+            let is_same = |known: &DescribedEvent| {
                 let (known, found) = (&known.happening, &found.happening);
                 (known.event, &known.subject) == (found.event, &found.subject)
                     && known.at <= found.at.plus_seconds(SAME_MOMENT_S)
@@ -135,7 +136,7 @@ impl Inquiry {
     }
 
     /// A client that was refused, if it may be the device.
-    fn of_memory(&self, node: &str, refused: node::RefusedClient) -> Option<Told> {
+    fn of_memory(&self, node: &str, refused: node::RefusedClient) -> Option<DescribedEvent> {
         let client = refused.client?;
         let who = self.resemblance(&client)?;
         let login =
@@ -148,7 +149,7 @@ impl Inquiry {
             node: node.to_owned(),
             who,
         };
-        Some(Told { happening, text: repeated(text, client.attempts, moment(client.first_at)) })
+        Some(DescribedEvent { happening, text: repeated(text, client.attempts, moment(client.first_at)) })
     }
 
     /// By what a refused client is taken for the device, if by anything.
@@ -186,7 +187,7 @@ impl Inquiry {
     }
 }
 
-fn of_log(node: &str, it: node::Happening) -> Told {
+fn of_log(node: &str, it: node::Happening) -> DescribedEvent {
     let happening = Happening {
         at: moment(it.at),
         event: ConnectionEvent::parse(&it.code),
@@ -194,7 +195,7 @@ fn of_log(node: &str, it: node::Happening) -> Told {
         node: node.to_owned(),
         who: Resemblance::Identity,
     };
-    Told { happening, text: repeated(it.text, it.times, moment(it.first_at)) }
+    DescribedEvent { happening, text: repeated(it.text, it.times, moment(it.first_at)) }
 }
 
 fn repeated(text: String, times: u64, first_at: Timestamp) -> String {

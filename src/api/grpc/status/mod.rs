@@ -16,7 +16,7 @@ use super::call::{Backend, accept};
 use super::session;
 use crate::api::convert;
 use crate::api::error::ApiError;
-use crate::api::operators::{Answers, ask_all};
+use crate::api::operators::{ClusterAnswers, ask_all};
 use crate::domain::catalog::{Catalog, Device, DeviceDirectory, DevicePosition, DeviceSearch, PageRequest};
 use crate::domain::connection_event::{ConnectionEvent, Refusal};
 use crate::domain::diagnosis::words::{self, Language};
@@ -98,7 +98,7 @@ impl StatusService for StatusApi {
             answer::Answer::Backlogs(found) => Some(found.sessions),
             _ => None,
         });
-        let Answers { told, silent_nodes } = answers.await;
+        let ClusterAnswers { told, silent_nodes } = answers.await;
         let mut found: Vec<_> = told.into_iter().flat_map(|(_, sessions)| sessions).collect();
         found.sort_by_key(|backlog| Reverse(backlog.queues.map_or(0, |queues| queues.bytes)));
         let (catalog, overview) = (self.backend.catalog.view(), self.backend.operators.overview());
@@ -122,7 +122,7 @@ impl StatusService for StatusApi {
             answer::Answer::RefusedClients(found) => Some(found.clients),
             _ => None,
         });
-        let Answers { told, silent_nodes } = answers.await;
+        let ClusterAnswers { told, silent_nodes } = answers.await;
         let catalog = self.backend.catalog.view();
         let mut clients = Vec::new();
         for (node, refused) in told {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::cli::commands::Session;
+use crate::cli::commands::CommandContext;
 use crate::cli::error::CliError;
 use crate::cli::output::note;
 use crate::cli::output::value::Value;
@@ -19,7 +19,7 @@ const CLUSTER: &str = "rookery.admin.v1.ClusterService";
 /// How often the cluster is looked at.
 const POLL: Duration = Duration::from_secs(1);
 
-impl Session {
+impl CommandContext {
     /// Returns when the cluster goes on without `node`, or after `limit`.
     pub(in crate::cli::commands) async fn wait_for_others(&mut self, node: &str, limit: Duration) {
         let begun = clock::monotonic();

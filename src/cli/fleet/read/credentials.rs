@@ -19,18 +19,18 @@ const PASSWORD_KEYS: [&str; 4] = ["file", "env", "hash", "generate"];
 
 /// A password that is read when it is known that the server does not have it yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Password {
+pub struct PasswordReference {
     /// Its id.
     pub id: String,
     /// Where the file speaks of it.
     pub place: Place,
     /// Where it is.
-    pub source: Source,
+    pub source: PasswordLocation,
 }
 
 /// Where a password is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Source {
+pub enum PasswordLocation {
     /// In a file, alone.
     File(PathBuf),
     /// In a variable of the environment.
@@ -39,17 +39,17 @@ pub enum Source {
     Generate,
 }
 
-impl Password {
+impl PasswordReference {
     /// The password itself. The error says why there is none, and nothing of what was read.
     pub fn obtain(&self) -> Result<Zeroizing<String>, String> {
         let text = match &self.source {
-            Source::Generate => return Ok(generate::password()),
-            Source::File(path) => {
+            PasswordLocation::Generate => return Ok(generate::password()),
+            PasswordLocation::File(path) => {
                 let text =
                     file::text(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
                 Zeroizing::new(text.trim_end_matches(['\r', '\n']).to_owned())
             }
-            Source::Variable(name) => match std::env::var(name) {
+            PasswordLocation::Variable(name) => match std::env::var(name) {
                 // A profile with the line ends of Windows puts a carriage return behind each value.
                 Ok(text) => Zeroizing::new(Zeroizing::new(text).trim_end_matches(['\r', '\n']).to_owned()),
                 Err(std::env::VarError::NotPresent) => return Err(format!("the variable {name} is not set")),
@@ -143,7 +143,7 @@ pub(super) fn passwords(
     directory: &FilePath,
     path: &Path<'_>,
     mistakes: &mut Mistakes,
-) -> (Vec<pb::Password>, Vec<Password>) {
+) -> (Vec<pb::Password>, Vec<PasswordReference>) {
     let (mut known, mut sources) = (Vec::new(), Vec::new());
     for (key, node) in node.into_entries(path, mistakes) {
         let path = Path::Key(path, &key.text);
@@ -165,7 +165,7 @@ pub(super) fn passwords(
         let mut password = pb::Password { id: key.text.clone(), hash: String::new() };
         let source = match word {
             "generate" => match node.into_flag(&path, mistakes) {
-                Some(true) => Source::Generate,
+                Some(true) => PasswordLocation::Generate,
                 Some(false) => {
                     mistakes.add(place, &path, "must be true");
                     continue;
@@ -175,8 +175,8 @@ pub(super) fn passwords(
             _ => {
                 let Some(text) = node.into_text(&path, mistakes) else { continue };
                 match word {
-                    "file" => Source::File(directory.join(text)),
-                    "env" => Source::Variable(text),
+                    "file" => PasswordLocation::File(directory.join(text)),
+                    "env" => PasswordLocation::Variable(text),
                     _ => {
                         if !hash::is_usable(&text) {
                             mistakes.add(
@@ -193,7 +193,7 @@ pub(super) fn passwords(
             }
         };
         known.push(password);
-        sources.push(Password { id: key.text, place, source });
+        sources.push(PasswordReference { id: key.text, place, source });
     }
     (known, sources)
 }

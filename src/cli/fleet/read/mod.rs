@@ -26,7 +26,7 @@ use crate::domain::name::{check_description, check_name};
 use crate::input::file;
 use pb::fleet_object::Object as Message;
 
-pub use self::credentials::{Password, Source};
+pub use self::credentials::{PasswordLocation, PasswordReference};
 pub use crate::cli::tree::place::{Mistakes, Path, Place};
 
 /// Longest file, in bytes: half a million devices with certificates.
@@ -80,7 +80,7 @@ pub struct Object {
     /// Where its fields are.
     fields: Vec<(&'static str, Place)>,
     /// Passwords without a hash.
-    pub passwords: Vec<Password>,
+    pub passwords: Vec<PasswordReference>,
 }
 
 impl Object {
@@ -92,7 +92,7 @@ impl Object {
 
 /// What all files say, in an order in which each device follows its registry.
 #[derive(Debug, Default)]
-pub struct Fleet {
+pub struct FleetFile {
     /// The objects.
     pub objects: Vec<Object>,
     /// What is wrong.
@@ -102,7 +102,7 @@ pub struct Fleet {
 }
 
 /// What registries, devices and brokers have in common.
-struct Common {
+struct EntityFields {
     place: Place,
     fields: Vec<(&'static str, Place)>,
     id: String,
@@ -112,10 +112,10 @@ struct Common {
     created_at: Option<prost_types::Timestamp>,
     certificates: Vec<pb::Certificate>,
     passwords: Vec<pb::Password>,
-    sources: Vec<Password>,
+    sources: Vec<PasswordReference>,
 }
 
-impl Common {
+impl EntityFields {
     /// Its name, or its id if it has none.
     fn word(&self) -> &str {
         if self.name.is_empty() { &self.id } else { &self.name }
@@ -126,8 +126,8 @@ impl Common {
 ///
 /// # Errors
 /// If the path itself cannot be read. What is wrong with its content is among the mistakes.
-pub fn read(path: &FilePath) -> io::Result<Fleet> {
-    let mut fleet = Fleet::default();
+pub fn read(path: &FilePath) -> io::Result<FleetFile> {
+    let mut fleet = FleetFile::default();
     if path.to_str() == Some("-") {
         let text = file::decoded_long(io::stdin().lock(), FILE_BYTES_MAX)?;
         fleet.take_file("standard input", FilePath::new(""), &text);
@@ -164,7 +164,7 @@ fn is_of_devices(path: &FilePath) -> bool {
     ["csv", "tsv", "jsonl", "ndjson"].iter().any(|form| end.eq_ignore_ascii_case(form))
 }
 
-impl Fleet {
+impl FleetFile {
     /// Takes a whole file; paths in it begin in `directory`.
     fn take_file(&mut self, name: &str, directory: &FilePath, text: &str) {
         let file = self.mistakes.open(name.to_owned());
@@ -206,7 +206,7 @@ impl Fleet {
         let rules = rules.map(|node| rules::rules(node, &Path::Key(path, "rules"), &mut self.mistakes));
         let word = common.word().to_owned();
         self.check_unique(&common, format!("registry in folder {folder_id:?}"), path);
-        let Common { place, fields: places, sources, .. } = common;
+        let EntityFields { place, fields: places, sources, .. } = common;
         let message = Message::Registry(pb::Registry {
             id: common.id,
             folder_id,
@@ -281,7 +281,7 @@ impl Fleet {
         });
         self.check_unique(&common, scope.to_owned(), path);
         let title = format!("device {registry}/{}", common.word());
-        let Common { place, fields: places, sources, .. } = common;
+        let EntityFields { place, fields: places, sources, .. } = common;
         let message = Message::Device(pb::Device {
             id: common.id,
             registry_id: String::new(),
@@ -306,7 +306,7 @@ impl Fleet {
             retained.and_then(|node| node.into_flag(&Path::Key(path, "retained"), &mut self.mistakes));
         self.check_unique(&common, format!("broker in folder {folder_id:?}"), path);
         let title = format!("broker {}", common.word());
-        let Common { place, fields: places, sources, .. } = common;
+        let EntityFields { place, fields: places, sources, .. } = common;
         let message = Message::Broker(pb::Broker {
             id: common.id,
             folder_id,
@@ -328,13 +328,13 @@ impl Fleet {
         title: String,
         fields: Vec<(&'static str, Place)>,
         message: Message,
-        passwords: Vec<Password>,
+        passwords: Vec<PasswordReference>,
     ) {
         let message = pb::FleetObject { object: Some(message) };
         self.objects.push(Object { place, title, message, fields, passwords });
     }
 
-    fn common(&mut self, fields: &mut Fields, directory: &FilePath, path: &Path<'_>) -> Common {
+    fn common(&mut self, fields: &mut Fields, directory: &FilePath, path: &Path<'_>) -> EntityFields {
         let (place, places) = (fields.place, fields.places(&BLAMED));
         let place_of =
             |key: &str| places.iter().find(|(known, _)| *known == key).map_or(place, |(_, place)| *place);
@@ -372,7 +372,7 @@ impl Fleet {
         });
         let (passwords, sources) = passwords.unwrap_or_default();
         let certificates = certificates.unwrap_or_default();
-        Common {
+        EntityFields {
             place,
             fields: places,
             id,
@@ -470,7 +470,7 @@ impl Fleet {
     }
 
     /// The second object of a name would silently overwrite the first.
-    fn check_unique(&mut self, common: &Common, scope: String, path: &Path<'_>) {
+    fn check_unique(&mut self, common: &EntityFields, scope: String, path: &Path<'_>) {
         let identities = [("id", "id".to_owned(), &common.id), ("name", scope, &common.name)];
         for (key, scope, text) in identities.into_iter().filter(|(_, _, text)| !text.is_empty()) {
             let place =

@@ -2,10 +2,10 @@
 
 use std::path::Path as FilePath;
 
-use super::{Fleet, pb, read};
+use super::{FleetFile, pb, read};
 use pb::fleet_object::Object as Message;
 
-fn fleet(files: &[(&str, &str)]) -> Fleet {
+fn fleet(files: &[(&str, &str)]) -> FleetFile {
     let directory = tempfile::tempdir().unwrap();
     for (name, text) in files {
         std::fs::write(directory.path().join(name), text).unwrap();
@@ -13,7 +13,7 @@ fn fleet(files: &[(&str, &str)]) -> Fleet {
     read(&directory.path().join(files[0].0)).unwrap()
 }
 
-fn mistakes(fleet: &Fleet) -> Vec<String> {
+fn mistakes(fleet: &FleetFile) -> Vec<String> {
     let mistakes = &fleet.mistakes;
     let name = |file: &str| FilePath::new(file).file_name().unwrap().to_str().unwrap().to_owned();
     let told = mistakes.sorted().into_iter().map(|it| {

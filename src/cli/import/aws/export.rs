@@ -7,19 +7,19 @@ use std::path::Path;
 use super::policy::{self, Policy};
 use crate::cli::error::CliError;
 use crate::cli::import::files::{self, SourceContent};
-use crate::cli::import::mistakes::{Mistakes, Place};
-use crate::cli::import::report::{Report, code};
+use crate::cli::import::mistakes::{FileLine, ImportMistakes};
+use crate::cli::import::report::{ImportReport, code};
 use crate::cli::import::rights::Refused;
 use crate::cli::tree::node::Node;
 use crate::verify::certificate::{CertificateError, parse_pem};
 
 /// All that was found.
 #[derive(Default)]
-pub struct Export {
+pub struct AwsExport {
     /// Things with their attributes.
     pub things: BTreeMap<String, BTreeMap<String, String>>,
     /// Certificates by id.
-    pub certificates: BTreeMap<String, FoundCertificate>,
+    pub certificates: BTreeMap<String, AwsCertificate>,
     /// Ids of certificates by thing.
     pub principals: BTreeMap<String, BTreeSet<String>>,
     /// Policies by name.
@@ -31,7 +31,7 @@ pub struct Export {
 }
 
 /// A certificate.
-pub struct FoundCertificate {
+pub struct AwsCertificate {
     /// Its PEM text.
     pub pem: String,
     /// Whether it may be used.
@@ -39,7 +39,7 @@ pub struct FoundCertificate {
 }
 
 /// Lists of ARNs that belong to whom the name of their file says.
-type Lists = Vec<(Place, String, Vec<String>)>;
+type Lists = Vec<(FileLine, String, Vec<String>)>;
 
 /// Reads a folder.
 ///
@@ -47,11 +47,11 @@ type Lists = Vec<(Place, String, Vec<String>)>;
 /// [`CliError`] if it cannot be listed.
 pub fn read(
     path: &Path,
-    mistakes: &mut Mistakes,
+    mistakes: &mut ImportMistakes,
     refused: &mut Refused,
-    report: &mut Report,
-) -> Result<Export, CliError> {
-    let mut export = Export::default();
+    report: &mut ImportReport,
+) -> Result<AwsExport, CliError> {
+    let mut export = AwsExport::default();
     let (mut principals, mut targets) = (Lists::new(), Lists::new());
     let (mut unknown, mut cut, mut unusable) = (Vec::new(), Vec::new(), Vec::new());
     for source in files::read(path, mistakes)? {
@@ -116,19 +116,19 @@ pub fn read(
     Ok(export)
 }
 
-impl Export {
+impl AwsExport {
     fn certificate(
         &mut self,
         node: &Node,
-        place: &Place,
-        mistakes: &mut Mistakes,
+        place: &FileLine,
+        mistakes: &mut ImportMistakes,
         unusable: &mut Vec<String>,
     ) {
         let id = node.text("certificate_id").to_owned();
         match parse_pem(node.text("certificate_pem")) {
             Ok((_, pem)) => {
                 let is_active = node.text("status") == "ACTIVE";
-                self.certificates.insert(id, FoundCertificate { pem: pem.into_owned(), is_active });
+                self.certificates.insert(id, AwsCertificate { pem: pem.into_owned(), is_active });
             }
             Err(error @ (CertificateError::Key(_) | CertificateError::TooLarge(_))) => {
                 unusable.push(format!("{}: {error}", code(&id)));
@@ -137,7 +137,7 @@ impl Export {
         }
     }
 
-    fn assign(&mut self, principals: Lists, targets: Lists, mistakes: &mut Mistakes) {
+    fn assign(&mut self, principals: Lists, targets: Lists, mistakes: &mut ImportMistakes) {
         for (place, stem, arns) in principals {
             match last_name(&stem, self.things.keys()) {
                 Some(thing) => self

@@ -6,15 +6,15 @@ mod policy;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::export::{Export, FoundCertificate};
+use self::export::{AwsCertificate, AwsExport};
 use self::policy::Policy;
-use super::fleet::{Certificate, Device, Fleet, Registry};
+use super::fleet::{ImportedCertificate, ImportedDevice, ImportedFleet, ImportedRegistry};
 use super::labels::{self, Changed};
-use super::mistakes::Mistakes;
-use super::names::Names;
+use super::mistakes::ImportMistakes;
+use super::names::NameMapper;
 use super::registry_of;
-use super::report::{Report, code, codes};
-use super::rights::{self, Refused, Rights};
+use super::report::{ImportReport, code, codes};
+use super::rights::{self, ImportedRights, Refused};
 use crate::cli::arguments::import::AwsArguments;
 use crate::cli::error::CliError;
 
@@ -22,9 +22,9 @@ use crate::cli::error::CliError;
 ///
 /// # Errors
 /// [`CliError`] with all mistakes of all files.
-pub fn import(arguments: &AwsArguments) -> Result<(Fleet, Report), CliError> {
-    let (mut mistakes, mut refused) = (Mistakes::default(), Refused::new());
-    let mut report = Report::new("AWS IoT Core");
+pub fn import(arguments: &AwsArguments) -> Result<(ImportedFleet, ImportReport), CliError> {
+    let (mut mistakes, mut refused) = (ImportMistakes::default(), Refused::new());
+    let mut report = ImportReport::new("AWS IoT Core");
     let mut registry = registry_of(&arguments.registry)?;
     let export = export::read(&arguments.path, &mut mistakes, &mut refused, &mut report)?;
     mistakes.check()?;
@@ -37,11 +37,11 @@ pub fn import(arguments: &AwsArguments) -> Result<(Fleet, Report), CliError> {
     add_devices(&export, &mut registry, &mut report);
     add_rules(&export, &mut registry, &mut refused, &mut report);
     rights::report_refused(refused, &mut report);
-    Ok((Fleet { registries: vec![registry], brokers: Vec::new() }, report))
+    Ok((ImportedFleet { registries: vec![registry], brokers: Vec::new() }, report))
 }
 
-fn add_devices(export: &Export, registry: &mut Registry, report: &mut Report) {
-    let mut names = Names::among(export.things.keys().map(String::as_str));
+fn add_devices(export: &AwsExport, registry: &mut ImportedRegistry, report: &mut ImportReport) {
+    let mut names = NameMapper::among(export.things.keys().map(String::as_str));
     let mut changed = Changed::new();
     let mut inactive = Vec::new();
     let mut shared = Vec::new();
@@ -52,7 +52,8 @@ fn add_devices(export: &Export, registry: &mut Registry, report: &mut Report) {
             let value = labels::value(&key, text, &mut changed);
             Some((key, value))
         });
-        let mut device = Device { name: names.form(thing), labels: labels.collect(), ..Device::default() };
+        let mut device =
+            ImportedDevice { name: names.form(thing), labels: labels.collect(), ..ImportedDevice::default() };
         for id in export.principals.get(thing).into_iter().flatten() {
             if let Some(first) = owners.get(id.as_str()) {
                 shared.push(format!("{}: {}", code(id), codes([*first, thing])));
@@ -60,16 +61,16 @@ fn add_devices(export: &Export, registry: &mut Registry, report: &mut Report) {
             }
             owners.insert(id, thing);
             match export.certificates.get(id) {
-                Some(FoundCertificate { is_active: false, .. }) => {
+                Some(AwsCertificate { is_active: false, .. }) => {
                     inactive.push(format!("{} of {}", code(id), code(thing)))
                 }
-                Some(FoundCertificate { pem, .. }) => {
+                Some(AwsCertificate { pem, .. }) => {
                     device
                         .certificates
-                        .push(Certificate::Pem { pem: pem.clone(), fingerprint: String::new() });
+                        .push(ImportedCertificate::Pem { pem: pem.clone(), fingerprint: String::new() });
                 }
                 // The id of a certificate is the digest that it is found by here.
-                None => device.certificates.push(Certificate::Sha256(id.clone())),
+                None => device.certificates.push(ImportedCertificate::Sha256(id.clone())),
             }
         }
         registry.devices.push(device);
@@ -95,7 +96,12 @@ fn add_devices(export: &Export, registry: &mut Registry, report: &mut Report) {
 }
 
 /// Gives each device the rights of the policies of its certificates.
-fn add_rules(export: &Export, registry: &mut Registry, refused: &mut Refused, report: &mut Report) {
+fn add_rules(
+    export: &AwsExport,
+    registry: &mut ImportedRegistry,
+    refused: &mut Refused,
+    report: &mut ImportReport,
+) {
     let mut unassigned = Vec::new();
     let only = export.policies.len() == 1 && export.targets.is_empty();
     if !only {
@@ -113,12 +119,12 @@ fn add_rules(export: &Export, registry: &mut Registry, refused: &mut Refused, re
         let certificates = export.principals.get(thing);
         let policies = export.policies.iter().filter(|(name, _)| targets_of(name, certificates));
         let policies: Vec<&Policy> = policies.map(|(_, policy)| policy).collect();
-        let mut own = Rights::default();
+        let mut own = ImportedRights::default();
         policies.iter().for_each(|policy| own.extend(&policy.allowed));
         policies.iter().for_each(|policy| own.deny(device, &policy.denied, refused));
         all.push(own);
     }
-    let mut general = Rights::default();
+    let mut general = ImportedRights::default();
     export.policies.values().for_each(|policy| general.extend(&policy.allowed));
     registry.rules = rights::rules(&mut registry.devices, all, general, report);
     report.missing(

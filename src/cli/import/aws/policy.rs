@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use crate::cli::import::labels;
-use crate::cli::import::rights::{Refused, Rights, refusal};
+use crate::cli::import::rights::{ImportedRights, Refused, refusal};
 use crate::cli::tree::look;
 use crate::cli::tree::node::{Content, Node};
 use crate::mqtt::topic::intersect;
@@ -28,9 +28,9 @@ const ACTIONS: [&str; 3] = ["iot:publish", "iot:subscribe", "iot:receive"];
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
     /// Patterns that are allowed.
-    pub allowed: Rights,
+    pub allowed: ImportedRights,
     /// Patterns that are denied.
-    pub denied: Rights,
+    pub denied: ImportedRights,
 }
 
 /// Patterns of the three actions.
@@ -59,8 +59,8 @@ pub fn read(name: &str, document: &str, refused: &mut Refused) -> Result<Policy,
     let [denied_publish, denied_subscribe, denied_receive] = denied.0;
     let denied_read = denied_subscribe.into_iter().chain(denied_receive).collect();
     Ok(Policy {
-        allowed: Rights { publish, subscribe: read },
-        denied: Rights { publish: denied_publish, subscribe: denied_read },
+        allowed: ImportedRights { publish, subscribe: read },
+        denied: ImportedRights { publish: denied_publish, subscribe: denied_read },
     })
 }
 
@@ -180,9 +180,9 @@ mod tests {
         (policy, refused.into_keys().map(|(_, what)| what).collect())
     }
 
-    fn rights(publish: &[&str], subscribe: &[&str]) -> Rights {
+    fn rights(publish: &[&str], subscribe: &[&str]) -> ImportedRights {
         let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-        Rights { publish: owned(publish), subscribe: owned(subscribe) }
+        ImportedRights { publish: owned(publish), subscribe: owned(subscribe) }
     }
 
     #[test]
@@ -217,7 +217,7 @@ mod tests {
             {"Effect":"Allow","NotAction":"iot:Connect","Resource":"*"},
             {"Effect":"Deny","Action":"iot:Publish","Resource":"arn:aws:iot:r:1:topic/dt/ab*"}"#,
         );
-        assert_eq!((policy.allowed, policy.denied), (Rights::default(), rights(&["dt/#"], &[])));
+        assert_eq!((policy.allowed, policy.denied), (ImportedRights::default(), rights(&["dt/#"], &[])));
         assert_eq!(refused.len(), 6, "{refused:?}");
     }
 }

@@ -5,7 +5,7 @@ use sha2::{Digest as _, Sha256};
 use super::*;
 use crate::cli::arguments::import::{Destination, RegistryArguments};
 
-fn imported(files: &[(&str, String)]) -> Result<(Registry, String), String> {
+fn imported(files: &[(&str, String)]) -> Result<(ImportedRegistry, String), String> {
     let folder = tempfile::tempdir().unwrap();
     for (name, text) in files {
         fs::write(folder.path().join(name), text).unwrap();
@@ -62,7 +62,7 @@ fn things_get_their_certificates_and_the_rights_of_their_policies() {
     let names: Vec<_> =
         registry.devices.iter().map(|device| (device.name.as_str(), device.certificates.len())).collect();
     assert_eq!(names, [("1", 0), ("meter:7", 1), ("pump-1", 1)]);
-    assert_eq!(registry.devices[1].certificates, [Certificate::Sha256(missing)]);
+    assert_eq!(registry.devices[1].certificates, [ImportedCertificate::Sha256(missing)]);
     assert_eq!(registry.devices[2].labels["site"], "riga");
     let rules: Vec<_> =
         registry.rules.iter().map(|rule| (format!("{:?}", rule.devices), rule.publish.join(" "))).collect();

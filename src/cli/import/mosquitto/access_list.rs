@@ -1,7 +1,7 @@
 //! The access list: lines with `user`, `topic` and `pattern`.
 
 use super::{Topic, Users};
-use crate::cli::import::mistakes::{Mistakes, Place};
+use crate::cli::import::mistakes::{FileLine, ImportMistakes};
 
 /// Whose topics follow.
 enum Whose {
@@ -11,7 +11,7 @@ enum Whose {
 }
 
 /// Adds the rights of the file.
-pub(super) fn read(text: &str, place: &Place, users: &mut Users, mistakes: &mut Mistakes) {
+pub(super) fn read(text: &str, place: &FileLine, users: &mut Users, mistakes: &mut ImportMistakes) {
     users.has_access_list = true;
     let mut whose = Whose::Anonymous;
     for (number, line) in (1..).zip(text.lines()) {

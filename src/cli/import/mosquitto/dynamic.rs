@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use zeroize::Zeroizing;
 
 use super::{Topic, Users};
-use crate::cli::import::mistakes::{Mistakes, Place};
+use crate::cli::import::mistakes::{FileLine, ImportMistakes};
 use crate::cli::tree::look;
 use crate::cli::tree::node::Node;
 use crate::domain::name::DESCRIPTION_CHARACTERS_MAX;
@@ -17,7 +17,7 @@ const RECEIVE: &str = "publishClientReceive";
 const SUBSCRIBE: [&str; 2] = ["subscribePattern", "subscribeLiteral"];
 
 /// Adds clients and their rights.
-pub(super) fn read(text: &str, place: &Place, users: &mut Users, mistakes: &mut Mistakes) {
+pub(super) fn read(text: &str, place: &FileLine, users: &mut Users, mistakes: &mut ImportMistakes) {
     let root = match look::parse(text).map(|nodes| nodes.into_iter().next()) {
         Ok(Some(root)) if root.has_any(&["clients"]) => root,
         Ok(_) => return mistakes.add(place, "has no `clients`: give the file of `plugin_opt_config_file`"),

@@ -13,12 +13,12 @@ use std::path::Path;
 use zeroize::Zeroizing;
 
 use super::files::FILE_BYTES_MAX;
-use super::fleet::{Device, Fleet, Password, Registry};
-use super::mistakes::{Mistakes, Place};
-use super::names::Names;
+use super::fleet::{ImportedDevice, ImportedFleet, ImportedPassword, ImportedRegistry};
+use super::mistakes::{FileLine, ImportMistakes};
+use super::names::NameMapper;
 use super::registry_of;
-use super::report::{Report, code};
-use super::rights::{self, Refused, Rights};
+use super::report::{ImportReport, code};
+use super::rights::{self, ImportedRights, Refused};
 use crate::cli::arguments::import::MosquittoArguments;
 use crate::cli::error::CliError;
 use crate::input::file;
@@ -43,7 +43,7 @@ enum Topic<'a> {
 struct Users {
     by_name: BTreeMap<String, User>,
     /// What every user may do.
-    everybody: Access,
+    everybody: Permissions,
     /// Whether anything says who may do what; if not, everybody may do everything.
     has_access_list: bool,
     /// Users that the plugin has switched off.
@@ -57,23 +57,23 @@ struct Users {
 struct User {
     description: String,
     hash: Option<Zeroizing<String>>,
-    access: Access,
+    access: Permissions,
 }
 
 /// What is allowed and what is denied.
 #[derive(Default)]
-struct Access {
-    allowed: Rights,
-    denied: Rights,
+struct Permissions {
+    allowed: ImportedRights,
+    denied: ImportedRights,
 }
 
 /// The fleet of a broker, and what is to be said about it.
 ///
 /// # Errors
 /// [`CliError`] with all mistakes of all files.
-pub fn import(arguments: &MosquittoArguments) -> Result<(Fleet, Report), CliError> {
-    let (mut mistakes, mut users) = (Mistakes::default(), Users::default());
-    let mut report = Report::new("Mosquitto");
+pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportReport), CliError> {
+    let (mut mistakes, mut users) = (ImportMistakes::default(), Users::default());
+    let mut report = ImportReport::new("Mosquitto");
     if let Some((place, text)) = read(arguments.dynsec.as_deref(), &mut mistakes) {
         dynamic::read(&text, &place, &mut users, &mut mistakes);
     }
@@ -86,12 +86,12 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(Fleet, Report), CliErro
     let mut registry = registry_of(&arguments.registry)?;
     mistakes.check()?;
     users.add_to(&mut registry, &mut report);
-    Ok((Fleet { registries: vec![registry], brokers: Vec::new() }, report))
+    Ok((ImportedFleet { registries: vec![registry], brokers: Vec::new() }, report))
 }
 
-fn read(path: Option<&Path>, mistakes: &mut Mistakes) -> Option<(Place, Zeroizing<String>)> {
+fn read(path: Option<&Path>, mistakes: &mut ImportMistakes) -> Option<(FileLine, Zeroizing<String>)> {
     let path = path?;
-    let place = Place::file(path.display().to_string());
+    let place = FileLine::file(path.display().to_string());
     match file::long_text(path, FILE_BYTES_MAX) {
         Ok(text) => Some((place, text)),
         Err(error) => {
@@ -144,31 +144,35 @@ impl Users {
         }
     }
 
-    fn access(&mut self, user: Option<&str>) -> &mut Access {
+    fn access(&mut self, user: Option<&str>) -> &mut Permissions {
         match user {
             Some(name) => &mut self.user(name).access,
             None => &mut self.everybody,
         }
     }
 
-    fn add_to(mut self, registry: &mut Registry, report: &mut Report) {
+    fn add_to(mut self, registry: &mut ImportedRegistry, report: &mut ImportReport) {
         for name in &self.disabled {
             self.by_name.remove(name);
         }
         if !self.has_access_list {
             let all = BTreeSet::from(["#".to_owned()]);
-            self.everybody.allowed = Rights { publish: all.clone(), subscribe: all };
+            self.everybody.allowed = ImportedRights { publish: all.clone(), subscribe: all };
             report.took("no access list, so every device may use all topics, as before".to_owned());
         }
-        let mut names = Names::among(self.by_name.keys().map(String::as_str));
+        let mut names = NameMapper::among(self.by_name.keys().map(String::as_str));
         let (mut devices, mut allowed, mut unusable) = (Vec::new(), Vec::new(), Vec::new());
         for (name, user) in self.by_name {
             let id = names.form(&name);
-            let mut device =
-                Device { name: id.clone(), id, description: user.description, ..Device::default() };
+            let mut device = ImportedDevice {
+                name: id.clone(),
+                id,
+                description: user.description,
+                ..ImportedDevice::default()
+            };
             if let Some(hash) = user.hash {
                 match StoredHash::parse(&hash) {
-                    Ok(_) => device.passwords.push(Password::Hash(hash.to_string())),
+                    Ok(_) => device.passwords.push(ImportedPassword::Hash(hash.to_string())),
                     Err(error) => unusable.push(format!("{}: {error}", code(&name))),
                 }
             }

@@ -3,10 +3,10 @@
 use zeroize::Zeroizing;
 
 use super::Users;
-use crate::cli::import::mistakes::{Mistakes, Place};
+use crate::cli::import::mistakes::{FileLine, ImportMistakes};
 
 /// Adds the users of the file. No mistake repeats a line, because a password may be in it.
-pub(super) fn read(text: &str, place: &Place, users: &mut Users, mistakes: &mut Mistakes) {
+pub(super) fn read(text: &str, place: &FileLine, users: &mut Users, mistakes: &mut ImportMistakes) {
     for (number, line) in (1..).zip(text.lines()) {
         if line.trim().is_empty() || line.starts_with('#') {
             continue;

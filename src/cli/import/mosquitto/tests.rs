@@ -2,7 +2,7 @@ use std::fs;
 
 use super::*;
 use crate::cli::arguments::import::{Destination, RegistryArguments};
-use crate::cli::import::fleet::Rule;
+use crate::cli::import::fleet::ImportedRule;
 
 /// Made by `mosquitto_passwd` 2.0, with and without `-H sha512`; the password of both is `Passw0rdForDevice`.
 const PASSWORDS: &str = "\
@@ -10,7 +10,7 @@ pump-1:$7$101$IgM73Ov+X2GyYJJm$D8/95J4Dq+4+IAT/EUCzufZAAJp3kcxqqUtHf+iiq+vlGEHHM
 old:$6$1RRsrNIGzCCkxSVw$utnanqxzVRDkt1z3WTwI2d7qxDweSk4G62HOzq4z3ZTSlhsJeLQ92qmBgbEg+5kE2Wcm3bIoXMDK8ZHVfRLQGg==
 ";
 
-fn imported(files: [Option<&str>; 3]) -> Result<(Registry, String), String> {
+fn imported(files: [Option<&str>; 3]) -> Result<(ImportedRegistry, String), String> {
     let folder = tempfile::tempdir().unwrap();
     let [passwords, acl, dynsec] = [("passwd", 0), ("acl", 1), ("dynsec.json", 2)].map(|(name, index)| {
         files[index].map(|text| {
@@ -26,9 +26,9 @@ fn imported(files: [Option<&str>; 3]) -> Result<(Registry, String), String> {
     Ok((fleet.registries.remove(0), report.to_markdown()))
 }
 
-fn rule(devices: &[(&str, &str)], publish: &[&str], subscribe: &[&str]) -> Rule {
+fn rule(devices: &[(&str, &str)], publish: &[&str], subscribe: &[&str]) -> ImportedRule {
     let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-    Rule {
+    ImportedRule {
         devices: devices.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
         publish: owned(publish),
         subscribe: owned(subscribe),
@@ -39,7 +39,7 @@ fn rule(devices: &[(&str, &str)], publish: &[&str], subscribe: &[&str]) -> Rule 
 fn users_keep_their_names_and_passwords_and_without_an_access_list_all_rights() {
     let (registry, report) = imported([Some(PASSWORDS), None, None]).unwrap();
     let [old, pump] = &registry.devices[..] else { panic!("{registry:?}") };
-    let [Password::Hash(hash)] = &pump.passwords[..] else { panic!("{pump:?}") };
+    let [ImportedPassword::Hash(hash)] = &pump.passwords[..] else { panic!("{pump:?}") };
     assert!(StoredHash::parse(hash).unwrap().matches(b"Passw0rdForDevice"));
     assert_eq!((pump.id.as_str(), old.passwords.len()), ("pump-1", 0));
     assert!(

@@ -4,7 +4,7 @@ use csv::{ReaderBuilder, StringRecord};
 
 use crate::cli::error::CliError;
 use crate::cli::import::labels;
-use crate::cli::import::mistakes::{Mistakes, Place};
+use crate::cli::import::mistakes::{FileLine, ImportMistakes};
 
 /// Signs between cells, in the order in which they are tried.
 const DELIMITERS: [u8; 3] = *b",;\t";
@@ -111,7 +111,7 @@ pub struct Table {
 }
 
 /// Reads a table however it is separated.
-pub fn read(text: &str, mapping: &Mapping, place: &Place, mistakes: &mut Mistakes) -> Option<Table> {
+pub fn read(text: &str, mapping: &Mapping, place: &FileLine, mistakes: &mut ImportMistakes) -> Option<Table> {
     // The library counts a line too few where lines end as on Windows.
     let text = text.replace("\r\n", "\n");
     let text = text.as_str();

@@ -10,12 +10,12 @@ use zeroize::Zeroizing;
 
 use self::columns::{Field, Mapping, Table};
 use super::files::FILE_BYTES_MAX;
-use super::fleet::{Certificate, Device, Fleet, Password};
+use super::fleet::{ImportedCertificate, ImportedDevice, ImportedFleet, ImportedPassword};
 use super::labels::{self, Changed};
-use super::mistakes::{Mistakes, Place};
-use super::names::Names;
+use super::mistakes::{FileLine, ImportMistakes};
+use super::names::NameMapper;
 use super::registry_of;
-use super::report::{Report, code};
+use super::report::{ImportReport, code};
 use crate::cli::arguments::import::CsvArguments;
 use crate::cli::error::CliError;
 use crate::domain::credential::PASSWORD_BYTES_MAX;
@@ -29,19 +29,19 @@ use crate::verify::stored::StoredHash;
 ///
 /// # Errors
 /// [`CliError`] with all mistakes of the table.
-pub fn import(arguments: &CsvArguments) -> Result<(Fleet, Report), CliError> {
+pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport), CliError> {
     let mapping = Mapping::parse(&arguments.map)?;
     let mut registry = registry_of(&arguments.registry)?;
-    let mut report = Report::new("a table");
+    let mut report = ImportReport::new("a table");
     let path = file::expand(&arguments.file);
     let text = file::long_text(&path, FILE_BYTES_MAX).map_err(CliError::reading(&path))?;
-    let place = Place::file(path.display().to_string());
-    let mut mistakes = Mistakes::default();
+    let place = FileLine::file(path.display().to_string());
+    let mut mistakes = ImportMistakes::default();
     let Some(table) = columns::read(&text, &mapping, &place, &mut mistakes) else {
         mistakes.check()?;
         return Err(CliError::NotDone(format!("{place} has no table in it")));
     };
-    let mut reader = Reader {
+    let mut reader = RowReader {
         folder: path.parent().unwrap_or(Path::new("")),
         ids: names(&table, &Field::Id),
         names: names(&table, &Field::Name),
@@ -60,37 +60,37 @@ pub fn import(arguments: &CsvArguments) -> Result<(Fleet, Report), CliError> {
     let passwords = reader.passwords;
     mistakes.check()?;
     for (device, hash) in hashed(&passwords)? {
-        registry.devices[device].passwords.push(Password::Hash(hash));
+        registry.devices[device].passwords.push(ImportedPassword::Hash(hash));
     }
-    Ok((Fleet { registries: vec![registry], brokers: Vec::new() }, report))
+    Ok((ImportedFleet { registries: vec![registry], brokers: Vec::new() }, report))
 }
 
-fn names(table: &Table, field: &Field) -> Names {
+fn names(table: &Table, field: &Field) -> NameMapper {
     let column = table.columns.iter().position(|column| column.as_ref() == Some(field));
     let cells = table.rows.iter().filter_map(|(_, record)| record.get(column?));
-    Names::among(cells.map(str::trim))
+    NameMapper::among(cells.map(str::trim))
 }
 
 /// What is known while lines become devices.
-struct Reader<'a> {
+struct RowReader<'a> {
     /// Where the table is: files that it names are looked for from there.
     folder: &'a Path,
-    ids: Names,
-    names: Names,
+    ids: NameMapper,
+    names: NameMapper,
     changed: Changed,
     /// Passwords with the number of their device.
     passwords: Vec<(usize, Zeroizing<String>)>,
-    mistakes: &'a mut Mistakes,
+    mistakes: &'a mut ImportMistakes,
 }
 
-impl Reader<'_> {
+impl RowReader<'_> {
     fn device<'c>(
         &mut self,
-        place: &Place,
+        place: &FileLine,
         cells: impl Iterator<Item = (&'c Field, &'c str)>,
         number: usize,
-    ) -> Device {
-        let mut device = Device::default();
+    ) -> ImportedDevice {
+        let mut device = ImportedDevice::default();
         for (field, cell) in cells.filter(|(_, cell)| !cell.trim().is_empty()) {
             let text = cell.trim();
             match field {
@@ -124,7 +124,7 @@ impl Reader<'_> {
                     Err(error) => self.mistakes.add(place, format!("cannot read {text}: {error}")),
                 },
                 Field::PasswordHash => match StoredHash::parse(text) {
-                    Ok(_) => device.passwords.push(Password::Hash(text.to_owned())),
+                    Ok(_) => device.passwords.push(ImportedPassword::Hash(text.to_owned())),
                     Err(error) => self.mistakes.add(place, format!("password_hash {error}")),
                 },
             }
@@ -135,11 +135,11 @@ impl Reader<'_> {
         device
     }
 
-    fn certificate(&mut self, place: &Place, field: &Field, text: &str) -> Option<Certificate> {
+    fn certificate(&mut self, place: &FileLine, field: &Field, text: &str) -> Option<ImportedCertificate> {
         if *field == Field::CertificateSha256 {
             let digits = text.replace([':', ' '], "").to_lowercase();
             if digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-                return Some(Certificate::Sha256(digits));
+                return Some(ImportedCertificate::Sha256(digits));
             }
             self.mistakes.add(place, "certificate_sha256 must have 64 hex digits");
             return None;
@@ -155,7 +155,9 @@ impl Reader<'_> {
             _ => Zeroizing::new(text.replace("\\n", "\n")),
         };
         match parse_pem(&pem) {
-            Ok((_, pem)) => Some(Certificate::Pem { pem: pem.into_owned(), fingerprint: String::new() }),
+            Ok((_, pem)) => {
+                Some(ImportedCertificate::Pem { pem: pem.into_owned(), fingerprint: String::new() })
+            }
             Err(error) => {
                 self.mistakes.add(place, error);
                 None
@@ -163,7 +165,7 @@ impl Reader<'_> {
         }
     }
 
-    fn password(&mut self, place: &Place, device: usize, password: Zeroizing<String>) {
+    fn password(&mut self, place: &FileLine, device: usize, password: Zeroizing<String>) {
         match password.len() {
             1..=PASSWORD_BYTES_MAX => self.passwords.push((device, password)),
             bytes => {
@@ -173,7 +175,7 @@ impl Reader<'_> {
         }
     }
 
-    fn report(&self, table: &Table, report: &mut Report) {
+    fn report(&self, table: &Table, report: &mut ImportReport) {
         report.missing(
             "Columns that were not taken",
             "Import again with `--map FIELD=COLUMN` if one of them matters, for example `--map label.site=COLUMN`.",
@@ -201,7 +203,7 @@ fn is_shortened(text: &str) -> bool {
     is_number(number) && number.contains([',', '.']) && is_number(exponent)
 }
 
-fn check_unique(devices: &[Device], table: &Table, place: &Place, mistakes: &mut Mistakes) {
+fn check_unique(devices: &[ImportedDevice], table: &Table, place: &FileLine, mistakes: &mut ImportMistakes) {
     let (mut ids, mut names) = (HashMap::new(), HashMap::new());
     for (device, (line, _)) in devices.iter().zip(&table.rows) {
         for (seen, text, word) in [(&mut ids, &device.id, "id"), (&mut names, &device.name, "name")] {

@@ -3,7 +3,7 @@ use std::fs;
 use super::*;
 use crate::cli::arguments::import::{Destination, RegistryArguments};
 
-fn import_bytes(bytes: &[u8], map: &[&str]) -> Result<(Vec<Device>, String), String> {
+fn import_bytes(bytes: &[u8], map: &[&str]) -> Result<(Vec<ImportedDevice>, String), String> {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("d.csv");
     fs::write(&file, bytes).unwrap();
@@ -51,10 +51,10 @@ fn credentials_are_taken_and_passwords_are_hashed() {
         "AB:".repeat(32)
     );
     let (devices, _) = import_bytes(table.as_bytes(), &[]).unwrap();
-    let Certificate::Pem { pem, .. } = &devices[0].certificates[0] else { panic!("{devices:?}") };
+    let ImportedCertificate::Pem { pem, .. } = &devices[0].certificates[0] else { panic!("{devices:?}") };
     assert!(!pem.contains("PRIVATE"), "the key beside it stays where it is");
-    assert_eq!(devices[1].certificates, [Certificate::Sha256("ab".repeat(32))]);
-    let [Password::Hash(hash)] = &devices[2].passwords[..] else { panic!("{devices:?}") };
+    assert_eq!(devices[1].certificates, [ImportedCertificate::Sha256("ab".repeat(32))]);
+    let [ImportedPassword::Hash(hash)] = &devices[2].passwords[..] else { panic!("{devices:?}") };
     assert!(StoredHash::parse(hash).unwrap().matches(b" secret "));
 }
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::objects::{Export, FoundCertificate};
-use super::{Spaces, id_in};
-use crate::cli::import::fleet::Certificate;
-use crate::cli::import::mistakes::Mistakes;
-use crate::cli::import::report::{Report, code};
+use super::objects::{YandexCertificate, YandexExport};
+use super::{ImportedSpaces, id_in};
+use crate::cli::import::fleet::ImportedCertificate;
+use crate::cli::import::mistakes::ImportMistakes;
+use crate::cli::import::report::{ImportReport, code};
 use crate::domain::credential::Fingerprint;
 use crate::verify::certificate::{CertificateError, parse_pem};
 
@@ -20,7 +20,12 @@ struct Remarks {
 }
 
 /// Gives each certificate to the device, registry or broker that it belongs to.
-pub(super) fn assign(export: &mut Export, spaces: &mut Spaces, mistakes: &mut Mistakes, report: &mut Report) {
+pub(super) fn assign(
+    export: &mut YandexExport,
+    spaces: &mut ImportedSpaces,
+    mistakes: &mut ImportMistakes,
+    report: &mut ImportReport,
+) {
     let mut remarks = Remarks::default();
     let mut owners: BTreeMap<[u8; 32], String> = BTreeMap::new();
     for found in std::mem::take(&mut export.certificates) {
@@ -60,16 +65,16 @@ pub(super) fn assign(export: &mut Export, spaces: &mut Spaces, mistakes: &mut Mi
 
 /// The certificate, and the digest by which it is the same as another. `None` if there is a mistake or a remark.
 fn read(
-    found: &FoundCertificate,
+    found: &YandexCertificate,
     owner: &str,
-    mistakes: &mut Mistakes,
+    mistakes: &mut ImportMistakes,
     remarks: &mut Remarks,
-) -> Option<(Certificate, Option<[u8; 32]>)> {
+) -> Option<(ImportedCertificate, Option<[u8; 32]>)> {
     const SHA_256_DIGITS: usize = 64;
     if found.pem.is_empty() {
         let digits = found.fingerprint.replace(':', "").to_lowercase();
         if digits.len() == SHA_256_DIGITS && digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-            return Some((Certificate::Sha256(digits), None));
+            return Some((ImportedCertificate::Sha256(digits), None));
         }
         let text = "has a fingerprint but no text (certificate_data)";
         remarks.unusable.push(format!("{}, {}: {text}", code(owner), code(&found.place.to_string())));
@@ -94,12 +99,12 @@ fn read(
         remarks.differing.push(format!("{}: {fingerprints}", code(owner)));
     }
     let fingerprint = if is_other { String::new() } else { found.fingerprint.clone() };
-    let certificate = Certificate::Pem { pem: text.into_owned(), fingerprint };
+    let certificate = ImportedCertificate::Pem { pem: text.into_owned(), fingerprint };
     Some((certificate, Some(parsed.sha256)))
 }
 
 impl Remarks {
-    fn report(self, report: &mut Report) {
+    fn report(self, report: &mut ImportReport) {
         report.missing(
             "Certificates that cannot be used",
             "They are left out: nobody could log in with them. Give these devices new ones, or passwords.",

@@ -8,11 +8,11 @@ mod objects;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::objects::{Export, FoundAlias, Reader};
+use self::objects::{FoundAlias, ObjectReader, YandexExport};
 use super::files::{self, SourceContent};
-use super::fleet::{Device, Fleet, Registry, Space};
-use super::mistakes::Mistakes;
-use super::report::{Report, code, codes};
+use super::fleet::{ImportedDevice, ImportedFleet, ImportedRegistry, ImportedSpace};
+use super::mistakes::ImportMistakes;
+use super::report::{ImportReport, code, codes};
 use crate::cli::arguments::import::YandexArguments;
 use crate::cli::error::CliError;
 use crate::domain::alias::conflicts;
@@ -21,13 +21,14 @@ use crate::domain::alias::conflicts;
 ///
 /// # Errors
 /// [`CliError`] with all mistakes of all files.
-pub fn import(arguments: &YandexArguments) -> Result<(Fleet, Report), CliError> {
-    let (mut mistakes, mut export) = (Mistakes::default(), Export::default());
-    let mut report = Report::new("Yandex IoT Core");
+pub fn import(arguments: &YandexArguments) -> Result<(ImportedFleet, ImportReport), CliError> {
+    let (mut mistakes, mut export) = (ImportMistakes::default(), YandexExport::default());
+    let mut report = ImportReport::new("Yandex IoT Core");
     let mut foreign = Vec::new();
     for source in files::read(&arguments.path, &mut mistakes)? {
         let place = source.place.clone();
-        let mut reader = Reader { export: &mut export, mistakes: &mut mistakes, place, stem: source.stem };
+        let mut reader =
+            ObjectReader { export: &mut export, mistakes: &mut mistakes, place, stem: source.stem };
         match source.content {
             SourceContent::Values(nodes) => reader.read(&nodes),
             SourceContent::Pem(text) => reader.pem(&text),
@@ -53,25 +54,25 @@ pub fn import(arguments: &YandexArguments) -> Result<(Fleet, Report), CliError> 
 
 /// Registries and brokers by id.
 #[derive(Default)]
-struct Spaces {
-    registries: BTreeMap<String, Space>,
-    brokers: BTreeMap<String, Space>,
+struct ImportedSpaces {
+    registries: BTreeMap<String, ImportedSpace>,
+    brokers: BTreeMap<String, ImportedSpace>,
 }
 
-impl Spaces {
-    fn get_mut(&mut self, id: &str) -> Option<&mut Space> {
+impl ImportedSpaces {
+    fn get_mut(&mut self, id: &str) -> Option<&mut ImportedSpace> {
         self.registries.get_mut(id).or_else(|| self.brokers.get_mut(id))
     }
 }
 
 /// Tells registries from brokers: by what was asked for, then by what other objects say, then by the names around them.
 fn spaces(
-    export: &mut Export,
+    export: &mut YandexExport,
     arguments: &YandexArguments,
-    mistakes: &mut Mistakes,
-    report: &mut Report,
-) -> Spaces {
-    let mut spaces = Spaces::default();
+    mistakes: &mut ImportMistakes,
+    report: &mut ImportReport,
+) -> ImportedSpaces {
+    let mut spaces = ImportedSpaces::default();
     for (id, found) in std::mem::take(&mut export.spaces) {
         let named = (export.named.registries.get(&id), export.named.brokers.get(&id));
         let is_broker = match (arguments.registry.contains(&id), arguments.broker.contains(&id), named) {
@@ -106,7 +107,9 @@ fn spaces(
     for (id, place) in &export.named.registries {
         if !spaces.registries.contains_key(id) && !spaces.brokers.contains_key(id) {
             without_name.push(format!("{} ({})", code(id), code(&place.to_string())));
-            spaces.registries.insert(id.clone(), Space { id: id.clone(), ..Space::default() });
+            spaces
+                .registries
+                .insert(id.clone(), ImportedSpace { id: id.clone(), ..ImportedSpace::default() });
         }
     }
     report.missing(
@@ -118,7 +121,7 @@ fn spaces(
 }
 
 /// Finds the registry of devices that do not name it: in the name of the file, or it is the only one.
-fn assign_devices(export: &mut Export, spaces: &Spaces, mistakes: &mut Mistakes) {
+fn assign_devices(export: &mut YandexExport, spaces: &ImportedSpaces, mistakes: &mut ImportMistakes) {
     let only = match spaces.registries.len() {
         1 => spaces.registries.keys().next(),
         _ => None,
@@ -138,7 +141,7 @@ fn id_in(stem: &str, is_known: impl Fn(&str) -> bool) -> Option<&str> {
 }
 
 /// Joins the lists of aliases with those of the devices. The device's own list counts.
-fn assign_aliases(export: &mut Export, report: &mut Report) {
+fn assign_aliases(export: &mut YandexExport, report: &mut ImportReport) {
     let (mut strangers, mut contradictions) = (BTreeSet::new(), Vec::new());
     for FoundAlias { device, alias, target } in std::mem::take(&mut export.aliases) {
         match export.devices.get_mut(&device) {
@@ -194,7 +197,7 @@ fn assign_aliases(export: &mut Export, report: &mut Report) {
     );
 }
 
-fn report_lists(export: &Export, report: &mut Report) {
+fn report_lists(export: &YandexExport, report: &mut ImportReport) {
     let cut =
         export.cut.iter().map(|(place, length)| format!("{}: {length} entries", code(&place.to_string())));
     report.missing(
@@ -205,7 +208,7 @@ fn report_lists(export: &Export, report: &mut Report) {
     );
 }
 
-fn report_rest(export: &Export, foreign: Vec<String>, report: &mut Report) {
+fn report_rest(export: &YandexExport, foreign: Vec<String>, report: &mut ImportReport) {
     let contradictions = export.contradictions.iter();
     report.missing(
         "Objects that were found twice with different values",
@@ -235,17 +238,17 @@ fn report_rest(export: &Export, foreign: Vec<String>, report: &mut Report) {
     }
 }
 
-fn fleet(export: Export, spaces: Spaces) -> Fleet {
-    let mut devices: BTreeMap<String, Vec<Device>> = BTreeMap::new();
+fn fleet(export: YandexExport, spaces: ImportedSpaces) -> ImportedFleet {
+    let mut devices: BTreeMap<String, Vec<ImportedDevice>> = BTreeMap::new();
     for found in export.devices.into_values() {
         devices.entry(found.registry).or_default().push(found.device);
     }
-    let registries = spaces.registries.into_iter().map(|(id, space)| Registry {
+    let registries = spaces.registries.into_iter().map(|(id, space)| ImportedRegistry {
         space,
         rules: Vec::new(),
         devices: devices.remove(&id).unwrap_or_default(),
     });
-    Fleet { registries: registries.collect(), brokers: spaces.brokers.into_values().collect() }
+    ImportedFleet { registries: registries.collect(), brokers: spaces.brokers.into_values().collect() }
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::import::fleet::{Device, Space};
-use crate::cli::import::mistakes::{Mistakes, Place};
+use crate::cli::import::fleet::{ImportedDevice, ImportedSpace};
+use crate::cli::import::mistakes::{FileLine, ImportMistakes};
 use crate::cli::import::names::fits;
 use crate::cli::tree::node::{Content, Node};
 use crate::domain::name::check_name;
@@ -18,13 +18,13 @@ const PAGES: [usize; 2] = [1000, 100];
 
 /// All objects of an export.
 #[derive(Default)]
-pub struct Export {
+pub struct YandexExport {
     /// Registries and brokers by id; they have the same keys.
     pub spaces: BTreeMap<String, FoundSpace>,
     /// Devices by id.
     pub devices: BTreeMap<String, FoundDevice>,
     /// Certificates.
-    pub certificates: Vec<FoundCertificate>,
+    pub certificates: Vec<YandexCertificate>,
     /// Entries of lists of aliases.
     pub aliases: Vec<FoundAlias>,
     /// How many passwords each login had, by its id.
@@ -32,30 +32,30 @@ pub struct Export {
     /// Exports to data streams: registry, name, and where to.
     pub streams: Vec<[String; 3]>,
     /// Ids of registries and of brokers that other objects name as such.
-    pub named: Named,
+    pub named: References,
     /// Lists that may be cut off, with their length.
-    pub cut: Vec<(Place, usize)>,
+    pub cut: Vec<(FileLine, usize)>,
     /// Objects that were found twice with different values: the id, the key, the value that counts and the other one.
     pub contradictions: Vec<[String; 4]>,
     /// Where objects of no known kind are.
-    pub unknown: Vec<Place>,
+    pub unknown: Vec<FileLine>,
 }
 
 /// What other objects say about an id.
 #[derive(Default)]
-pub struct Named {
+pub struct References {
     /// It is a registry.
-    pub registries: BTreeMap<String, Place>,
+    pub registries: BTreeMap<String, FileLine>,
     /// It is a broker.
-    pub brokers: BTreeMap<String, Place>,
+    pub brokers: BTreeMap<String, FileLine>,
 }
 
 /// A registry or broker.
 pub struct FoundSpace {
     /// Where.
-    pub place: Place,
+    pub place: FileLine,
     /// Its values.
-    pub space: Space,
+    pub space: ImportedSpace,
     /// Whether a name of a list or file around it says that it is a broker, or a registry.
     pub is_broker: Option<bool>,
 }
@@ -63,19 +63,19 @@ pub struct FoundSpace {
 /// A device.
 pub struct FoundDevice {
     /// Where.
-    pub place: Place,
+    pub place: FileLine,
     /// Its registry; empty if only the name of the file can tell.
     pub registry: String,
     /// The name of the file, without its extension.
     pub stem: String,
     /// Its values.
-    pub device: Device,
+    pub device: ImportedDevice,
 }
 
 /// A certificate.
-pub struct FoundCertificate {
+pub struct YandexCertificate {
     /// Where.
-    pub place: Place,
+    pub place: FileLine,
     /// Whose it is; empty if only the name of the file can tell.
     pub owner: String,
     /// The name of the file, without its extension.
@@ -97,13 +97,13 @@ pub struct FoundAlias {
 }
 
 /// Reads the objects of one file.
-pub struct Reader<'a> {
+pub struct ObjectReader<'a> {
     /// Where to put them.
-    pub export: &'a mut Export,
+    pub export: &'a mut YandexExport,
     /// Where to put what is wrong.
-    pub mistakes: &'a mut Mistakes,
+    pub mistakes: &'a mut ImportMistakes,
     /// The file.
-    pub place: Place,
+    pub place: FileLine,
     /// Its name without extension.
     pub stem: String,
 }
@@ -118,7 +118,7 @@ struct Surroundings<'a> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum ObjectKind {
     Space,
     Device,
     Certificate,
@@ -131,7 +131,7 @@ enum Kind {
     Unclear,
 }
 
-impl Reader<'_> {
+impl ObjectReader<'_> {
     /// Takes every object in these values.
     pub fn read(&mut self, nodes: &[Node]) {
         for node in nodes {
@@ -157,7 +157,7 @@ impl Reader<'_> {
         match &node.content {
             Content::List(items) => {
                 let holds_objects =
-                    items.iter().any(|item| !matches!(self.kind(item, around), Kind::Wrapper));
+                    items.iter().any(|item| !matches!(self.kind(item, around), ObjectKind::Wrapper));
                 if holds_objects && PAGES.contains(&items.len()) {
                     self.export.cut.push((self.place.at(node.line()), items.len()));
                 }
@@ -174,27 +174,27 @@ impl Reader<'_> {
     fn visit_object(&mut self, node: &Node, around: Surroundings<'_>) {
         let line = node.line();
         match self.kind(node, around) {
-            Kind::Space => self.space(node, around),
-            Kind::Device => self.device(node, around),
-            Kind::Certificate => {
+            ObjectKind::Space => self.space(node, around),
+            ObjectKind::Device => self.device(node, around),
+            ObjectKind::Certificate => {
                 let owner = self.owner(node, around.owner);
                 self.certificate(line, &owner, node.text("certificate_data"), node.text("fingerprint"));
             }
-            Kind::Password => {
+            ObjectKind::Password => {
                 let owner = self.owner(node, around.owner);
                 *self.export.passwords.entry(owner).or_default() += 1;
             }
-            Kind::Alias => {
+            ObjectKind::Alias => {
                 let (alias, target) = (node.text("alias").to_owned(), node.text("topic_prefix").to_owned());
                 let device = self.owner(node, around.owner);
                 self.export.aliases.push(FoundAlias { device, alias, target });
             }
-            Kind::Stream => {
+            ObjectKind::Stream => {
                 let registry = self.owner(node, around.owner);
                 let stream = format!("{}/{}", node.text("database"), node.text("stream"));
                 self.export.streams.push([registry, node.text("name").to_owned(), stream]);
             }
-            Kind::Wrapper => {
+            ObjectKind::Wrapper => {
                 let is_leaf = !node.fields().iter().any(|(_, value)| has_objects(value));
                 if is_leaf && !node.fields().is_empty() {
                     self.export.unknown.push(self.place.at(line));
@@ -207,42 +207,42 @@ impl Reader<'_> {
                     self.visit(value, Surroundings { key: &key.text, owner: around.owner });
                 }
             }
-            Kind::Unclear => self.mistakes.add(
+            ObjectKind::Unclear => self.mistakes.add(
                 &self.place.at(line),
                 "may be a device or a password of the registry: put it into a file with `devices` or `passwords` in its name",
             ),
         }
     }
 
-    fn kind(&self, node: &Node, around: Surroundings<'_>) -> Kind {
+    fn kind(&self, node: &Node, around: Surroundings<'_>) -> ObjectKind {
         const DESCRIBED: [&str; 6] =
             ["name", "description", "labels", "status", "topic_aliases", "monitoring_data"];
         // An operation has an id and a description, too.
         let has_id = !node.text("id").is_empty() && !node.has_any(&["done", "modified_at", "cloud_id"]);
         if node.has_any(&["certificate_data", "fingerprint"]) {
-            return Kind::Certificate;
+            return ObjectKind::Certificate;
         }
         if node.has_any(&["alias"]) && node.has_any(&["topic_prefix"]) {
-            return Kind::Alias;
+            return ObjectKind::Alias;
         }
         if has_id && node.has_any(&["mqtt_topic_filter", "stream", "database"]) {
-            return Kind::Stream;
+            return ObjectKind::Stream;
         }
         if !has_id {
-            return Kind::Wrapper;
+            return ObjectKind::Wrapper;
         }
         if node.has_any(&["device_id", "broker_id"]) || self.surroundings_say(around, "password") {
-            return Kind::Password;
+            return ObjectKind::Password;
         }
         if node.has_any(&["registry_id"]) {
             return match node.has_any(&DESCRIBED) || self.surroundings_say(around, "device") {
-                true => Kind::Device,
-                false => Kind::Unclear,
+                true => ObjectKind::Device,
+                false => ObjectKind::Unclear,
             };
         }
         match self.surroundings_say(around, "device") && !node.has_any(&["folder_id", "log_options"]) {
-            true => Kind::Device,
-            false => Kind::Space,
+            true => ObjectKind::Device,
+            false => ObjectKind::Space,
         }
     }
 
@@ -255,7 +255,7 @@ impl Reader<'_> {
     /// Whose a credential, alias or export is. The key also tells what kind of thing that is.
     fn owner(&mut self, node: &Node, around: &str) -> String {
         let place = self.place.at(node.line());
-        let Named { registries, brokers } = &mut self.export.named;
+        let References { registries, brokers } = &mut self.export.named;
         for (key, named) in
             [("device_id", None), ("registry_id", Some(registries)), ("broker_id", Some(brokers))]
         {
@@ -275,7 +275,7 @@ impl Reader<'_> {
         if pem.contains(MASK) {
             return;
         }
-        self.export.certificates.push(FoundCertificate {
+        self.export.certificates.push(YandexCertificate {
             place: self.place.at(line),
             owner: owner.to_owned(),
             stem: self.stem.clone(),
@@ -296,7 +296,7 @@ impl Reader<'_> {
         if node.has_any(&["log_group_id"]) || node.text("status") == "DISABLED" {
             self.export.named.registries.entry(id.clone()).or_insert_with(|| place.clone());
         }
-        let space = Space {
+        let space = ImportedSpace {
             id: id.clone(),
             name: self.name(node),
             folder: node.text("folder_id").to_owned(),
@@ -308,7 +308,7 @@ impl Reader<'_> {
             log_level: log.map_or("", |log| log.text("min_level")).to_lowercase(),
             log_group: log.unwrap_or(node).text("log_group_id").to_owned(),
             log_folder: log.map_or("", |log| log.text("folder_id")).to_owned(),
-            ..Space::default()
+            ..ImportedSpace::default()
         };
         let is_broker = self.is_broker(around);
         match self.export.spaces.get_mut(&id) {
@@ -351,14 +351,14 @@ impl Reader<'_> {
         if !registry.is_empty() {
             self.export.named.registries.entry(registry.to_owned()).or_insert_with(|| place.clone());
         }
-        let device = Device {
+        let device = ImportedDevice {
             id: id.clone(),
             name: self.name(node),
             description: node.text("description").to_owned(),
             labels: owned(node.texts("labels")),
             topic_aliases: owned(node.texts("topic_aliases")),
             created_at: node.text("created_at").to_owned(),
-            ..Device::default()
+            ..ImportedDevice::default()
         };
         match self.export.devices.get_mut(&id) {
             Some(found) => {

@@ -5,7 +5,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::cli::arguments::import::Destination;
-use crate::cli::import::fleet::Certificate;
+use crate::cli::import::fleet::ImportedCertificate;
 use crate::domain::credential::Fingerprint;
 use crate::verify::certificate::parse_pem;
 
@@ -43,7 +43,7 @@ fn arguments(path: &Path, registry: &[&str], broker: &[&str]) -> YandexArguments
     YandexArguments { path: path.to_owned(), registry: owned(registry), broker: owned(broker), destination }
 }
 
-fn read(path: &Path) -> Result<(Fleet, String), String> {
+fn read(path: &Path) -> Result<(ImportedFleet, String), String> {
     let read = import(&arguments(path, &[], &[]));
     read.map(|(fleet, report)| (fleet, report.to_markdown())).map_err(|error| error.to_string())
 }
@@ -99,7 +99,7 @@ fn the_folder_of_the_guide_opens_unchanged() {
     assert_eq!((first.id.as_str(), first.name.as_str()), (FIRST, "first"));
     assert_eq!(first.created_at, "2019-09-16T10:41:06.489Z");
     assert_eq!(first.topic_aliases["myEvents"], format!("$devices/{FIRST}/events"));
-    assert_eq!(first.certificates, [Certificate::Pem { fingerprint: fingerprint(&pem), pem }]);
+    assert_eq!(first.certificates, [ImportedCertificate::Pem { fingerprint: fingerprint(&pem), pem }]);
     assert_eq!(second.topic_aliases["commands"], format!("$devices/{SECOND}/commands"));
     assert!(!second.has_credential());
     assert!(report.contains("## Missing or changed\n\nNothing."), "{report}");

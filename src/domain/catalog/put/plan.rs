@@ -32,7 +32,7 @@ enum Entity {
 
 /// Everything that a [`Put`] does, checked.
 #[derive(Debug)]
-pub struct Plan {
+pub struct PutPlan {
     entity: Entity,
     credentials: CredentialsPlan,
     /// Of a registry, if they differ.
@@ -40,7 +40,7 @@ pub struct Plan {
     result: PutResult,
 }
 
-impl Plan {
+impl PutPlan {
     /// Whether the entity is as it should be.
     pub fn is_nothing(&self) -> bool {
         self.result.change == PutChange::Unchanged
@@ -71,7 +71,7 @@ impl Catalog {
     ///
     /// # Errors
     /// [`Rejection`], as when it is applied.
-    pub fn plan_put(&self, put: &Put) -> Result<Plan, Rejection> {
+    pub fn plan_put(&self, put: &Put) -> Result<PutPlan, Rejection> {
         let mut found = Vec::new();
         let attributes = &put.attributes;
         let entity = match &put.entity {
@@ -99,7 +99,7 @@ impl Catalog {
             (false, false) => PutChange::Updated,
         };
         let result = PutResult { id: owner.id().into(), change, differences: found };
-        Ok(Plan { entity, credentials, rules, result })
+        Ok(PutPlan { entity, credentials, rules, result })
     }
 
     /// Makes an entity what it should be.
@@ -108,7 +108,7 @@ impl Catalog {
         put: Put,
         events: &mut Vec<Event>,
     ) -> Result<PutResult, Rejection> {
-        let Plan { entity, credentials, rules, result } = self.plan_put(&put)?;
+        let PutPlan { entity, credentials, rules, result } = self.plan_put(&put)?;
         if result.change == PutChange::Unchanged {
             return Ok(result);
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Fixture, device};
 use crate::domain::catalog::{
-    Change, Command, CreateDevice, Event, Limit, Outcome, Rejection, Resource, StoredFilter,
+    Change, Command, CreateDevice, Event, Limit, Outcome, Rejection, Resource, StoredQuery,
 };
 use crate::domain::id::{BrokerId, DeviceId, RegistryId};
 use crate::domain::principal::SpaceId;
@@ -129,7 +129,7 @@ fn stored_messages_are_listed_in_pages_by_topic_and_by_whom_they_count_for() {
         fixture.set_permanent(topic, "0123456789").expect("allowed");
     }
     let page = |topics: &str, holder: &str, after: &str, size, bytes_max| {
-        let filter = StoredFilter { space: space(), topics: topics.into(), holder: holder.into() };
+        let filter = StoredQuery { space: space(), topics: topics.into(), holder: holder.into() };
         let page = fixture.catalog.stored_page(&filter, after, size, bytes_max);
         (page.messages.iter().map(|message| message.topic.to_string()).collect::<Vec<_>>(), page.more)
     };
