@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::domain::catalog::{
     Broker, Catalog, Device, Operation, OperationMetadata, OperationResponse, Owner, Record, Registry,
-    RegistryStatus,
+    RegistryStatus, SpaceAttributes,
 };
 use crate::domain::credential::{CredentialReference, Password};
 use crate::domain::id::{BrokerId, DeviceId, FolderId, OperationId, PasswordId, RegistryId, TokenId};
@@ -25,15 +25,11 @@ pub fn session_id(number: u8) -> SessionId {
 pub fn fleet() -> Catalog {
     let records = [("own", 1), ("other", 2)].into_iter().flat_map(|(folder, number)| {
         let (folder_id, registry_id) = (FolderId::new(folder), RegistryId::new(format!("r{number}")));
+        let attributes = SpaceAttributes::new(folder_id, Timestamp::default());
         let registry = Registry {
             id: registry_id.clone(),
-            folder_id: folder_id.clone(),
-            created_at: Timestamp::default(),
-            name: "".into(),
-            description: "".into(),
-            labels: Default::default(),
+            attributes: attributes.clone(),
             status: RegistryStatus::Active,
-            log_options: Default::default(),
         };
         let device = Device {
             id: DeviceId::new(format!("d{number}")),
@@ -44,16 +40,7 @@ pub fn fleet() -> Catalog {
             labels: Default::default(),
             topic_aliases: Default::default(),
         };
-        let broker = Broker {
-            id: BrokerId::new(format!("b{number}")),
-            folder_id,
-            created_at: Timestamp::default(),
-            name: "".into(),
-            description: "".into(),
-            labels: Default::default(),
-            log_options: Default::default(),
-            retained: true,
-        };
+        let broker = Broker { id: BrokerId::new(format!("b{number}")), attributes, retained: true };
         let operation = Operation {
             id: OperationId::new(format!("o{number}")),
             created_at: Timestamp::default(),

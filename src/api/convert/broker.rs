@@ -10,12 +10,12 @@ use crate::domain::catalog::Broker;
 pub fn broker(broker: &Broker) -> pb::Broker {
     pb::Broker {
         id: broker.id.to_string(),
-        folder_id: broker.folder_id.to_string(),
-        created_at: Some(timestamp(broker.created_at)),
-        name: broker.name.to_string(),
-        description: broker.description.to_string(),
-        labels: labels_to_pb(&broker.labels),
+        folder_id: broker.attributes.folder_id.to_string(),
+        created_at: Some(timestamp(broker.attributes.created_at)),
+        name: broker.attributes.name.to_string(),
+        description: broker.attributes.description.to_string(),
+        labels: labels_to_pb(&broker.attributes.labels),
         status: pb::broker::Status::Active.into(),
-        log_options: Some(log_options_to_broker(&broker.log_options)),
+        log_options: Some(log_options_to_broker(&broker.attributes.log_options)),
     }
 }

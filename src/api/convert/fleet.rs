@@ -247,15 +247,15 @@ pub fn registry_to_pb(registry: &Registry, rules: &[Rule], credentials: Credenti
     let (certificates, passwords) = credentials;
     let registry = pb::Registry {
         id: registry.id.to_string(),
-        folder_id: registry.folder_id.to_string(),
-        name: registry.name.to_string(),
-        description: description(&registry.description),
-        labels: pairs(&registry.labels),
+        folder_id: registry.attributes.folder_id.to_string(),
+        name: registry.attributes.name.to_string(),
+        description: description(&registry.attributes.description),
+        labels: pairs(&registry.attributes.labels),
         certificates,
         passwords,
-        created_at: Some(timestamp(registry.created_at)),
+        created_at: Some(timestamp(registry.attributes.created_at)),
         disabled: (registry.status == RegistryStatus::Disabled).then_some(true),
-        log: log_to_pb(&registry.log_options, &registry.folder_id),
+        log: log_to_pb(&registry.attributes.log_options, &registry.attributes.folder_id),
         rules: (!rules.is_empty()).then(|| pb::RuleList { rules: rules.iter().map(rule).collect() }),
     };
     pb::FleetObject { object: Some(Object::Registry(registry)) }
@@ -284,14 +284,14 @@ pub fn broker_to_pb(broker: &Broker, credentials: Credentials) -> pb::FleetObjec
     let (certificates, passwords) = credentials;
     let broker = pb::Broker {
         id: broker.id.to_string(),
-        folder_id: broker.folder_id.to_string(),
-        name: broker.name.to_string(),
-        description: description(&broker.description),
-        labels: pairs(&broker.labels),
+        folder_id: broker.attributes.folder_id.to_string(),
+        name: broker.attributes.name.to_string(),
+        description: description(&broker.attributes.description),
+        labels: pairs(&broker.attributes.labels),
         certificates,
         passwords,
-        created_at: Some(timestamp(broker.created_at)),
-        log: log_to_pb(&broker.log_options, &broker.folder_id),
+        created_at: Some(timestamp(broker.attributes.created_at)),
+        log: log_to_pb(&broker.attributes.log_options, &broker.attributes.folder_id),
         retained: Some(broker.retained),
     };
     pb::FleetObject { object: Some(Object::Broker(broker)) }

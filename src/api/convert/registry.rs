@@ -14,14 +14,14 @@ pub fn registry(registry: &Registry) -> pb::Registry {
     };
     pb::Registry {
         id: registry.id.to_string(),
-        folder_id: registry.folder_id.to_string(),
-        created_at: Some(timestamp(registry.created_at)),
-        name: registry.name.to_string(),
-        description: registry.description.to_string(),
-        labels: labels_to_pb(&registry.labels),
+        folder_id: registry.attributes.folder_id.to_string(),
+        created_at: Some(timestamp(registry.attributes.created_at)),
+        name: registry.attributes.name.to_string(),
+        description: registry.attributes.description.to_string(),
+        labels: labels_to_pb(&registry.attributes.labels),
         status: status.into(),
         log_group_id: String::new(),
-        log_options: Some(log_options_to_registry(&registry.log_options)),
+        log_options: Some(log_options_to_registry(&registry.attributes.log_options)),
     }
 }
 

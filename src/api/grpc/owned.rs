@@ -154,8 +154,8 @@ impl Backend {
 /// The name of an entity; `None` if it does not exist.
 fn name_of<'a>(catalog: &'a Catalog, owner: &Owner) -> Option<&'a str> {
     Some(match owner {
-        Owner::Registry(id) => catalog.registry(id.as_str())?.name.as_str(),
+        Owner::Registry(id) => catalog.registry(id.as_str())?.attributes.name.as_str(),
         Owner::Device(id) => catalog.device(id.as_str())?.name.as_str(),
-        Owner::Broker(id) => catalog.broker(id.as_str())?.name.as_str(),
+        Owner::Broker(id) => catalog.broker(id.as_str())?.attributes.name.as_str(),
     })
 }

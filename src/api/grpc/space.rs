@@ -56,10 +56,12 @@ fn parse_page_token(text: &str) -> Result<Option<SpaceId>, Status> {
 fn space(catalog: &Catalog, id: &SpaceId, sessions: u64, subscriptions: u64) -> pb::Space {
     let (name, devices) = match id {
         SpaceId::Registry(id) => (
-            catalog.registry(id.as_str()).map(|registry| registry.name.to_string()),
+            catalog.registry(id.as_str()).map(|registry| registry.attributes.name.to_string()),
             catalog.device_count(id),
         ),
-        SpaceId::Broker(id) => (catalog.broker(id.as_str()).map(|broker| broker.name.to_string()), 0),
+        SpaceId::Broker(id) => {
+            (catalog.broker(id.as_str()).map(|broker| broker.attributes.name.to_string()), 0)
+        }
     };
     pb::Space {
         id: id.as_str().to_owned(),

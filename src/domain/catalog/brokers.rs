@@ -5,7 +5,7 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use super::command::{CreateBroker, UpdateBroker};
-use super::entity::{Broker, Owner, Resource};
+use super::entity::{Broker, Owner, Resource, SpaceAttributes};
 use super::event::Event;
 use super::operation::{OperationMetadata, OperationResponse};
 use super::registries::{Changed, check_count};
@@ -32,12 +32,14 @@ impl Catalog {
         let log_options = input.log_options.unwrap_or_else(|| LogOptions::default_for(&input.folder_id));
         let broker = Arc::new(Broker {
             id: id.clone(),
-            folder_id: input.folder_id,
-            created_at: at,
-            name: input.name,
-            description: input.description,
-            labels: input.labels,
-            log_options,
+            attributes: SpaceAttributes {
+                folder_id: input.folder_id,
+                created_at: at,
+                name: input.name,
+                description: input.description,
+                labels: input.labels,
+                log_options,
+            },
             retained: input.retained,
         });
         self.insert_broker(&broker);
@@ -49,42 +51,36 @@ impl Catalog {
     /// Puts a broker that is not there into the table and its indices.
     pub(super) fn insert_broker(&mut self, broker: &Arc<Broker>) {
         let id = broker.id.as_str();
-        self.index.add_name(NameScope::FolderBrokers(broker.folder_id.clone()), &broker.name, id);
-        let entry = (broker.folder_id.clone(), broker.created_at, SmolStr::new(id));
+        self.index.add_name(
+            NameScope::FolderBrokers(broker.attributes.folder_id.clone()),
+            &broker.attributes.name,
+            id,
+        );
+        let entry = (broker.attributes.folder_id.clone(), broker.attributes.created_at, SmolStr::new(id));
         self.index.brokers_by_folder.insert(entry);
         self.brokers.insert(broker.id.clone(), Arc::clone(broker));
     }
 
     /// Undoes [`Self::insert_broker`].
     pub(super) fn take_out_broker(&mut self, broker: &Broker) {
-        self.index.remove_name(NameScope::FolderBrokers(broker.folder_id.clone()), &broker.name);
-        let entry = (broker.folder_id.clone(), broker.created_at, SmolStr::new(broker.id.as_str()));
+        self.index.remove_name(
+            NameScope::FolderBrokers(broker.attributes.folder_id.clone()),
+            &broker.attributes.name,
+        );
+        let entry = (
+            broker.attributes.folder_id.clone(),
+            broker.attributes.created_at,
+            SmolStr::new(broker.id.as_str()),
+        );
         self.index.brokers_by_folder.remove(&entry);
         self.brokers.remove(&broker.id);
     }
 
     pub(super) fn update_broker(&mut self, input: UpdateBroker, events: &mut Vec<Event>) -> Changed {
         let mut broker = Broker::clone(self.existing_broker(&input.id)?);
-        let patch = input.attributes;
-        let labels = patch.new_labels(&broker.labels)?;
-        let log_options =
-            patch.new_log_options(input.log_options.as_ref(), &broker.log_options, &broker.folder_id);
-        let scope = NameScope::FolderBrokers(broker.folder_id.clone());
-        if let Some(name) = patch.name {
-            self.check_name_is_free(scope.clone(), &name, input.id.as_str())?;
-            self.index.remove_name(scope.clone(), &broker.name);
-            self.index.add_name(scope, &name, input.id.as_str());
-            broker.name = name;
-        }
-        if let Some(description) = patch.description {
-            broker.description = description;
-        }
-        if let Some(labels) = labels {
-            broker.labels = labels;
-        }
-        if let Some(log_options) = log_options {
-            broker.log_options = log_options;
-        }
+        let scope = NameScope::FolderBrokers(broker.attributes.folder_id.clone());
+        let (id, log_options) = (input.id.as_str(), input.log_options.as_ref());
+        self.patch_attributes(id, scope, &mut broker.attributes, input.attributes, log_options)?;
         broker.retained = input.retained.unwrap_or(broker.retained);
         let broker = Arc::new(broker);
         if let Some(before) = self.brokers.insert(input.id.clone(), Arc::clone(&broker)) {

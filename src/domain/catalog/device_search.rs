@@ -192,7 +192,8 @@ impl DeviceDirectory {
         let mut readable = vec![false; self.registries.len()];
         for (id, number) in &self.registries {
             let registry = catalog.registry(id.as_str());
-            readable[*number] = registry.is_some_and(|it| token.allows_in(&it.folder_id, ApiAction::Read));
+            readable[*number] =
+                registry.is_some_and(|it| token.allows_in(&it.attributes.folder_id, ApiAction::Read));
         }
         Some(readable)
     }

@@ -98,25 +98,32 @@ pub enum RegistryStatus {
     Disabled,
 }
 
-/// A registry.
+/// What registries and brokers have in common.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Registry {
-    /// Identifier and MQTT login.
-    pub id: RegistryId,
+pub struct SpaceAttributes {
     /// The folder that owns it; never changes.
     pub folder_id: FolderId,
     /// When it was created.
     pub created_at: Timestamp,
-    /// Unique in the folder unless empty.
+    /// Unique among those of its kind in the folder unless empty.
     pub name: SmolStr,
     /// Free text.
     pub description: SmolStr,
     /// User labels.
     pub labels: Labels,
-    /// Whether its clients may connect.
-    pub status: RegistryStatus,
     /// Where its log goes.
     pub log_options: LogOptions,
+}
+
+/// A registry.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Registry {
+    /// Identifier and MQTT login.
+    pub id: RegistryId,
+    /// Its folder, name and the like.
+    pub attributes: SpaceAttributes,
+    /// Whether its clients may connect.
+    pub status: RegistryStatus,
 }
 
 /// A device of a registry.
@@ -160,18 +167,8 @@ pub struct RegistryRules {
 pub struct Broker {
     /// Identifier and MQTT login.
     pub id: BrokerId,
-    /// The folder that owns it; never changes.
-    pub folder_id: FolderId,
-    /// When it was created.
-    pub created_at: Timestamp,
-    /// Unique among the brokers of the folder unless empty.
-    pub name: SmolStr,
-    /// Free text.
-    pub description: SmolStr,
-    /// User labels.
-    pub labels: Labels,
-    /// Where its log goes.
-    pub log_options: LogOptions,
+    /// Its folder, name and the like.
+    pub attributes: SpaceAttributes,
     /// Whether RETAIN counts in what its clients publish. Brokers from before that was possible go on ignoring it until
     /// they are told otherwise: many clients set the flag on everything, and would fill the store unasked.
     pub retained: bool,

@@ -62,18 +62,20 @@ impl Catalog {
         let patch = match &mut change {
             Change::UpdateRegistry(UpdateRegistry { id, attributes, log_options }) => {
                 let present = self.existing_registry(id)?;
-                attributes.labels = attributes.new_labels(&present.labels)?;
-                let folder = &present.folder_id;
-                *log_options =
-                    attributes.new_log_options(log_options.as_ref(), &present.log_options, folder).map(Some);
+                attributes.labels = attributes.new_labels(&present.attributes.labels)?;
+                let folder = &present.attributes.folder_id;
+                *log_options = attributes
+                    .new_log_options(log_options.as_ref(), &present.attributes.log_options, folder)
+                    .map(Some);
                 attributes
             }
             Change::UpdateBroker(UpdateBroker { id, attributes, log_options, .. }) => {
                 let present = self.existing_broker(id)?;
-                attributes.labels = attributes.new_labels(&present.labels)?;
-                let folder = &present.folder_id;
-                *log_options =
-                    attributes.new_log_options(log_options.as_ref(), &present.log_options, folder).map(Some);
+                attributes.labels = attributes.new_labels(&present.attributes.labels)?;
+                let folder = &present.attributes.folder_id;
+                *log_options = attributes
+                    .new_log_options(log_options.as_ref(), &present.attributes.log_options, folder)
+                    .map(Some);
                 attributes
             }
             Change::UpdateDevice(input) => {

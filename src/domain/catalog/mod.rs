@@ -16,6 +16,7 @@ pub mod rejection;
 pub mod admission;
 mod aliases;
 mod apply;
+mod attributes;
 mod brokers;
 mod credentials;
 mod device_search;
@@ -48,8 +49,8 @@ pub use command::{
 };
 pub use device_search::{DeviceDirectory, DevicePosition, DeviceSearch, FoundDevices};
 pub use entity::{
-    Broker, Device, Export, Owner, Registry, RegistryRules, RegistryStatus, Resource, StoredMessage,
-    TopicAliases,
+    Broker, Device, Export, Owner, Registry, RegistryRules, RegistryStatus, Resource, SpaceAttributes,
+    StoredMessage, TopicAliases,
 };
 pub use event::{Event, Outcome};
 pub use messages::Selection;

@@ -70,9 +70,9 @@ impl Catalog {
     /// What an entity is called; empty if it has no name, or does not exist any more.
     pub fn name_of(&self, principal: &Principal) -> &str {
         let name = match principal {
-            Principal::Registry(id) => self.registry(id.as_str()).map(|registry| &registry.name),
+            Principal::Registry(id) => self.registry(id.as_str()).map(|registry| &registry.attributes.name),
             Principal::Device { device, .. } => self.device(device.as_str()).map(|device| &device.name),
-            Principal::Broker(id) => self.broker(id.as_str()).map(|broker| &broker.name),
+            Principal::Broker(id) => self.broker(id.as_str()).map(|broker| &broker.attributes.name),
         };
         name.map_or("", |name| name.as_str())
     }
@@ -80,16 +80,20 @@ impl Catalog {
     /// The folder that a registry or broker is in, or the registry of a device; `None` if that does not exist any more.
     pub fn folder_of(&self, principal: &Principal) -> Option<&FolderId> {
         match principal.space() {
-            SpaceId::Registry(id) => self.registry(id.as_str()).map(|registry| &registry.folder_id),
-            SpaceId::Broker(id) => self.broker(id.as_str()).map(|broker| &broker.folder_id),
+            SpaceId::Registry(id) => {
+                self.registry(id.as_str()).map(|registry| &registry.attributes.folder_id)
+            }
+            SpaceId::Broker(id) => self.broker(id.as_str()).map(|broker| &broker.attributes.folder_id),
         }
     }
 
     /// The log options of a registry or broker, or of the registry of a device; `None` if nobody has this id.
     pub fn log_options_of(&self, id: &str) -> Option<&LogOptions> {
         match self.principal(id)?.space() {
-            SpaceId::Registry(id) => self.registry(id.as_str()).map(|registry| &registry.log_options),
-            SpaceId::Broker(id) => self.broker(id.as_str()).map(|broker| &broker.log_options),
+            SpaceId::Registry(id) => {
+                self.registry(id.as_str()).map(|registry| &registry.attributes.log_options)
+            }
+            SpaceId::Broker(id) => self.broker(id.as_str()).map(|broker| &broker.attributes.log_options),
         }
     }
 

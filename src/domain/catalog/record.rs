@@ -159,15 +159,15 @@ impl Catalog {
             Record::Limits(limits) => self.limits = limits,
             Record::Registry(registry) => {
                 self.check_id_is_free(registry.id.as_str())?;
-                let scope = NameScope::FolderRegistries(registry.folder_id.clone());
-                self.check_name_is_free(scope, &registry.name, registry.id.as_str())?;
+                let scope = NameScope::FolderRegistries(registry.attributes.folder_id.clone());
+                self.check_name_is_free(scope, &registry.attributes.name, registry.id.as_str())?;
                 self.insert_registry(&registry);
             }
             Record::Device(device) => self.insert_checked_device(&device)?,
             Record::Broker(broker) => {
                 self.check_id_is_free(broker.id.as_str())?;
-                let scope = NameScope::FolderBrokers(broker.folder_id.clone());
-                self.check_name_is_free(scope, &broker.name, broker.id.as_str())?;
+                let scope = NameScope::FolderBrokers(broker.attributes.folder_id.clone());
+                self.check_name_is_free(scope, &broker.attributes.name, broker.id.as_str())?;
                 self.insert_broker(&broker);
             }
             Record::Certificate { owner, certificate } => {
@@ -230,7 +230,7 @@ impl Catalog {
     }
 
     fn insert_checked_export(&mut self, export: &Arc<Export>) -> Result<(), Rejection> {
-        let folder = self.existing_registry(&export.registry_id)?.folder_id.clone();
+        let folder = self.existing_registry(&export.registry_id)?.attributes.folder_id.clone();
         self.check_name_is_free(NameScope::FolderExports(folder), &export.name, export.id.as_str())?;
         let is_new = !self.index.export_of_registry.contains_key(&export.registry_id)
             && !self.exports.contains_key(&export.id);

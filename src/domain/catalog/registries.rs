@@ -5,7 +5,7 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use super::command::{CreateRegistry, NewExport, UpdateRegistry};
-use super::entity::{Export, Owner, Registry, RegistryStatus, Resource};
+use super::entity::{Export, Owner, Registry, RegistryStatus, Resource, SpaceAttributes};
 use super::event::Event;
 use super::operation::{OperationMetadata, OperationResponse};
 use super::rejection::{Limit, Rejection};
@@ -38,13 +38,15 @@ impl Catalog {
         let log_options = input.log_options.unwrap_or_else(|| LogOptions::default_for(&input.folder_id));
         let registry = Arc::new(Registry {
             id: id.clone(),
-            folder_id: input.folder_id,
-            created_at: at,
-            name: input.name,
-            description: input.description,
-            labels: input.labels,
+            attributes: SpaceAttributes {
+                folder_id: input.folder_id,
+                created_at: at,
+                name: input.name,
+                description: input.description,
+                labels: input.labels,
+                log_options,
+            },
             status: RegistryStatus::Active,
-            log_options,
         });
         self.insert_registry(&registry);
         self.insert_new_credentials(&Owner::Registry(id.clone()), at, input.credentials);
@@ -55,43 +57,33 @@ impl Catalog {
     /// Puts a registry that is not there into the table and its indices.
     pub(super) fn insert_registry(&mut self, registry: &Arc<Registry>) {
         let id = registry.id.as_str();
-        let scope = NameScope::FolderRegistries(registry.folder_id.clone());
-        self.index.add_name(scope, &registry.name, id);
-        let entry = (registry.folder_id.clone(), registry.created_at, SmolStr::new(id));
+        let scope = NameScope::FolderRegistries(registry.attributes.folder_id.clone());
+        self.index.add_name(scope, &registry.attributes.name, id);
+        let entry = (registry.attributes.folder_id.clone(), registry.attributes.created_at, SmolStr::new(id));
         self.index.registries_by_folder.insert(entry);
         self.registries.insert(registry.id.clone(), Arc::clone(registry));
     }
 
     /// Undoes [`Self::insert_registry`].
     pub(super) fn take_out_registry(&mut self, registry: &Registry) {
-        self.index.remove_name(NameScope::FolderRegistries(registry.folder_id.clone()), &registry.name);
-        let entry = (registry.folder_id.clone(), registry.created_at, SmolStr::new(registry.id.as_str()));
+        self.index.remove_name(
+            NameScope::FolderRegistries(registry.attributes.folder_id.clone()),
+            &registry.attributes.name,
+        );
+        let entry = (
+            registry.attributes.folder_id.clone(),
+            registry.attributes.created_at,
+            SmolStr::new(registry.id.as_str()),
+        );
         self.index.registries_by_folder.remove(&entry);
         self.registries.remove(&registry.id);
     }
 
     pub(super) fn update_registry(&mut self, input: UpdateRegistry) -> Changed {
         let mut registry = Registry::clone(self.existing_registry(&input.id)?);
-        let patch = input.attributes;
-        let labels = patch.new_labels(&registry.labels)?;
-        let log_options =
-            patch.new_log_options(input.log_options.as_ref(), &registry.log_options, &registry.folder_id);
-        let scope = NameScope::FolderRegistries(registry.folder_id.clone());
-        if let Some(name) = patch.name {
-            self.check_name_is_free(scope.clone(), &name, input.id.as_str())?;
-            self.index.remove_name(scope.clone(), &registry.name);
-            self.index.add_name(scope, &name, input.id.as_str());
-            registry.name = name;
-        }
-        if let Some(description) = patch.description {
-            registry.description = description;
-        }
-        if let Some(labels) = labels {
-            registry.labels = labels;
-        }
-        if let Some(log_options) = log_options {
-            registry.log_options = log_options;
-        }
+        let scope = NameScope::FolderRegistries(registry.attributes.folder_id.clone());
+        let (id, log_options) = (input.id.as_str(), input.log_options.as_ref());
+        self.patch_attributes(id, scope, &mut registry.attributes, input.attributes, log_options)?;
         let registry = Arc::new(registry);
         self.registries.insert(input.id.clone(), Arc::clone(&registry));
         Ok((OperationMetadata::UpdateRegistry { id: input.id }, OperationResponse::Registry(registry)))
@@ -148,7 +140,7 @@ impl Catalog {
     }
 
     pub(super) fn add_export(&mut self, at: Timestamp, input: NewExport) -> Changed {
-        let folder_id = self.existing_registry(&input.registry_id)?.folder_id.clone();
+        let folder_id = self.existing_registry(&input.registry_id)?.attributes.folder_id.clone();
         if self.index.export_of_registry.contains_key(&input.registry_id) {
             return Err(Rejection::ExportExists { registry: input.registry_id });
         }
@@ -176,7 +168,7 @@ impl Catalog {
     /// Puts an export that is not there into the table and its indices. Its registry exists.
     pub(super) fn insert_export(&mut self, export: &Arc<Export>) {
         if let Some(registry) = self.registries.get(&export.registry_id) {
-            let scope = NameScope::FolderExports(registry.folder_id.clone());
+            let scope = NameScope::FolderExports(registry.attributes.folder_id.clone());
             self.index.add_name(scope, &export.name, export.id.as_str());
         }
         self.index.export_of_registry.insert(export.registry_id.clone(), export.id.clone());
@@ -195,7 +187,8 @@ impl Catalog {
     fn remove_export(&mut self, id: &ExportId) {
         let Some(export) = self.exports.remove(id) else { return };
         if let Some(registry) = self.registries.get(&export.registry_id) {
-            self.index.remove_name(NameScope::FolderExports(registry.folder_id.clone()), &export.name);
+            self.index
+                .remove_name(NameScope::FolderExports(registry.attributes.folder_id.clone()), &export.name);
         }
         self.index.export_of_registry.remove(&export.registry_id);
     }

@@ -9,7 +9,7 @@ use smol_str::SmolStr;
 use super::{MQTT_5_FORMAT, WireError, required};
 use crate::domain::catalog::{
     Broker, Device, Export, IdempotencyKey, IdempotencyRecord, Owner, Registry, RegistryStatus,
-    StoredMessage, TopicAliases,
+    SpaceAttributes, StoredMessage, TopicAliases,
 };
 use crate::domain::credential::{Certificate, Fingerprint, Password};
 use crate::domain::id::{
@@ -110,13 +110,13 @@ pub(super) fn log_options_from_wire(options: pb::LogOptions) -> Result<LogOption
 pub(super) fn registry_to_wire(registry: &Registry) -> pb::Registry {
     pb::Registry {
         id: registry.id.to_string(),
-        folder_id: registry.folder_id.to_string(),
-        created_at: registry.created_at.nanoseconds,
-        name: registry.name.to_string(),
-        description: registry.description.to_string(),
-        labels: labels_to_wire(&registry.labels),
+        folder_id: registry.attributes.folder_id.to_string(),
+        created_at: registry.attributes.created_at.nanoseconds,
+        name: registry.attributes.name.to_string(),
+        description: registry.attributes.description.to_string(),
+        labels: labels_to_wire(&registry.attributes.labels),
         disabled: registry.status == RegistryStatus::Disabled,
-        log_options: Some(log_options_to_wire(&registry.log_options)),
+        log_options: Some(log_options_to_wire(&registry.attributes.log_options)),
     }
 }
 
@@ -124,13 +124,15 @@ pub(super) fn registry_from_wire(registry: pb::Registry) -> Result<Registry, Wir
     let status = if registry.disabled { RegistryStatus::Disabled } else { RegistryStatus::Active };
     Ok(Registry {
         id: RegistryId::new(registry.id),
-        folder_id: FolderId::new(registry.folder_id),
-        created_at: time(registry.created_at),
-        name: registry.name.into(),
-        description: registry.description.into(),
-        labels: labels_from_wire(registry.labels),
+        attributes: SpaceAttributes {
+            folder_id: FolderId::new(registry.folder_id),
+            created_at: time(registry.created_at),
+            name: registry.name.into(),
+            description: registry.description.into(),
+            labels: labels_from_wire(registry.labels),
+            log_options: log_options_from_wire(required(registry.log_options, "log_options")?)?,
+        },
         status,
-        log_options: log_options_from_wire(required(registry.log_options, "log_options")?)?,
     })
 }
 
@@ -161,12 +163,12 @@ pub(super) fn device_from_wire(device: pb::Device) -> Device {
 pub(super) fn broker_to_wire(broker: &Broker) -> pb::Broker {
     pb::Broker {
         id: broker.id.to_string(),
-        folder_id: broker.folder_id.to_string(),
-        created_at: broker.created_at.nanoseconds,
-        name: broker.name.to_string(),
-        description: broker.description.to_string(),
-        labels: labels_to_wire(&broker.labels),
-        log_options: Some(log_options_to_wire(&broker.log_options)),
+        folder_id: broker.attributes.folder_id.to_string(),
+        created_at: broker.attributes.created_at.nanoseconds,
+        name: broker.attributes.name.to_string(),
+        description: broker.attributes.description.to_string(),
+        labels: labels_to_wire(&broker.attributes.labels),
+        log_options: Some(log_options_to_wire(&broker.attributes.log_options)),
         retained: broker.retained,
     }
 }
@@ -174,12 +176,14 @@ pub(super) fn broker_to_wire(broker: &Broker) -> pb::Broker {
 pub(super) fn broker_from_wire(broker: pb::Broker) -> Result<Broker, WireError> {
     Ok(Broker {
         id: BrokerId::new(broker.id),
-        folder_id: FolderId::new(broker.folder_id),
-        created_at: time(broker.created_at),
-        name: broker.name.into(),
-        description: broker.description.into(),
-        labels: labels_from_wire(broker.labels),
-        log_options: log_options_from_wire(required(broker.log_options, "log_options")?)?,
+        attributes: SpaceAttributes {
+            folder_id: FolderId::new(broker.folder_id),
+            created_at: time(broker.created_at),
+            name: broker.name.into(),
+            description: broker.description.into(),
+            labels: labels_from_wire(broker.labels),
+            log_options: log_options_from_wire(required(broker.log_options, "log_options")?)?,
+        },
         retained: broker.retained,
     })
 }

@@ -365,7 +365,7 @@ impl Apply {
                 let name = self.shared.machine.read(|catalog| {
                     if !self.options.dry_run {
                         let registry = catalog.registry(device.registry_id.as_str());
-                        let folder = registry.map(|registry| &registry.folder_id);
+                        let folder = registry.map(|registry| &registry.attributes.folder_id);
                         self.shared.author.note_deletion(device.id.as_str(), folder);
                     }
                     name_of(catalog, &device)
@@ -404,7 +404,7 @@ fn put((attributes, credentials, entity): Parts, subject: &SmolStr) -> Put {
 
 fn name_of(catalog: &Catalog, device: &Device) -> String {
     let registry = catalog.registry(device.registry_id.as_str());
-    let registry = registry.map(|registry| registry.name.as_str()).filter(|name| !name.is_empty());
+    let registry = registry.map(|registry| registry.attributes.name.as_str()).filter(|name| !name.is_empty());
     let registry = registry.unwrap_or(device.registry_id.as_str());
     format!("{registry}/{}", if device.name.is_empty() { device.id.as_str() } else { &device.name })
 }

@@ -49,7 +49,7 @@ impl Author {
             }
             PutEntity::Device { registry: RegistryReference::Id(id), .. } => {
                 match catalog.registry(id.as_str()) {
-                    Some(registry) => (&registry.folder_id, Some(id.as_str())),
+                    Some(registry) => (&registry.attributes.folder_id, Some(id.as_str())),
                     // The catalog says so.
                     None => return Ok(()),
                 }

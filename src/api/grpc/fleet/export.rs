@@ -32,12 +32,22 @@ pub(super) fn objects(
     request: &pb::ExportRequest,
 ) -> impl Stream<Item = Result<pb::FleetObject, Status>> + use<> {
     let is_meant = |folder_id: &str| request.folder_id.is_empty() || request.folder_id == folder_id;
-    let mut registries: Vec<_> =
-        catalog.all_registries().filter(|entry| is_meant(entry.folder_id.as_str())).cloned().collect();
-    registries.sort_by(|one, other| (one.created_at, &one.id).cmp(&(other.created_at, &other.id)));
-    let mut brokers: Vec<_> =
-        catalog.all_brokers().filter(|entry| is_meant(entry.folder_id.as_str())).cloned().collect();
-    brokers.sort_by(|one, other| (one.created_at, &one.id).cmp(&(other.created_at, &other.id)));
+    let mut registries: Vec<_> = catalog
+        .all_registries()
+        .filter(|entry| is_meant(entry.attributes.folder_id.as_str()))
+        .cloned()
+        .collect();
+    registries.sort_by(|one, other| {
+        (one.attributes.created_at, &one.id).cmp(&(other.attributes.created_at, &other.id))
+    });
+    let mut brokers: Vec<_> = catalog
+        .all_brokers()
+        .filter(|entry| is_meant(entry.attributes.folder_id.as_str()))
+        .cloned()
+        .collect();
+    brokers.sort_by(|one, other| {
+        (one.attributes.created_at, &one.id).cmp(&(other.attributes.created_at, &other.id))
+    });
     let export = ExportCursor {
         without_passwords: request.without_passwords,
         registries: registries.into(),

@@ -102,7 +102,7 @@ impl Inquiry {
         let has_password = catalog.passwords_of(&owner).is_ok_and(|passwords| !passwords.is_empty());
         let has_certificate =
             catalog.certificates_of(&owner).is_ok_and(|certificates| !certificates.is_empty());
-        let name = registry.map(|registry| registry.name.as_str()).filter(|name| !name.is_empty());
+        let name = registry.map(|registry| registry.attributes.name.as_str()).filter(|name| !name.is_empty());
         DeviceFacts {
             registry: name.unwrap_or(device.registry_id.as_str()).to_owned(),
             is_disabled: registry.is_some_and(|registry| registry.status == RegistryStatus::Disabled),

@@ -216,7 +216,7 @@ fn summary(device: &Arc<Device>, catalog: &Catalog) -> pb::DeviceSummary {
         id: device.id.to_string(),
         name: device.name.to_string(),
         registry_id: device.registry_id.to_string(),
-        registry_name: registry.map(|registry| registry.name.to_string()).unwrap_or_default(),
+        registry_name: registry.map(|registry| registry.attributes.name.to_string()).unwrap_or_default(),
         labels: device.labels.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
         online: online_since.is_some(),
         since: since.map(convert::timestamp),

@@ -7,7 +7,7 @@ use smol_str::SmolStr;
 use super::credentials::CredentialsPlan;
 use super::{Difference, Put, PutAttributes, PutChange, PutEntity, PutResult, RegistryReference};
 use crate::domain::catalog::entity::{
-    Broker, Device, Owner, Registry, RegistryStatus, Resource, TopicAliases,
+    Broker, Device, Owner, Registry, RegistryStatus, Resource, SpaceAttributes, TopicAliases,
 };
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::operation::{OperationMetadata, OperationResponse};
@@ -146,7 +146,7 @@ impl Catalog {
         let id = attributes.id_of(before.map(|before| before.id.as_str()));
         match before {
             // The folder of a registry never changes.
-            Some(before) if before.folder_id != *folder_id => {
+            Some(before) if before.attributes.folder_id != *folder_id => {
                 return Err(Rejection::IdTaken { resource: Resource::Registry, id });
             }
             Some(_) => {}
@@ -157,22 +157,19 @@ impl Catalog {
         }
         let mut registry =
             before.map_or_else(|| new_registry(at, &id, folder_id), |before| Registry::clone(before));
-        let (name, description) = (&mut registry.name, &mut registry.description);
-        attributes.put(
-            name,
-            description,
-            &mut registry.labels,
-            &mut registry.created_at,
-            before.is_some(),
-            found,
-        );
-        self.check_name_is_free(NameScope::FolderRegistries(folder_id.clone()), &registry.name, &id)?;
+        let SpaceAttributes { name, description, labels, created_at, .. } = &mut registry.attributes;
+        attributes.put(name, description, labels, created_at, before.is_some(), found);
+        self.check_name_is_free(
+            NameScope::FolderRegistries(folder_id.clone()),
+            &registry.attributes.name,
+            &id,
+        )?;
         if let Some(disabled) = disabled {
             let status = if disabled { RegistryStatus::Disabled } else { RegistryStatus::Active };
             Difference::of_value(found, "status", status_word(registry.status), status_word(status));
             registry.status = status;
         }
-        put_log_options(&mut registry.log_options, log_options, found);
+        put_log_options(&mut registry.attributes.log_options, log_options, found);
         Ok(Entity::Registry(before.cloned(), Arc::new(registry)))
     }
 
@@ -237,7 +234,7 @@ impl Catalog {
         let id = attributes.id_of(before.map(|before| before.id.as_str()));
         match before {
             // The folder of a broker never changes.
-            Some(before) if before.folder_id != *folder_id => {
+            Some(before) if before.attributes.folder_id != *folder_id => {
                 return Err(Rejection::IdTaken { resource: Resource::Broker, id });
             }
             Some(_) => {}
@@ -248,17 +245,10 @@ impl Catalog {
         }
         let mut broker =
             before.map_or_else(|| new_broker(at, &id, folder_id), |before| Broker::clone(before));
-        let (name, description) = (&mut broker.name, &mut broker.description);
-        attributes.put(
-            name,
-            description,
-            &mut broker.labels,
-            &mut broker.created_at,
-            before.is_some(),
-            found,
-        );
-        self.check_name_is_free(NameScope::FolderBrokers(folder_id.clone()), &broker.name, &id)?;
-        put_log_options(&mut broker.log_options, log_options, found);
+        let SpaceAttributes { name, description, labels, created_at, .. } = &mut broker.attributes;
+        attributes.put(name, description, labels, created_at, before.is_some(), found);
+        self.check_name_is_free(NameScope::FolderBrokers(folder_id.clone()), &broker.attributes.name, &id)?;
+        put_log_options(&mut broker.attributes.log_options, log_options, found);
         if let Some(retained) = retained {
             Difference::of_value(found, "retained", broker.retained.to_string(), retained.to_string());
             broker.retained = retained;
@@ -444,13 +434,8 @@ fn texts(aliases: &TopicAliases) -> impl Iterator<Item = (&str, &str)> {
 fn new_registry(at: Timestamp, id: &str, folder_id: &FolderId) -> Registry {
     Registry {
         id: RegistryId::new(id),
-        folder_id: folder_id.clone(),
-        created_at: at,
-        name: SmolStr::default(),
-        description: SmolStr::default(),
-        labels: Labels::default(),
+        attributes: SpaceAttributes::new(folder_id.clone(), at),
         status: RegistryStatus::Active,
-        log_options: LogOptions::default_for(folder_id),
     }
 }
 
@@ -467,14 +452,5 @@ fn new_device(at: Timestamp, id: &str, registry_id: &RegistryId) -> Device {
 }
 
 fn new_broker(at: Timestamp, id: &str, folder_id: &FolderId) -> Broker {
-    Broker {
-        id: BrokerId::new(id),
-        folder_id: folder_id.clone(),
-        created_at: at,
-        name: SmolStr::default(),
-        description: SmolStr::default(),
-        labels: Labels::default(),
-        log_options: LogOptions::default_for(folder_id),
-        retained: true,
-    }
+    Broker { id: BrokerId::new(id), attributes: SpaceAttributes::new(folder_id.clone(), at), retained: true }
 }

@@ -92,7 +92,7 @@ fn what_was_gathered_is_good_until_a_device_changes() {
 #[test]
 fn a_token_finds_what_is_in_its_folders() {
     let catalog = fleet().catalog;
-    let folder = catalog.registry("r").expect("it was created").folder_id.clone();
+    let folder = catalog.registry("r").expect("it was created").attributes.folder_id.clone();
     let found = |role, grants: &[(&str, Role)]| {
         let grants = grants
             .iter()

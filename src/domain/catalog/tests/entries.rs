@@ -61,10 +61,10 @@ fn labels_and_log_options_change_one_by_one() {
     };
     fixture.done(registry(EntriesPatch { log_options: Some(level), ..EntriesPatch::default() }));
     let registry = fixture.catalog.registry("r").expect("in the fixture");
-    assert_eq!(registry.labels.iter().collect::<Vec<_>>(), [("line", "1")]);
+    assert_eq!(registry.attributes.labels.iter().collect::<Vec<_>>(), [("line", "1")]);
     let folder = Some(LogDestination::Folder("f".into()));
     assert_eq!(
-        registry.log_options,
+        registry.attributes.log_options,
         LogOptions { disabled: false, destination: folder, min_level: LogLevel::Warn }
     );
 }

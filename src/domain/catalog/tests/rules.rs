@@ -218,7 +218,7 @@ fn a_disabled_registry_refuses_its_clients_and_says_so_once() {
 fn log_options_default_to_the_own_folder_and_can_be_reset() {
     let mut fixture = Fixture::new();
     let default = LogOptions::default_for(&FolderId::new("f"));
-    assert_eq!(fixture.catalog.registry("r").expect("there").log_options, default);
+    assert_eq!(fixture.catalog.registry("r").expect("there").attributes.log_options, default);
     let off = LogOptions { disabled: true, ..LogOptions::default() };
     for (change, expected) in [(Some(Some(off.clone())), &off), (None, &off), (Some(None), &default)] {
         fixture.done(Change::UpdateRegistry(UpdateRegistry {
@@ -226,7 +226,7 @@ fn log_options_default_to_the_own_folder_and_can_be_reset() {
             attributes: AttributesPatch::default(),
             log_options: change,
         }));
-        assert_eq!(fixture.catalog.registry("r").expect("there").log_options, *expected);
+        assert_eq!(fixture.catalog.registry("r").expect("there").attributes.log_options, *expected);
     }
 }
 

@@ -1,0 +1,53 @@
+//! What registries and brokers have in common, and how it changes.
+
+use smol_str::SmolStr;
+
+use super::command::AttributesPatch;
+use super::entity::SpaceAttributes;
+use super::rejection::Rejection;
+use super::state::{Catalog, NameScope};
+use crate::domain::id::FolderId;
+use crate::domain::labels::Labels;
+use crate::domain::log_options::LogOptions;
+use crate::domain::timestamp::Timestamp;
+
+impl SpaceAttributes {
+    /// Without name, description and labels, and with the log options of the folder.
+    pub fn new(folder_id: FolderId, created_at: Timestamp) -> Self {
+        let log_options = LogOptions::default_for(&folder_id);
+        let (name, description) = (SmolStr::default(), SmolStr::default());
+        Self { folder_id, created_at, name, description, labels: Labels::default(), log_options }
+    }
+}
+
+impl Catalog {
+    /// Changes the attributes of the registry or broker `id`, and the index of names with them. After an error nothing has
+    /// changed.
+    pub(super) fn patch_attributes(
+        &mut self,
+        id: &str,
+        scope: NameScope,
+        attributes: &mut SpaceAttributes,
+        patch: AttributesPatch,
+        log_options: Option<&Option<LogOptions>>,
+    ) -> Result<(), Rejection> {
+        let labels = patch.new_labels(&attributes.labels)?;
+        let log_options = patch.new_log_options(log_options, &attributes.log_options, &attributes.folder_id);
+        if let Some(name) = patch.name {
+            self.check_name_is_free(scope.clone(), &name, id)?;
+            self.index.remove_name(scope.clone(), &attributes.name);
+            self.index.add_name(scope, &name, id);
+            attributes.name = name;
+        }
+        if let Some(description) = patch.description {
+            attributes.description = description;
+        }
+        if let Some(labels) = labels {
+            attributes.labels = labels;
+        }
+        if let Some(log_options) = log_options {
+            attributes.log_options = log_options;
+        }
+        Ok(())
+    }
+}
