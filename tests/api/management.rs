@@ -31,6 +31,9 @@ fn run_over(transport: &str, module: &str) {
         .environment("ROOKERY_TEST_TOKEN", &node.admin_token())
         .environment("ROOKERY_TEST_DESCRIPTORS", &descriptors.path().to_string_lossy())
         .environment("ROOKERY_TEST_TRANSPORT", transport)
+        .environment("ROOKERY_TEST_OPS", &node.address("ops").to_string())
+        .environment("ROOKERY_TEST_DATA", &node.data_directory().to_string_lossy())
+        .environment("ROOKERY_TEST_PROGRAM", env!("CARGO_BIN_EXE_rookery"))
         .run();
     assert!(report.success, "by {transport}:\n{}", report.output);
     assert!(!report.output.contains("Ran 0 tests"), "{}", report.output);
@@ -84,4 +87,20 @@ fn iam_tokens() {
 #[test]
 fn validation() {
     run("test_validation");
+}
+
+#[test]
+fn every_published_path_answers_as_its_twin() {
+    run_over("rest", "test_twins");
+}
+
+#[test]
+fn the_calls_of_the_terraform_provider() {
+    run_over("grpc", "test_terraform");
+}
+
+#[test]
+fn hostile_requests_over_rest() {
+    run_over("rest", "test_hostile");
+    assert!(!node().log().all().iter().any(|line| line.contains("t1.")), "a token is in the log");
 }

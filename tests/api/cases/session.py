@@ -2,7 +2,8 @@
 
 The environment says where the node is: ROOKERY_TEST_API (host:port), ROOKERY_TEST_CA (PEM file),
 ROOKERY_TEST_TOKEN (the administrator's token) and ROOKERY_TEST_DESCRIPTORS (file with our descriptor set). With
-ROOKERY_TEST_TRANSPORT=rest the stubs make their calls by REST.
+ROOKERY_TEST_TRANSPORT=rest the stubs make their calls by REST. Some cases need ROOKERY_TEST_OPS (host:port of the
+metrics), ROOKERY_TEST_DATA (the data directory) and ROOKERY_TEST_PROGRAM.
 """
 
 import itertools
@@ -42,9 +43,7 @@ class Api:
         with open(os.environ["ROOKERY_TEST_CA"], "rb") as file:
             credentials = grpc.ssl_channel_credentials(file.read())
         self.channel = grpc.intercept_channel(
-            grpc.secure_channel(
-                os.environ["ROOKERY_TEST_API"], credentials, [("grpc.ssl_target_name_override", "localhost")]
-            ),
+            grpc.secure_channel("localhost:" + os.environ["ROOKERY_TEST_API"].rpartition(":")[2], credentials),
             _Metadata(token),
         )
         if os.environ.get("ROOKERY_TEST_TRANSPORT") == "rest":

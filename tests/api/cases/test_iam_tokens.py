@@ -77,6 +77,11 @@ class IamTokens(ApiTest):
         stub = api.channel.unary_unary(path, request.SerializeToString, listed.FromString)
         self.refused(grpc.StatusCode.PERMISSION_DENIED, stub, request())
 
+    def test_the_audience_of_the_sdk_for_go_is_taken(self):
+        """It is a list, and names the original whatever the endpoint is."""
+        signed = self.signed(audience=["https://iam.api.cloud.yandex.net/iam/v1/tokens"])
+        self.list_with(self.create(jwt=signed).iam_token)
+
     def test_what_the_key_has_not_signed_for_now_and_here_gives_nothing(self):
         other = rsa.generate_private_key(public_exponent=65537, key_size=2048)
         self.add_key(id=f"{self.key_id}-other", public_key=public_half(other))
