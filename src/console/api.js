@@ -84,9 +84,16 @@ async function authorised(verb, path, options) {
   }
 }
 
+/** Maps come in any order: labels would change places, and equal answers would look like news. */
+function sorted(_, value) {
+  if (!value || typeof value !== 'object' || Array.isArray(value)) return value;
+  return Object.fromEntries(Object.entries(value).sort(([one], [other]) => (one < other ? -1 : 1)));
+}
+
 /** Reads. */
 export async function get(path, query, signal) {
-  return (await authorised('GET', path, { query, signal })).json();
+  const response = await authorised('GET', path, { query, signal });
+  return JSON.parse(await response.text(), sorted);
 }
 
 /** Who a token belongs to; it need not be the one in use. */

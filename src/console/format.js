@@ -5,9 +5,9 @@ import { language, t } from './i18n.js';
 
 const whole = new Intl.NumberFormat(language, { maximumFractionDigits: 0 });
 const tenths = new Intl.NumberFormat(language, { maximumFractionDigits: 1 });
-const exactTime = new Intl.DateTimeFormat(language, { dateStyle: 'medium', timeStyle: 'medium' });
+const exactTime = new Intl.DateTimeFormat(language, { dateStyle: 'medium', timeStyle: 'medium', hourCycle: 'h23' });
 const dayOnly = new Intl.DateTimeFormat(language, { dateStyle: 'long' });
-const clockTime = new Intl.DateTimeFormat(language, { timeStyle: 'medium' });
+const clockTime = new Intl.DateTimeFormat(language, { timeStyle: 'medium', hourCycle: 'h23' });
 const relative = new Intl.RelativeTimeFormat(language, { numeric: 'auto' });
 
 export const number = (value) => whole.format(value ?? 0);

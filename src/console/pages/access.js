@@ -113,9 +113,10 @@ function create(changed) {
   });
 }
 
-/** `CreateDevice` as words. */
+/** `CreateDevice` or `TokenService.Create` as words. */
 const deed = (eventType) =>
   eventType
+    .replace(/(\w+)Service\.([A-Z][a-z]+)$/, '$2$1')
     .split('.')
     .at(-1)
     .replace(/(?<=[a-z])[A-Z]/g, ' $&')

@@ -11,7 +11,7 @@ import { choice, segments } from '../parts/form.js';
 import { newDevice } from '../parts/new_device.js';
 import { failure } from '../parts/notice.js';
 import { labels } from '../parts/pairs.js';
-import { poll } from '../parts/poll.js';
+import { keepingFocus, poll } from '../parts/poll.js';
 import { empty, table } from '../parts/table.js';
 import { note } from '../router.js';
 
@@ -117,7 +117,7 @@ class List {
     const tokens = seen.get(key) ?? [''];
     [tokens[page - 1], tokens[page]] = [after, answer.nextPageToken];
     seen.set(key, tokens);
-    this.draw(answer, tokens);
+    keepingFocus(() => this.draw(answer, tokens));
   }
 
   draw({ devices: found, total, nextPageToken }, tokens) {
@@ -136,8 +136,9 @@ class List {
       );
       return;
     }
-    const turn = (to) => {
-      this.change({ page: to, after: tokens[to - 1] ?? '' });
+    const turn = async (to) => {
+      await this.change({ page: to, after: tokens[to - 1] ?? '' });
+      this.place.querySelector('a')?.focus({ preventScroll: true });
       scrollTo(0, 0);
     };
     const pages = Math.ceil(total / PAGE_SIZE);

@@ -55,15 +55,16 @@ function client(each) {
 }
 
 /** What helps most: a known login needs another password, anybody else has to become a device. */
-function action({ entityId, certificate, login, clientId }) {
+function action({ entityId, certificate, fingerprint, login, clientId }) {
   if (entityId) {
     const open = async () => {
       location.href = await pageOfAny(entityId);
     };
-    return make('button.button', { onclick: open }, t('refused.open'));
+    return make('button.button', { onclick: open, 'data-key': entityId }, t('refused.open'));
   }
   if (!certificate && !login) return null;
   // The server gives ids, which are logins; so what the client calls itself can only be the name.
   const name = [login, clientId].find((text) => /^[\w-]{1,50}$/.test(text)) ?? '';
-  return make('button.button.primary', { onclick: () => newDevice({ certificate, name }) }, t('refused.adopt'));
+  const adopt = () => newDevice({ certificate, name });
+  return make('button.button.primary', { onclick: adopt, 'data-key': fingerprint || login }, t('refused.adopt'));
 }

@@ -42,12 +42,15 @@ export async function poll(seconds, signal, read) {
   }
 }
 
-/** Draws anew without losing the focus: it goes from a link or button that is gone to the one that says the same. */
+/**
+ * Draws anew without losing the focus: it goes from a link or button that is gone to the one that says the same. Those
+ * that look alike in every row differ by `data-key`.
+ */
 export function keepingFocus(draw) {
   const before = document.activeElement;
   draw();
   if (before.isConnected) return;
-  const says = (node) => [node.getAttribute('href'), node.getAttribute('aria-label'), node.textContent].join();
+  const says = (node) => [node.getAttribute('href'), node.ariaLabel, node.dataset.key, node.textContent].join();
   const same = [...document.querySelectorAll(before.localName)].find((node) => says(node) === says(before));
   same?.focus({ preventScroll: true });
 }

@@ -18,7 +18,7 @@ export function endButton(session, ended) {
         await ended?.();
       },
     });
-  return make('button.button.small', { onclick: end }, t('session.end'));
+  return make('button.button.small', { onclick: end, 'data-key': session.id }, t('session.end'));
 }
 
 /** The sessions of one device. */
