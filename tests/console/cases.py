@@ -48,6 +48,7 @@ def new_token(role):
 
 def first_message():
     """An empty server: the page leads from the token to a device whose message has arrived."""
+    new_token("VIEWER")
     with Browser(PLAN["url"]) as browser:
         browser.sign_in(PLAN["token"])
         browser.heading("Three steps to the first message")
@@ -63,6 +64,9 @@ def first_message():
         browser.heading("pump-1")
         browser.press("Overview")
         browser.heading("No device is online")
+        browser.open("access")
+        # The audit log said "create", and not what.
+        browser.says("create token")
         assert not browser.complaints()
 
 
@@ -161,10 +165,12 @@ def by_keyboard():
 def every_page():
     """One heading, a name for whatever can be used, readable colours, nothing beside the screen and no complaint."""
     contrast = pathlib.Path(__file__).with_name("contrast.js").read_text(encoding="utf-8")
-    registry, device = fleet("pages")
+    # Long names and labels pushed the page beyond the screen.
+    registry, device = fleet("pages_" + "0" * 39)
+    call("PATCH", f"/iot-devices/v1/devices/{device['id']}", {"updateMask": "labels", "labels": {"serial": "0" * 63}})
     broker = call("POST", "/iot-broker/v1/brokers", {"folderId": "default", "name": "home"})["response"]
     places = [*PAGES, f"devices/{device['id']}", f"registries/{registry['id']}", f"brokers/{broker['id']}", "nothing"]
-    for language, theme, width in (("en", "light", 1280), ("ru", "dark", 400)):
+    for language, theme, width in (("en", "light", 1600), ("ru", "dark", 400)):
         with Browser(PLAN["url"], language, width) as browser:
             browser.driver.get(browser.url)
             browser.script("sessionStorage.setItem('rookery.token', arguments[0])", PLAN["token"])
@@ -176,6 +182,8 @@ def every_page():
                 assert browser.script("return document.documentElement.lang") == language
                 [heading] = browser.visible("h1")
                 headings.add(heading.text)
+                assert heading.aria_role == "heading" and browser.driver.switch_to.active_element == heading, place
+                assert browser.script("return innerWidth") == width
                 browser.wait(lambda: browser.all_named(), f"name for something on {place}")
                 beyond = browser.script("return document.documentElement.scrollWidth - innerWidth")
                 assert beyond <= 0, f"{place} is {beyond} pixels wider than the screen"
@@ -197,6 +205,8 @@ def long_list():
         browser.press("Next")
         browser.says("Page 2 of 2")
         browser.says("meter-109")
+        # The focus was lost with the button that had it.
+        assert browser.driver.switch_to.active_element.text == "meter-099"
         browser.press("Previous")
         browser.says("Page 1 of 2")
         browser.write("Name, id or label=value", "meter-10")
@@ -313,6 +323,27 @@ def viewer():
         assert not browser.complaints()
 
 
+def mqttjs():
+    """The bundle of MQTT.js as npm has it, in a page that is not ours, with the WebSocket of the browser."""
+    here = pathlib.Path(__file__).resolve().parent
+    bundle = here.parent / "clients/node_modules/mqtt/dist/mqtt.min.js"
+    if not bundle.exists():
+        print("MQTT.js was left out: tests/run installs it where npm is", file=sys.stderr)
+        return
+    body = {"folderId": "default", "name": "page", "password": "Passw0rdForBroker"}
+    broker = call("POST", "/iot-broker/v1/brokers", body)["response"]
+    login = {"username": broker["id"], "password": body["password"], "reconnectPeriod": 0}
+    exchange = (here / "mqttjs.js").read_text(encoding="utf-8")
+    with tempfile.TemporaryDirectory() as folder, Browser(PLAN["url"]) as browser:
+        page = pathlib.Path(folder, "page.html")
+        page.write_text(f'<!doctype html><meta charset="utf-8"><script src="{bundle.as_uri()}"></script>')
+        browser.driver.get(page.as_uri())
+        for version, refusal in ((4, 4), (5, 0x86)):
+            url = f"wss://localhost:{PLAN['mqtts']}/mqtt"
+            found = browser.script(exchange, url, login | {"protocolVersion": version})
+            assert found == {"received": [[f"page/{qos}", qos, True] for qos in range(3)], "refusal": refusal}, found
+
+
 CASES = [
     first_message,
     hostile_names,
@@ -324,5 +355,6 @@ CASES = [
     live_messages,
     contractor,
     viewer,
+    mqttjs,
 ]
 {case.__name__: case for case in CASES}[sys.argv[1]]()

@@ -76,3 +76,14 @@ fn a_role_in_one_folder() {
 fn a_viewer_is_offered_what_viewers_may_do() {
     run("viewer", node());
 }
+
+#[test]
+fn an_offline_device_for_each_reason() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    script::run_python(root, &root.join("tests/console/offline.py"), &[], &json!({ "program": BINARY }));
+}
+
+#[test]
+fn mqttjs_in_a_page_of_another_site() {
+    run("mqttjs", node());
+}
