@@ -47,6 +47,7 @@ pub struct Entrance {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Closed {
     is_draining: bool,
+    is_stopping: bool,
     is_cut_off: bool,
 }
 
@@ -95,6 +96,16 @@ impl Entrance {
     /// From now on, or no longer, the node is to go.
     pub fn set_draining(&self, is_draining: bool) {
         self.change(|closed| closed.is_draining = is_draining);
+    }
+
+    /// Whether the process is ending.
+    pub fn is_stopping(&self) -> bool {
+        self.closed.borrow().is_stopping
+    }
+
+    /// The process is ending, so the node drains.
+    pub fn stop(&self) {
+        self.change(|closed| (closed.is_draining, closed.is_stopping) = (true, true));
     }
 
     /// The node has been without its cluster for so long that no client should wait for it; or it serves again.

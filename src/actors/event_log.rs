@@ -176,6 +176,17 @@ impl EventLog {
         self.note(Level::Warn, identity.principal.id(), message);
     }
 
+    /// CONNECT was refused because the node takes no clients. Not in the node's log: a whole fleet may be trying.
+    pub fn unavailable(&self, principal: &Principal, peer: SocketAddr, why: &str) {
+        let message = format!("connection refused: {why}, address: \"{peer}\"");
+        let event = Some(ConnectionEvent::Refused(Refusal::ServerUnavailable));
+        self.keep(
+            Level::Warn,
+            principal.id(),
+            EventRecord { message, event, subject: peer.ip().to_string() },
+        );
+    }
+
     /// CONNECT was refused. The password, of course, is not shown, and neither is an id that does not exist.
     pub fn refused(&self, refusal: &LoginRefusal, peer: SocketAddr, shown: &Shown<'_>) {
         let message = format!("authentication failed: {}, address: \"{peer}\"", refusal.reason);

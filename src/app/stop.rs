@@ -60,7 +60,7 @@ impl RunningNode {
     /// Stops the node. In a cluster it is drained first. Returns whether every client was disconnected within `grace`.
     pub async fn stop(mut self, grace: Duration) -> bool {
         let deadline = (clock::monotonic() + grace).into();
-        self.environment.entrance.set_draining(true);
+        self.environment.entrance.stop();
         self.doors.close_mqtt();
         let _ = timeout_at(deadline, self.drain.finish()).await;
         for shard in self.environment.shards.iter() {

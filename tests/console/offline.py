@@ -38,7 +38,6 @@ SETTINGS = {
 LEFT_OUT = {
     "ended": "only in logs of older releases",
     "refused": "only in logs of older releases",
-    "refused-server-unavailable": "needs overload; a drained node hangs up without a record",
     "server-failed": "needs a bug",
     "taken-over": "the session of the other client is newer",
     "refused-credential-removed": "needs a removal in the middle of a login",
@@ -227,7 +226,7 @@ def crash(device):
     device.node.start()
 
 
-# Words of the sentence, and what leads to it. The first and the last concern the whole node.
+# Words of the sentence, and what leads to it. The first and the last two concern the whole node.
 REASONS = {
     "node-lost": ("The server n1 failed while the device was connected", crash),
     "never-seen": ("has never connected", lambda it: None),
@@ -269,14 +268,15 @@ REASONS = {
     "refused-bad-websocket": ("does not speak MQTT over WebSocket", lambda it: it.was_here().dial().upgrade("chat")),
     "refused-proxy-header": ("the PROXY header", lambda it: it.was_here().dial("mqtts").send(b"PROXY UNKNOWN\r\n")),
     "node-stopped": ("n1 sent the device away", lambda it: it.online().node.call("POST", "/rookery/v1/nodes/n1:drain")),
+    "refused-server-unavailable": ("was out of service", Device.tries),
 }
 
 
 def check(node):
     devices = []
     # The node notes addresses every few seconds, so all that can wait for it together.
-    *together, drained = REASONS
-    for reasons in (together, [drained]):
+    *together, drained, too_late = REASONS
+    for reasons in (together, [drained], [too_late]):
         for reason in reasons:
             devices.append(Device(node, reason))
             REASONS[reason][1](devices[-1])

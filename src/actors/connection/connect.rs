@@ -191,7 +191,9 @@ impl ConnectionActor {
         let (node, epoch) = match self.environment.entrance.admittance() {
             Admittance::Open { node, epoch } => (node, epoch),
             Admittance::Later => return self.wait(shard, station, context),
-            Admittance::Shut => return self.refuse(shard, Reason::ServerUnavailable, None),
+            Admittance::Shut => {
+                return self.refuse_unavailable(shard, "the node is draining, or has no cluster");
+            }
         };
         match station {
             Station::Verify(attempt) => self.verify(shard, attempt, context),
@@ -207,7 +209,7 @@ impl ConnectionActor {
     fn wait(&mut self, shard: &mut ShardState, station: Station, context: &mut Context<Self>) -> Flow {
         let Phase::Connecting(connecting) = &self.phase else { return Flow::Pause };
         let Some(place) = self.environment.entrance.place(connecting.bytes) else {
-            return self.refuse(shard, Reason::ServerUnavailable, None);
+            return self.refuse_unavailable(shard, "too many clients wait for the node to serve");
         };
         let entrance = Arc::clone(&self.environment.entrance);
         let waiting = async move {
@@ -288,7 +290,7 @@ impl ConnectionActor {
         connecting.identity = Some(identity);
         if let Err((_, attach)) = offer(&space_actor, attach) {
             attach.reply.release();
-            return self.refuse(shard, Reason::ServerUnavailable, None);
+            return self.refuse_unavailable(shard, "too many clients connect at once");
         }
         connecting.session_lease = Some(session_lease);
         connecting.space_actor = Some(space_actor);
@@ -407,6 +409,21 @@ impl ConnectionActor {
         let shown = Shown { login, client_id, certificate: transport.certificate().unwrap_or_default() };
         self.environment.event_log.refused(refusal, self.peer, &shown);
         self.refuse(shard, refusal.code, Some(refusal.reason))
+    }
+
+    /// The cause is the node's. The client's log gets a record all the same, or it would seem never to have tried.
+    fn refuse_unavailable(&self, shard: &mut ShardState, why: &str) -> Flow {
+        if let Phase::Connecting(connecting) = &self.phase {
+            let claimed = self.environment.catalog.read(|catalog| {
+                let by_certificate =
+                    || Some(catalog.by_certificate(&self.certificate.as_ref()?.digest)?.principal);
+                catalog.principal(&connecting.login).or_else(by_certificate)
+            });
+            if let Some(principal) = claimed {
+                self.environment.event_log.unavailable(&principal, self.peer, why);
+            }
+        }
+        self.refuse(shard, Reason::ServerUnavailable, Some(why))
     }
 
     /// Answers that there is no session, and why; only clients of MQTT 5 are told in words.

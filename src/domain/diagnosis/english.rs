@@ -198,7 +198,7 @@ pub(super) fn refusal(refusal: Refusal) -> Option<(&'static str, &'static str)> 
             "Give each of them a login of its own.",
         ),
         Refusal::ServerUnavailable => (
-            "the server had no room for it, or was about to stop",
+            "the server had no room for it, or was out of service",
             "It should try again by itself. Look at the condition of the server.",
         ),
         Refusal::OtherVersion => (
