@@ -4,9 +4,11 @@
 //! that memory stays bounded and that the log names the cause.
 
 use rookery_harness::{
+    client::Outcome,
     fixture::{Fixture, Role},
     node::Node,
-    packet,
+    packet::{self, Message, Packet},
+    packet_5,
     runtime::run,
 };
 
@@ -240,5 +242,25 @@ fn a31_clients_that_take_small_packets_get_those_that_fit() {
             client.send(&packet::PINGREQ).await;
             assert_eq!(client.next().await, Some(vec![0xd0]));
         }
+    });
+}
+
+/// Odd identifiers, topics and aliases are among the scripts of `standard`.
+#[test]
+fn a32_a_flood_and_payloads_at_their_limits() {
+    run(async {
+        let mut fixture = fixture().await;
+        let mut bystander = Bystander::connect(&fixture).await;
+        fixture.speaks_5 = true;
+        let mut publisher = fixture.connect(Role::B).await;
+        let message = |packet_identifier| Message { packet_identifier, ..Message::new("t", b"", 1) }.encode();
+        let flood: Vec<u8> = (1..=5000).flat_map(|it| packet_5::with_properties(&message(it), &[])).collect();
+        publisher.send(&flood).await;
+        for packet_identifier in 1..=5000 {
+            assert_eq!(publisher.next().await, Some(Packet::PubAck(packet_identifier)));
+        }
+        assert_eq!(publisher.try_publish("t", &vec![0; 262_144]).await, Outcome::Acknowledged);
+        assert_eq!(publisher.try_publish("t", &vec![0; 262_145]).await, Outcome::Closed);
+        bystander.is_unaffected(&fixture).await;
     });
 }

@@ -336,7 +336,8 @@ fn a33_endless_keep_alives_hold_no_place_of_others() {
         let mut idle = Vec::new();
         for number in 0..100 {
             let keep_alive_s = if number % 2 == 0 { 0 } else { 65_535 };
-            let connect = Connect::new(&unique_client_id()).keep_alive_s(keep_alive_s);
+            let connect =
+                Connect::new(&unique_client_id()).keep_alive_s(keep_alive_s).version_5(number >= 50);
             idle.push(fixture.connect_with(Role::D1, &connect).await);
         }
         bystander.is_unaffected(&fixture).await;

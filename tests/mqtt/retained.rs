@@ -165,12 +165,22 @@ fn retained_messages_survive_the_end_of_the_process() {
 
 #[test]
 fn a28_a_slow_subscriber_gets_all_of_many_topics_while_they_change() {
+    read_slowly_while_all_change(false);
+}
+
+#[test]
+fn a28_so_does_one_of_version_5() {
+    read_slowly_while_all_change(true);
+}
+
+fn read_slowly_while_all_change(speaks_5: bool) {
     run(async {
         let fixture = fixture().await;
         let mut publisher = fixture.connect(Role::B).await;
         publish_all(&mut publisher, "old").await;
         // One message at a time: the others wait at the server, and change there.
-        let mut slow = fixture.connect(Role::B).await;
+        let mut slow =
+            fixture.connect_with(Role::B, &Connect::new(&unique_client_id()).version_5(speaks_5)).await;
         slow.acknowledges = false;
         assert_eq!(slow.subscribe_one("many/#").await, 1);
         let changing = publish_all(&mut publisher, "new");

@@ -211,8 +211,10 @@ fn reserved_crates_stay_in_their_modules() {
 #[test]
 fn the_load_generator_shares_no_code_with_the_product() {
     let mut findings = Vec::new();
-    for source in sources().iter().filter(|source| place(source) == "load") {
-        let is_ours = |crate_name: &str| crate_name.starts_with("rookery") && crate_name != "rookery_proto";
+    for source in sources().iter().filter(|it| place(it) == "load" || it.path.starts_with("tests/packets/")) {
+        let is_ours = |name: &str| {
+            name.starts_with("rookery") && !["rookery_proto", "rookery_test_packets"].contains(&name)
+        };
         for path in source.paths.iter().filter(|path| is_ours(&path.segments[0])) {
             let rule = format!("the load generator must not use {}", path.segments[0]);
             findings.push(Finding::new(&source.path, path.line, rule));

@@ -114,7 +114,8 @@ class IamTokens(ApiTest):
                 self.refused(UNAUTHENTICATED, self.list_with, text)
         self.invalid("identity: exactly one of yandex_passport_oauth_token, jwt must be set", self.iam.Create,
                      iam_token_service_pb2.CreateIamTokenRequest())
-        self.refused(grpc.StatusCode.INVALID_ARGUMENT, self.create, jwt="x" * 1024 * 1024)
+        self.refused(grpc.StatusCode.INVALID_ARGUMENT, self.create, jwt="x" * 30 * 1024)
+        self.refused(grpc.StatusCode.OUT_OF_RANGE, self.create, jwt="x" * 32 * 1024)
 
     def test_tokens_end_with_their_key_for_good(self):
         token = self.create(jwt=self.signed()).iam_token

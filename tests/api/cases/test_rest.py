@@ -57,9 +57,13 @@ class Rest(ApiTest):
         answer = self.raw("GET", "/rookery/v1/fleet", {})
         self.assertEqual((answer.status, answer.getheader("www-authenticate")), (401, "Bearer"))
         for path in (f"/rookery/v1/fleet?access_token={token}", f"/rookery/v1/fleet?authorization=Bearer+{token}"):
-            self.assertIn(self.raw("GET", path, {}).status, (400, 401), "a token belongs into a header")
+            self.assertEqual(self.raw("GET", path, {}).status, 401, "a token belongs into a header")
         self.assertEqual(self.raw("GET", "/rookery/v1/fleet", {"Cookie": f"authorization=Bearer {token}"}).status, 401)
         self.assertEqual(self.raw("GET", "/rookery/v1/fleet", {"Authorization": f"Bearer {token}"}).status, 200)
+
+    def test_a_stranger_is_refused_before_the_body_is_read(self):
+        # The body never comes.
+        self.assertEqual(self.raw("POST", REGISTRIES, {"Content-Length": "4000000"}).status, 401)
 
     def test_own_services_answer_with_every_field(self):
         registry = self.create_registry()
