@@ -22,7 +22,7 @@ use super::own_node::OwnNode;
 use super::post::post_always;
 use super::shard::{Control, Shards};
 use super::slot::OutboxSlot;
-use super::space::{SESSIONS_PER_LOCK_MAX, Space};
+use super::space::Space;
 use super::space_actor::SpaceActors;
 use super::space_actor::messages::{DeviceDeleted, MonitoringStored};
 use super::spaces::Spaces;
@@ -38,6 +38,9 @@ use crate::domain::subscription::{Grant, SubscriptionOptions};
 use crate::mqtt::properties::Properties;
 use crate::store::Effects;
 use crate::store::replica::ApplyObserver;
+
+/// Up to this many sessions follow new rules under the lock of the catalog: about a millisecond of work.
+const INLINE_SESSIONS_MAX: u64 = 128;
 
 /// Keeps the indices, delivers permanent messages to the sessions of this node, and closes its connections whose
 /// session has ended.
@@ -152,7 +155,7 @@ impl Observer {
 
     fn rights_changed(&self, catalog: &Catalog, registry: &RegistryId, device: Option<&DeviceId>) {
         let Some(space) = self.spaces.find(&SpaceId::Registry(registry.clone())) else { return };
-        if device.is_none() && catalog.sessions_of_space_count(&space.id) > SESSIONS_PER_LOCK_MAX as u64 {
+        if device.is_none() && catalog.sessions_of_space_count(&space.id) > INLINE_SESSIONS_MAX {
             space.reindex(catalog);
         } else {
             select_free(&space, catalog, registry, device);

@@ -1,7 +1,8 @@
 //! After a change of topic rules: brings the subscriptions of a large registry up to date, on a thread of its own.
 //!
 //! For 50,000 sessions that takes some tenths of a second. Under the lock of the catalog it would stop every client of the
-//! node. So a *pass* works on a copy of the catalog, and locks the index for a few sessions at a time.
+//! node. So a *pass* indexes the free topics anew from a copy of the catalog, and locks the index only to swap them in.
+//! Changing it in small slices would not do: each route that a connection thread computes would wait for a slice.
 //!
 //! Until it is through, the index may select more than the rules allow, and routes check the rights of each subscriber
 //! ([`Reindexing::is_running`]). So a right that goes is gone at once, one that stays is never interrupted, and a new one
@@ -68,12 +69,11 @@ impl Reindexing {
         *self.passes.lock() = Passes::default();
     }
 
-    /// Calls `write` with those of the running pass's results that are still current. They stay so until it returns.
-    pub fn commit<T>(&self, mut results: Vec<(SessionId, T)>, write: impl FnOnce(Vec<(SessionId, T)>)) {
-        let passes = self.passes.lock();
-        if let Some(changed) = &passes.running {
-            results.retain(|(session, _)| !changed.contains(session));
-            write(results);
+    /// Calls `write` with the sessions that the running pass must leave alone, unless it was cancelled. No further one
+    /// changes until `write` returns.
+    pub fn commit(&self, write: impl FnOnce(&HashSet<SessionId>)) {
+        if let Some(changed) = &self.passes.lock().running {
+            write(changed);
         }
     }
 }
@@ -85,8 +85,9 @@ mod tests {
     /// The nodes of those of three sessions whose results are written.
     fn written(reindexing: &Reindexing) -> Vec<u32> {
         let mut nodes = Vec::new();
-        let results = (1..=3).map(|node| (SessionId::first_of(node), ())).collect();
-        reindexing.commit(results, |current| nodes.extend(current.iter().map(|(session, ())| session.node)));
+        reindexing.commit(|changed| {
+            nodes.extend((1..=3).filter(|node| !changed.contains(&SessionId::first_of(*node))))
+        });
         nodes
     }
 

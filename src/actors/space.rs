@@ -34,9 +34,6 @@ pub struct SpaceEpochs {
 /// Longer than last-seen times wait before they are proposed to the catalog.
 const REPEAT_S: u64 = 10;
 
-/// Sessions whose subscriptions follow new rules while others wait for a lock: below a millisecond of work.
-pub const SESSIONS_PER_LOCK_MAX: usize = 128;
-
 /// The state of the catalog right after a change of subscriptions; empty until the change is applied.
 pub type SnapshotOfChange = Arc<OnceLock<Catalog>>;
 
@@ -145,17 +142,13 @@ impl Space {
     fn run_passes(&self) {
         let SpaceId::Registry(registry) = &self.id else { unreachable!("only registries have rules") };
         while let Some(catalog) = self.reindexing.next_pass() {
-            let sessions: Vec<_> = catalog.device_sessions(registry, None).collect();
-            for slice in sessions.chunks(SESSIONS_PER_LOCK_MAX) {
-                let selections = slice.iter().map(|it| (it.id, catalog.free_selection(it))).collect();
-                self.reindexing.commit(selections, |current| {
-                    let mut index = self.index.write();
-                    for (session, selection) in current {
-                        index.select_free(session, selection);
-                    }
-                });
+            let mut fresh = SubscriptionIndex::default();
+            for session in catalog.device_sessions(registry, None) {
+                fresh.select_free(session.id, catalog.free_selection(session));
             }
-            // Once, not for each slice: routes of the meantime lack new rights, but have none that are gone.
+            // `fresh` takes what is replaced, and frees it when no lock is held.
+            self.reindexing
+                .commit(|changed| self.index.write().swap_free(&mut fresh, changed.iter().copied()));
             self.index_epoch.fetch_add(1, Ordering::Release);
         }
     }

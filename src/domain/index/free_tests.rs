@@ -6,6 +6,7 @@ use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop};
 use proptest::{prop_assert, prop_assert_eq, prop_oneof, proptest};
 
 use super::{Matches, SubscriptionIndex};
+use crate::domain::address::CanonicalTopic;
 use crate::domain::fixture::{Fixture, principal};
 use crate::domain::permission::{Action, decide};
 use crate::domain::resolve::{self, TopicOptions};
@@ -131,4 +132,27 @@ fn of_two_filters_that_overlap_one_may_end() {
     assert_eq!(granted(&[("#", QoS::AtLeastOnce), ("do/#", QoS::AtMostOnce)]), [(1, QoS::AtLeastOnce)]);
     assert_eq!(granted(&[("do/#", QoS::AtMostOnce)]), [(1, QoS::AtMostOnce)]);
     assert_eq!(granted(&[]), []);
+}
+
+#[test]
+fn a_swap_keeps_the_sessions_that_came_changed_or_ended_meanwhile() {
+    let index_of = |pattern: &str, sessions: [u8; 3]| {
+        let mut index = SubscriptionIndex::new();
+        for session in sessions {
+            index.select_free(session, [(pattern.into(), QoS::AtMostOnce.into())].into());
+        }
+        index
+    };
+    let mut index = index_of("live", [1, 2, 4]);
+    index.swap_free(&mut index_of("fresh", [1, 2, 3]), [2, 3, 4].into_iter());
+    for (topic, expected) in [("fresh", &[1][..]), ("live", &[2, 4])] {
+        let mut found = Matches::new();
+        index.matches(&CanonicalTopic::free(topic), &[], &mut found);
+        let sessions: Vec<u8> = found.groups[0].targets.iter().map(|(session, _)| *session).collect();
+        assert_eq!(sessions, expected, "{topic}");
+    }
+    for session in [1, 2, 4] {
+        index.select_free(session, Box::default());
+    }
+    assert!(index.holds_nothing());
 }

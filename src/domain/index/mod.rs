@@ -162,6 +162,16 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         true
     }
 
+    /// Takes from `other` all that [`Self::select_free`] has put there, except that the `kept` subscribers stay as they
+    /// are here. `other` gets what is replaced. For registries only: brokers have their subscriptions in the same place.
+    pub fn swap_free(&mut self, other: &mut Self, kept: impl Iterator<Item = K>) {
+        for subscriber in kept {
+            other.select_free(subscriber, self.selected.remove(&subscriber).unwrap_or_default());
+        }
+        std::mem::swap(&mut self.free, &mut other.free);
+        std::mem::swap(&mut self.selected, &mut other.selected);
+    }
+
     /// Finds who receives a message of `topic`: one copy per distinct (subscriber, name) with all that its filters were granted
     /// (U-T7). `aliases` are those of the device that the topic addresses, as (alias, target); empty for other topics.
     /// What `out` held before is dropped, its memory is reused.
