@@ -86,9 +86,9 @@ async def receive(reader):
             return kind, await reader.readexactly(length)
 
 
-async def connect(port, client, login):
+async def connect(port, client, login, keep_alive=KEEP_ALIVE):
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
-    body = text("MQTT") + bytes([4, 0xC2]) + struct.pack("!H", KEEP_ALIVE) + text(client) + text(login) + text(PASSWORD)
+    body = text("MQTT") + bytes([4, 0xC2]) + struct.pack("!H", keep_alive) + text(client) + text(login) + text(PASSWORD)
     writer.write(packet(0x10, body))
     kind, answer = await asyncio.wait_for(receive(reader), PATIENCE)
     if kind != 0x20 or answer[1] != 0:
