@@ -224,7 +224,7 @@ fn a34_aliases_and_rules_that_hide_each_other_are_refused() {
 #[test]
 fn a19_in_a_large_registry_a_right_goes_at_once_and_others_are_not_interrupted() {
     run(async {
-        let rules = [Rule::new(&[], &["stays"]), Rule::new(&[], &["goes"])];
+        let rules = [Rule::new(&[], &["lasts"]), Rule::new(&[], &["goes"])];
         let fixture = pumps(&rules).await;
         let mut devices = Vec::new();
         for _ in 0..150 {
@@ -233,14 +233,14 @@ fn a19_in_a_large_registry_a_right_goes_at_once_and_others_are_not_interrupted()
         let mut registry = fixture.connect(Role::R).await;
         set(&fixture, &rules[..1]).await;
         registry.publish("goes", b"1").await;
-        registry.publish("stays", b"2").await;
+        registry.publish("lasts", b"2").await;
         for device in &mut devices {
-            assert_eq!(texts(device, 1).await, [pair("stays", "2")]);
+            assert_eq!(texts(device, 1).await, [pair("lasts", "2")]);
         }
         set(&fixture, &rules).await;
         for _ in 0..1000 {
             registry.publish("goes", b"3").await;
-            registry.publish("stays", b"4").await;
+            registry.publish("lasts", b"4").await;
             let mut served = 0;
             for device in &mut devices {
                 while device.receive().await.topic == "goes" {
