@@ -46,7 +46,9 @@ pub fn long_text(path: &Path, bytes_max: u64) -> io::Result<Zeroizing<String>> {
 /// # Errors
 /// As [`text`].
 pub fn decoded_long(source: impl Read, bytes_max: u64) -> io::Result<Zeroizing<String>> {
-    text::decode(&read_up_to(source, bytes_max)?).map_err(invalid)
+    let text = text::decode(&read_up_to(source, bytes_max)?).map_err(invalid)?;
+    // Spreadsheets on a Mac may end lines with CR alone.
+    Ok(if text.contains('\n') { text } else { Zeroizing::new(text.replace('\r', "\n")) })
 }
 
 /// The PEM text of a file with certificates, which may also be one in DER form.

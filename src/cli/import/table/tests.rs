@@ -32,6 +32,7 @@ fn a_table_is_the_same_however_it_was_saved() {
     let utf_16 =
         |text: &str| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
     let others = [
+        plain.replace('\n', "\r").into_bytes(),
         plain.replace('\n', "\r\n").into_bytes(),
         format!("\u{feff}{}", plain.replace(',', ";")).into_bytes(),
         utf_16(&plain.replace(',', "\t").replace('\n', "\r\n")),
