@@ -4,11 +4,12 @@
 use std::sync::Arc;
 
 use super::message::{OutgoingMessage, ReceivedPacket};
-use super::route::{NameTargets, PacketOptions, Route};
+use super::route::{NameTargets, PacketOptions, Route, ShardTargets};
 use super::shard::frame::{self, AcknowledgedFrame, SharedPayload};
 use super::shard::inbox::ShardBatch;
 use super::shard::{ShardState, Shards};
 use super::slot::{LocalSlot, PendingSlot};
+use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::qos::QoS;
 
 /// A message for the subscribers of one name with the same options, encoded at most once without an acknowledgement and
@@ -60,12 +61,10 @@ fn received<'a>(
     targets: &NameTargets,
     qos: QoS,
 ) -> Option<&'a ReceivedPacket<'a>> {
-    message.received.as_ref().filter(|packet| {
-        message.qos == qos
-            && targets.is_as_published
-            && targets.options.has_properties == packet.has_properties
-            && targets.options.identifiers.is_empty()
-    })
+    message
+        .received
+        .as_ref()
+        .filter(|packet| message.qos == qos && targets.takes_received(packet.has_properties))
 }
 
 /// Whether the packets of a message have RETAIN: only new subscriptions get it, unless a client wants it as it was
@@ -90,6 +89,19 @@ pub fn deliver(
     }
     deliver_here(shard, route, message);
     shard.forward(route, message, pending)
+}
+
+/// Passes a burst on as it came, to the [`Route::verbatim_targets`].
+pub(super) fn deliver_burst(shard: &mut ShardState, shards: &[ShardTargets], burst: Burst<'_>) {
+    for targets in shards {
+        for (_, list) in &targets.by_qos {
+            if targets.shard == shard.number {
+                list.iter().for_each(|target| shard.deliver_burst(*target, burst));
+            } else {
+                shard.transfer_burst(targets.shard, burst, list);
+            }
+        }
+    }
 }
 
 fn deliver_here(shard: &mut ShardState, route: &Route, message: &OutgoingMessage<'_>) {

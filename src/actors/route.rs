@@ -68,6 +68,16 @@ pub(super) struct NameTargets {
     pub shards: Vec<ShardTargets>,
 }
 
+impl NameTargets {
+    /// Whether they get the name and the properties of a packet as its publisher has written them.
+    #[inline]
+    pub fn takes_received(&self, has_properties: bool) -> bool {
+        self.is_as_published
+            && self.options.has_properties == has_properties
+            && self.options.identifiers.is_empty()
+    }
+}
+
 /// Those of them that one shard serves.
 #[derive(Debug, Default)]
 pub(super) struct ShardTargets {
@@ -140,6 +150,14 @@ impl Route {
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.names.is_empty() && self.remotes.is_empty()
+    }
+
+    /// The subscribers, if all are on this node and get a plain packet of this version as its publisher has sent it.
+    #[inline]
+    pub(super) fn verbatim_targets(&self, version: Version) -> Option<&[ShardTargets]> {
+        let [group] = self.names.as_slice() else { return None };
+        let is_verbatim = group.takes_received(version.has_properties()) && !group.options.no_local;
+        (is_verbatim && self.remotes.is_empty() && !self.is_stored(false)).then_some(&group.shards)
     }
 
     /// The space of the topic.

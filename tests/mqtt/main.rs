@@ -2,6 +2,7 @@
 //! sockets against the real binary.
 
 mod authentication;
+mod bursts;
 mod bystander;
 mod certificates;
 mod field_notes;

@@ -40,6 +40,7 @@ use super::space_actor::messages::{Attached, Subscribed, Unsubscribed};
 use crate::domain::window::Answer;
 use crate::mqtt::frame::{Frame, FrameLimits, next_frame};
 use crate::mqtt::packet::acknowledge::Acknowledgement;
+use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::packet::control::encode_pingresp;
 use crate::mqtt::packet::{ClientPacket, decode_next_packet};
 use crate::mqtt::packet_type::PacketType;
@@ -168,6 +169,19 @@ impl ConnectionActor {
         let mut consumed = 0;
         while consumed < bytes.len() {
             let limits = FrameLimits { packet_bytes_max: self.packet_bytes_max };
+            if Burst::may_start_with(bytes[consumed])
+                && let Phase::Live(session) = &self.phase
+                && let Some(taken) = session.publish_burst(
+                    &self.environment,
+                    shard,
+                    &bytes[consumed..],
+                    self.link.version.get(),
+                    limits,
+                )
+            {
+                consumed += taken;
+                continue;
+            }
             let frame = match next_frame(&bytes[consumed..], limits) {
                 Ok(Some(frame)) => frame,
                 Ok(None) => break,

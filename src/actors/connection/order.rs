@@ -59,10 +59,16 @@ impl Logged {
         OnItsWay { count: Arc::clone(&self.count), shard: Arc::clone(shard), target: slot.into() }
     }
 
+    /// Whether it is known that nothing is on its way.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.topics.is_empty()
+    }
+
     /// Whether a message of this topic may go straight to its subscribers. If not, [`Control::GoOn`] says when.
     #[inline]
     pub fn lets_pass(&mut self, topic: &str) -> bool {
-        self.topics.is_empty() || self.has_arrived(topic)
+        self.is_empty() || self.has_arrived(topic)
     }
 
     fn has_arrived(&mut self, topic: &str) -> bool {

@@ -12,7 +12,7 @@ use crate::actors::close::CloseReason;
 use crate::actors::dispatcher::OwnedMessage;
 use crate::actors::environment::Environment;
 use crate::actors::fan_out;
-use crate::actors::message::{OutgoingMessage, ReceivedPacket};
+use crate::actors::message::{COPIED_PAYLOAD_BYTES_MAX, OutgoingMessage, ReceivedPacket};
 use crate::actors::route::Route;
 use crate::actors::routes;
 use crate::actors::shard::outbox::PublishAnswer;
@@ -20,6 +20,8 @@ use crate::actors::shard::wills::SentWill;
 use crate::actors::shard::{Control, ShardState};
 use crate::actors::slot::{OutboxSlot, PendingSlot};
 use crate::domain::resolve::PublishRefusal;
+use crate::mqtt::frame::FrameLimits;
+use crate::mqtt::packet::burst::{Burst, BurstPattern};
 use crate::mqtt::packet::publish::PublishRef;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
@@ -131,7 +133,7 @@ impl LiveSession {
         };
         let waits = packet.packet_identifier.is_some() && !route.remotes().is_empty();
         let pending = if waits { shard.next_pending(slot) } else { None };
-        shard.begin_sample();
+        shard.begin_sample(1);
         let missing = fan_out::deliver(shard, &route, &message, pending);
         shard.end_sample();
         let Some(packet_identifier) = packet.packet_identifier else { return Flow::Continue };
@@ -140,6 +142,35 @@ impl LiveSession {
         let answer = PublishAnswer::new(packet.qos, packet_identifier, reason);
         shard.answer_publish(slot, answer, missing, settings.storing_messages_max);
         Flow::Continue
+    }
+
+    /// A shortcut for [`Self::publish`]: handles the burst that `bytes` start with, if it goes to the last topic of the
+    /// client and nothing has to be decided for each message. Returns how many bytes it took.
+    #[inline(never)]
+    pub(super) fn publish_burst(
+        &self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        bytes: &[u8],
+        version: Version,
+        limits: FrameLimits,
+    ) -> Option<usize> {
+        let (route, settings) = (self.last_route.as_deref()?, &environment.settings);
+        let targets = route.verbatim_targets(version)?;
+        if route.epochs != self.space.epochs() || self.rate(settings).is_some() || !self.logged.is_empty() {
+            return None;
+        }
+        let payload_bytes_max = settings.payload_bytes_max.min(COPIED_PAYLOAD_BYTES_MAX);
+        let burst = Burst::read(
+            bytes,
+            &BurstPattern { topic: route.published_as(), version, payload_bytes_max, limits },
+        )?;
+        shard.handle().counters.messages_received.add(u64::from(burst.count));
+        self.note(shard, Activity::Publish);
+        shard.begin_sample(burst.count);
+        fan_out::deliver_burst(shard, targets, burst);
+        shard.end_sample();
+        Some(burst.bytes.len())
     }
 
     fn route(

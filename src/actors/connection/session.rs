@@ -19,6 +19,7 @@ use crate::actors::space::Space;
 use crate::actors::space_actor::SpaceActor;
 use crate::domain::catalog::RetainedReader;
 use crate::domain::principal::Principal;
+use crate::domain::rate::Rate;
 use crate::mqtt::packet::connect::WillRef;
 use crate::mqtt::qos::QoS;
 use crate::store::now_ns;
@@ -107,17 +108,26 @@ impl LiveSession {
         }
     }
 
-    /// Whether one more message is within the rate of the client, and of its broker (U-M11).
-    pub(super) fn is_within_rate(&mut self, settings: &ConnectionSettings) -> bool {
-        match (&self.identity.principal, settings.device_rate, settings.broker_rate) {
-            (Principal::Device { .. }, Some(rate), _) => {
-                let admitted = rate.admit(self.full_at_ns, now_ns());
-                self.full_at_ns = admitted.unwrap_or(self.full_at_ns);
-                admitted.is_some()
-            }
-            (Principal::Broker(_), _, Some(rate)) => self.space.admits(rate, now_ns()),
-            _ => true,
+    /// The rate that limits the client, or its broker (U-M11).
+    #[inline]
+    pub(super) fn rate(&self, settings: &ConnectionSettings) -> Option<Rate> {
+        match self.identity.principal {
+            Principal::Device { .. } => settings.device_rate,
+            Principal::Broker(_) => settings.broker_rate,
+            _ => None,
         }
+    }
+
+    /// Whether one more message is within [`Self::rate`].
+    #[inline]
+    pub(super) fn is_within_rate(&mut self, settings: &ConnectionSettings) -> bool {
+        let Some(rate) = self.rate(settings) else { return true };
+        if matches!(self.identity.principal, Principal::Broker(_)) {
+            return self.space.admits(rate, now_ns());
+        }
+        let admitted = rate.admit(self.full_at_ns, now_ns());
+        self.full_at_ns = admitted.unwrap_or(self.full_at_ns);
+        admitted.is_some()
     }
 
     /// Notes that a device is alive.

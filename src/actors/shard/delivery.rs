@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use super::frame::{AcknowledgedFrame, SharedPayload};
-use super::outbox::HeldMessage;
+use super::outbox::{HeldMessage, Outbox};
 use super::state::ShardState;
 use crate::actors::close::CloseReason;
 use crate::actors::slot::{LocalSlot, OutboxSlot};
 use crate::domain::window::Offer;
+use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::qos::QoS;
 
 /// Unwritten bytes of a connection above which it is sent no further retained messages for the moment.
@@ -81,6 +82,26 @@ impl ShardState {
             outbox.output.push_shared(Arc::clone(payload));
         }
         self.handle().counters.messages_sent.add(1);
+        self.sample_delivered(target.index);
+        self.mark_dirty(target.index);
+    }
+
+    /// As [`Self::deliver_plain`] for each packet of a burst, but with one copy where no limit is near.
+    pub fn deliver_burst(&mut self, target: LocalSlot, burst: Burst<'_>) {
+        let (limit, bytes) = (self.plain_limit(), burst.bytes.len());
+        let takes_all = |outbox: &&mut Outbox| {
+            outbox.generation == target.generation
+                && outbox.link.is_some()
+                && outbox.held.is_none()
+                && outbox.output.pending_bytes() + bytes <= limit
+                && bytes <= outbox.packet_bytes_max as usize
+        };
+        let Some(outbox) = self.outboxes.get_mut(target.index as usize).filter(takes_all) else {
+            return burst.packets().for_each(|packet| self.deliver_plain(target, packet, &None));
+        };
+        outbox.output.push_copied(&mut self.pool, burst.bytes);
+        self.bytes += bytes;
+        self.handle().counters.messages_sent.add(u64::from(burst.count));
         self.sample_delivered(target.index);
         self.mark_dirty(target.index);
     }

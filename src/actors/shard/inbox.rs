@@ -1,6 +1,7 @@
 //! How a shard receives from other threads: whole batches, one lock and one wake per batch.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +16,7 @@ use super::frame::{AcknowledgedFrame, SharedPayload};
 use crate::actors::close::CloseReason;
 use crate::actors::forward::Ticket;
 use crate::actors::slot::{LocalSlot, OutboxSlot, PendingSlot};
+use crate::mqtt::packet::burst::Burst;
 use crate::observe::histogram::Histogram;
 use crate::store::EffectGuard;
 
@@ -22,7 +24,7 @@ use crate::store::EffectGuard;
 /// the other one has caught up.
 pub const INBOX_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// One message for some connections of the receiving shard.
+/// A message, or a burst of them, for some connections of the receiving shard.
 #[derive(Debug)]
 pub enum Delivery {
     /// With QoS 0.
@@ -34,6 +36,15 @@ pub enum Delivery {
         /// The payload, if it is large.
         payload: SharedPayload,
         /// Who gets it.
+        targets: Arc<[LocalSlot]>,
+    },
+    /// Several with QoS 0.
+    Burst {
+        /// Where the packets stand in the batch's arena.
+        place: Range<usize>,
+        /// How many they are.
+        count: u32,
+        /// Who gets them.
         targets: Arc<[LocalSlot]>,
     },
     /// With QoS 1.
@@ -88,6 +99,14 @@ impl ShardBatch {
             payload: payload.clone(),
             targets: Arc::clone(targets),
         });
+    }
+
+    /// Adds a burst.
+    pub fn push_burst(&mut self, burst: Burst<'_>, targets: &Arc<[LocalSlot]>) {
+        let start = self.arena.len();
+        self.arena.extend_from_slice(burst.bytes);
+        let place = start..self.arena.len();
+        self.deliveries.push(Delivery::Burst { place, count: burst.count, targets: Arc::clone(targets) });
     }
 
     /// Adds a QoS 1 message.

@@ -35,12 +35,12 @@ struct Followed {
 }
 
 impl ShardState {
-    /// A PUBLISH is about to be delivered; [`Self::end_sample`] must follow.
+    /// So many PUBLISH packets are about to be delivered together; [`Self::end_sample`] must follow.
     #[inline]
-    pub fn begin_sample(&mut self) {
-        self.sampler.handled += 1;
+    pub fn begin_sample(&mut self, packets: u32) {
+        self.sampler.handled += packets;
         if self.sampler.handled >= ONE_OF {
-            self.sampler.handled = 0;
+            self.sampler.handled %= ONE_OF;
             self.start_sample();
         }
     }

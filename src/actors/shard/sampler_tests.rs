@@ -29,7 +29,7 @@ fn shard(number: u16, window: usize) -> (ShardState, OutboxSlot, tokio::io::Dupl
 
 fn publish(shard: &mut ShardState, times: u32, targets: &[LocalSlot]) {
     for _ in 0..times {
-        shard.begin_sample();
+        shard.begin_sample(1);
         targets.iter().for_each(|target| shard.deliver_plain(*target, b"0123456789", &None));
         shard.end_sample();
     }
@@ -91,7 +91,7 @@ fn a_message_is_followed_into_another_shard() {
     let targets: Arc<[LocalSlot]> = Arc::from([slot.into()]);
     from.transfer_plain(1, b"before it", &None, &targets);
     from.sampler.handled = ONE_OF;
-    from.begin_sample();
+    from.begin_sample(1);
     from.transfer_plain(1, b"followed", &None, &targets);
     from.transfer_plain(1, b"its second copy", &None, &targets);
     from.end_sample();

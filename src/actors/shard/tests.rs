@@ -20,6 +20,7 @@ use crate::actors::slot::{LocalSlot, OutboxSlot};
 use crate::domain::id::BrokerId;
 use crate::domain::principal::SpaceId;
 use crate::domain::window::WindowLimits;
+use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::{PacketIdentifier, QoS};
 use crate::mqtt::reason::Reason;
@@ -89,6 +90,27 @@ fn acknowledgements_that_wait_behind_a_slow_disk_stop_the_reading() {
     shard.settle(first);
     assert!(!link.is_held_up());
     assert_eq!(shard.get(slot.into()).expect("it is there").output.pending_bytes(), 16, "four PUBACKs");
+}
+
+#[test]
+fn a_burst_meets_the_limits_of_an_outbox_as_its_packets_would() {
+    let pair = b"\x30\x03\0\x01a\x30\x06\0\x01axyz";
+    // Pairs, the largest packet of the client, whether messages are held back; then packets sent, and bytes held.
+    let cases = [
+        (10, 1000, false, (20, 0)),
+        (100, 2000, false, (154, 0)),
+        (10, 5, false, (10, 0)),
+        (10, 1000, true, (0, 130)),
+    ];
+    for (pairs, packet_bytes_max, is_held, expected) in cases {
+        let (mut shard, _link, slot) = shard_with_one();
+        let outbox = shard.get(slot.into()).expect("it is there");
+        outbox.packet_bytes_max = packet_bytes_max;
+        outbox.held = is_held.then(Default::default);
+        shard.deliver_burst(slot.into(), Burst { bytes: &pair.repeat(pairs as usize), count: 2 * pairs });
+        let sent = shard.handle().counters.messages_sent.get();
+        assert_eq!((sent, shard.get(slot.into()).expect("it is there").held_bytes), expected);
+    }
 }
 
 fn puback(packet_identifier: PacketIdentifier) -> PublishAnswer {

@@ -6,6 +6,7 @@ use super::frame::{AcknowledgedFrame, SharedPayload};
 use super::inbox::{Control, Delivery, ShardBatch};
 use super::state::ShardState;
 use crate::actors::slot::LocalSlot;
+use crate::mqtt::packet::burst::Burst;
 
 impl ShardState {
     /// Collects a QoS 0 message for connections of another shard; handed over at the end of the turn.
@@ -16,11 +17,12 @@ impl ShardState {
         payload: &SharedPayload,
         targets: &Arc<[LocalSlot]>,
     ) {
-        let followed = self.hand_on_sample();
-        let batch = &mut self.outgoing[usize::from(shard)];
-        batch.follow_next(followed);
-        batch.push_plain(head, payload, targets);
-        self.wake_flusher();
+        self.batch_for(shard).push_plain(head, payload, targets);
+    }
+
+    /// As [`Self::transfer_plain`], for a burst.
+    pub fn transfer_burst(&mut self, shard: u16, burst: Burst<'_>, targets: &Arc<[LocalSlot]>) {
+        self.batch_for(shard).push_burst(burst, targets);
     }
 
     /// Collects a QoS 1 message for connections of another shard; handed over at the end of the turn, before any
@@ -31,11 +33,17 @@ impl ShardState {
         frame: &AcknowledgedFrame,
         targets: &Arc<[LocalSlot]>,
     ) {
+        self.batch_for(shard).push_acknowledged(frame, targets);
+    }
+
+    /// The batch for another shard, to which the caller adds one delivery.
+    #[inline]
+    fn batch_for(&mut self, shard: u16) -> &mut ShardBatch {
+        self.wake_flusher();
         let followed = self.hand_on_sample();
         let batch = &mut self.outgoing[usize::from(shard)];
         batch.follow_next(followed);
-        batch.push_acknowledged(frame, targets);
-        self.wake_flusher();
+        batch
     }
 
     /// Whether another shard is too far behind to take more: sockets of this shard are not read meanwhile.
@@ -73,6 +81,10 @@ impl ShardState {
                     for target in targets.iter() {
                         self.deliver_plain(*target, &batch.arena[*start..*end], payload);
                     }
+                }
+                Delivery::Burst { place, count, targets } => {
+                    let burst = Burst { bytes: &batch.arena[place.clone()], count: *count };
+                    targets.iter().for_each(|target| self.deliver_burst(*target, burst));
                 }
                 Delivery::Acknowledged { frame, targets } => {
                     for target in targets.iter() {

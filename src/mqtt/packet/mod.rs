@@ -12,6 +12,7 @@ pub mod connect;
 pub mod publish;
 
 pub mod acknowledge;
+pub mod burst;
 pub mod control;
 pub mod subscribe;
 pub mod unsubscribe;

@@ -4,7 +4,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use rookery_fuzz::chunk::{ChunkReader, ChunkWriter, ChunkFrame, VERSION};
+use rookery_fuzz::chunk::{ChunkFrame, ChunkReader, ChunkWriter, VERSION};
 use rookery_fuzz::domain::principal::SpaceId;
 use rookery_fuzz::mqtt::properties::Properties;
 use rookery_fuzz::mqtt::qos::QoS;
@@ -36,7 +36,9 @@ fn read(chunk: &[u8]) -> Option<(Topics, Messages)> {
     for frame in ChunkReader::new(chunk).ok()? {
         match frame.ok()? {
             ChunkFrame::Space(id) => space = Some(id),
-            ChunkFrame::Topic(topic) => topics.push((space.clone().expect("its space came before"), topic.to_owned())),
+            ChunkFrame::Topic(topic) => {
+                topics.push((space.clone().expect("its space came before"), topic.to_owned()))
+            }
             ChunkFrame::Message { topic, qos, properties, payload } => {
                 assert!(usize::from(topic) < topics.len());
                 messages.push((topic, qos, properties.to_vec(), payload.to_vec()));

@@ -11,6 +11,7 @@ use rookery_fuzz::mqtt::client_side::{
 };
 use rookery_fuzz::mqtt::frame::{Frame, FrameLimits, next_frame, packet_bytes_needed};
 use rookery_fuzz::mqtt::packet::acknowledge::{Acknowledgement, encode_unsuback};
+use rookery_fuzz::mqtt::packet::burst::{Burst, BurstPattern};
 use rookery_fuzz::mqtt::packet::connect::{decode_first, encode_connack};
 use rookery_fuzz::mqtt::packet::control::{self, encode_pingresp};
 use rookery_fuzz::mqtt::packet::publish::{
@@ -36,6 +37,10 @@ fuzz_target!(|input: &[u8]| {
                 assert!(frame.len <= LIMITS.packet_bytes_max);
                 check_frame(&frame, &rest[..frame.len]);
                 check_frame_5(&frame);
+                if rest.len() == input.len() {
+                    check_burst(&frame, input, Version::V3_1_1);
+                    check_burst(&frame, input, Version::V5);
+                }
                 rest = &rest[frame.len..];
             }
             Ok(None) => {
@@ -105,6 +110,28 @@ fn check_frame_5(frame: &Frame<'_>) {
         }
         Err(violation) => assert!(violation.reason().is_error()),
     }
+}
+
+/// A burst is not decoded, so it may hold only what the decoder would take and the encoder would write.
+fn check_burst(first: &Frame<'_>, input: &[u8], version: Version) {
+    let topic = match decode_client_packet(first, version) {
+        Ok(ClientPacket::Publish(publish)) if !publish.topic.is_empty() => publish.topic,
+        _ => "a",
+    };
+    let pattern = BurstPattern { topic, version, payload_bytes_max: 200, limits: LIMITS };
+    let Some(burst) = Burst::read(input, &pattern) else { return };
+    let mut out = Vec::new();
+    for packet in burst.packets() {
+        let Ok(ClientPacket::Publish(PublishRef { payload, .. })) =
+            decode_client_packet(&written(packet), version)
+        else {
+            panic!("not a PUBLISH: {packet:x?}");
+        };
+        assert!(payload.len() <= pattern.payload_bytes_max);
+        encode_publish(&mut out, version, &PublishRef { topic, payload, ..PublishRef::default() })
+            .expect("decoded fields fit");
+    }
+    assert_eq!((burst.bytes, burst.count as usize), (out.as_slice(), burst.packets().count()));
 }
 
 fn written(packet: &[u8]) -> Frame<'_> {

@@ -54,7 +54,9 @@ pub const WORKLOADS: &[Workload] = &[
         messages: 2000,
         prepare: |world| Box::pin(exchange(world, V5, QoS::AtMostOnce, 1, 40, 50)),
     },
-    // The same with a window of 20 on both sides.
+    // From MQTT 5 to 3.1.1: each message is decoded and encoded.
+    Workload { name: "pair-qos0-encoded", messages: 2000, prepare: |world| Box::pin(encoded(world)) },
+    // One pair with a window of 20 on both sides.
     Workload {
         name: "pair-qos1",
         messages: 2000,
@@ -107,6 +109,8 @@ struct Exchange {
     /// … so many messages at once.
     at_once: u16,
     packets: Vec<u8>,
+    /// Their size as a subscriber gets them.
+    delivered_bytes: usize,
 }
 
 const TOPIC: &str = "plant/7/line/3/state";
@@ -132,7 +136,22 @@ async fn exchange(
         subscribers: connected,
         repeats,
         at_once,
+        delivered_bytes: packets.len(),
         packets,
+    }))
+}
+
+async fn encoded(world: World) -> anyhow::Result<Box<dyn Round>> {
+    let (qos, at_once) = (QoS::AtMostOnce, 50);
+    Ok(Box::new(Exchange {
+        qos,
+        publisher: world.client(V5).await?,
+        subscribers: vec![world.subscriber(V3_1_1, TOPIC, qos).await?],
+        repeats: 40,
+        at_once,
+        packets: publish(V5, TOPIC, qos, at_once)?,
+        delivered_bytes: publish(V3_1_1, TOPIC, qos, at_once)?.len(),
+        _world: world,
     }))
 }
 
@@ -142,7 +161,7 @@ impl Exchange {
             self.publisher.send(&self.packets).await?;
             for subscriber in &mut self.subscribers {
                 if self.qos == QoS::AtMostOnce {
-                    subscriber.receive(self.packets.len()).await?;
+                    subscriber.receive(self.delivered_bytes).await?;
                 } else {
                     subscriber.receive_and_acknowledge(TOPIC, self.qos, self.at_once).await?;
                 }

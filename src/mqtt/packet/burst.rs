@@ -1,0 +1,138 @@
+//! A burst: PUBLISH packets with QoS 0 in a row that differ in nothing but their payloads.
+//!
+//! What is decided for one of them holds for all, so they can be passed on in one piece.
+
+use crate::mqtt::frame::{FrameLimits, next_frame, read_variable_integer, variable_integer_size};
+use crate::mqtt::packet_type::PacketType;
+use crate::mqtt::version::Version;
+
+/// PUBLISH with QoS 0, without DUP and RETAIN.
+const FIRST_BYTE: u8 = (PacketType::Publish as u8) << 4;
+
+/// A burst ends with the packet that reaches this size, so that it still fits well into the buffers of subscribers.
+const FULL_BYTES: usize = 8 * 1024;
+
+/// What the packets of a burst have in common.
+#[derive(Clone, Copy, Debug)]
+pub struct BurstPattern<'a> {
+    /// A topic name that is known to be valid.
+    pub topic: &'a str,
+    /// That of their sender. In version 5 they have no properties.
+    pub version: Version,
+    /// No payload is larger.
+    pub payload_bytes_max: usize,
+    /// No packet is larger.
+    pub limits: FrameLimits,
+}
+
+impl BurstPattern<'_> {
+    /// The size of the packet that `input` starts with, if it is complete and of this pattern.
+    #[inline]
+    fn packet_bytes(&self, input: &[u8]) -> Option<usize> {
+        let [FIRST_BYTE, rest @ ..] = input else { return None };
+        let (length, length_size) = read_variable_integer(rest).ok()??;
+        let (name_length, rest) = rest.get(length_size..length_size + length)?.split_first_chunk()?;
+        let (name, rest) = rest.split_at_checked(usize::from(u16::from_be_bytes(*name_length)))?;
+        let payload = if self.version.has_properties() { rest.strip_prefix(&[0])? } else { rest };
+        let bytes = 1 + length_size + length;
+        let fits = payload.len() <= self.payload_bytes_max && bytes <= self.limits.packet_bytes_max;
+        let is_shortest = length_size == variable_integer_size(length);
+        (fits && is_shortest && name == self.topic.as_bytes()).then_some(bytes)
+    }
+}
+
+/// One or more valid packets of one [`BurstPattern`], each as a server would write it.
+#[derive(Clone, Copy, Debug)]
+pub struct Burst<'a> {
+    /// All of them.
+    pub bytes: &'a [u8],
+    /// How many they are.
+    pub count: u32,
+}
+
+impl<'a> Burst<'a> {
+    /// Whether a packet that starts with this byte can belong to a burst.
+    #[inline]
+    pub fn may_start_with(byte: u8) -> bool {
+        byte == FIRST_BYTE
+    }
+
+    /// The burst that `input` starts with. It ends before the first packet that is of another pattern, incomplete or
+    /// malformed; what is wrong with that one is for [`super::decode_next_packet`] to say.
+    #[inline]
+    pub fn read(input: &'a [u8], pattern: &BurstPattern<'_>) -> Option<Self> {
+        let (mut end, mut count) = (0, 0);
+        while end < FULL_BYTES
+            && let Some(bytes) = pattern.packet_bytes(&input[end..])
+        {
+            end += bytes;
+            count += 1;
+        }
+        (count > 0).then(|| Self { bytes: &input[..end], count })
+    }
+
+    /// The packets one by one.
+    pub fn packets(self) -> impl Iterator<Item = &'a [u8]> {
+        let mut rest = self.bytes;
+        std::iter::from_fn(move || {
+            let frame = next_frame(rest, FrameLimits { packet_bytes_max: usize::MAX }).ok()??;
+            rest.split_off(..frame.len)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PATTERN: BurstPattern<'_> = BurstPattern {
+        topic: "a",
+        version: Version::V3_1_1,
+        payload_bytes_max: 3,
+        limits: FrameLimits { packet_bytes_max: 100 },
+    };
+    const EMPTY: &[u8] = b"\x30\x03\0\x01a";
+    const FULL: &[u8] = b"\x30\x06\0\x01axyz";
+
+    #[test]
+    fn it_ends_before_whatever_differs_in_more_than_its_payload() {
+        let others: [(&str, &[u8]); 10] = [
+            ("RETAIN", b"\x31\x03\0\x01a"),
+            ("QoS 1", b"\x32\x05\0\x01a\0\x01"),
+            ("DUP", b"\x38\x03\0\x01a"),
+            ("another topic", b"\x30\x03\0\x01b"),
+            ("a longer topic", b"\x30\x04\0\x02ab"),
+            ("a topic beyond the packet", b"\x30\x02\0\x01a"),
+            ("a large payload", b"\x30\x07\0\x01awxyz"),
+            ("a long form of the length", b"\x30\x83\0\0\x01a"),
+            ("a length without end", b"\x30\xff\xff\xff\xff"),
+            ("PINGREQ", b"\xc0\0"),
+        ];
+        for (name, other) in others {
+            let input = [EMPTY, FULL, other, FULL].concat();
+            let burst = Burst::read(&input, &PATTERN).unwrap();
+            assert_eq!((burst.count, burst.packets().collect()), (2, vec![EMPTY, FULL]), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_packet_that_is_cut_or_over_the_limit_starts_none() {
+        assert!((0..FULL.len()).all(|end| Burst::read(&FULL[..end], &PATTERN).is_none()));
+        let limits = FrameLimits { packet_bytes_max: FULL.len() - 1 };
+        assert!(Burst::read(FULL, &BurstPattern { limits, ..PATTERN }).is_none());
+    }
+
+    #[test]
+    fn in_version_5_it_ends_before_properties() {
+        let pattern = BurstPattern { version: Version::V5, ..PATTERN };
+        let plain: &[u8] = b"\x30\x07\0\x01a\0xyz";
+        for other in [b"\x30\x06\0\x01a\x02\x01\x01", EMPTY] {
+            assert_eq!(Burst::read(&[plain, other].concat(), &pattern).unwrap().bytes, plain);
+        }
+    }
+
+    #[test]
+    fn its_size_is_bounded() {
+        assert_eq!(Burst::read(&FULL.repeat(FULL_BYTES), &PATTERN).unwrap().bytes.len(), FULL_BYTES);
+    }
+}
