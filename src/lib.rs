@@ -1,29 +1,21 @@
 //! Rookery: a self-hosted, clustered MQTT broker for fleets of devices.
 //!
+//! This package is what people and tools use: configuration, API, console and command line, and the node that they make
+//! of [`rookery_engine`].
+//!
 //! The modules stand in reading order; each imports modules of lower rank only (see ARCHITECTURE.md).
 
-pub mod console;
-pub mod mqtt;
+mod config;
+mod console;
 
-pub mod domain;
-pub mod input;
+mod api;
+mod ops;
 
-pub mod clock;
-pub mod config;
-pub mod observe;
-pub mod verify;
+mod app;
+mod cli;
 
-pub mod store;
-
-pub mod actors;
-
-pub mod api;
-pub mod net;
-pub mod ops;
-
-pub mod app;
-pub mod cli;
-
-pub mod demo;
+mod demo;
 
 pub mod run;
+
+pub use app::release;

@@ -7,5 +7,5 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    rookery::run::main(&rookery::app::release())
+    rookery::run::main(&rookery::release())
 }

@@ -8,10 +8,9 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::routing::get;
+use rookery_engine::observe::health::Checks;
+use rookery_engine::observe::metrics::Metrics;
 use tokio::net::TcpListener;
-
-use crate::observe::health::Checks;
-use crate::observe::metrics::Metrics;
 
 /// How long answers may take that are under way when the listener stops. A client that never finishes its request
 /// must not keep the node from stopping.

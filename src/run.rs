@@ -8,15 +8,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use rookery_engine::domain::plain_text;
+use rookery_engine::observe;
+use rookery_engine::observe::output::{PATIENCE, say};
+use rookery_engine::store::{FileOwner, Release, STORAGE_DIRECTORY};
 
 use crate::app::{self, HangUps, Signals};
 use crate::cli::output::terminal;
 use crate::cli::{self, Cli, CliCommand, next};
 use crate::config::{self, Config, LogFormat, Sources};
-use crate::domain::plain_text;
-use crate::observe::output::{PATIENCE, say};
-use crate::store::{FileOwner, Release, STORAGE_DIRECTORY};
-use crate::{demo, observe};
+use crate::demo;
 
 /// `EX_CONFIG` of `sysexits.h`.
 const EXIT_CONFIGURATION: u8 = 78;

@@ -8,14 +8,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rookery_engine::clock;
+use rookery_engine::domain::id::TokenId;
+use rookery_engine::domain::token::ApiToken;
+use rookery_engine::observe::audit_log::{AuditLog, AuditRecord};
+use rookery_engine::observe::refusals::LogThrottle;
 use smol_str::SmolStr;
 use tonic::{Code, Status};
-
-use crate::clock;
-use crate::domain::id::TokenId;
-use crate::domain::token::ApiToken;
-use crate::observe::audit_log::{AuditLog, AuditRecord};
-use crate::observe::refusals::LogThrottle;
 
 /// The log target of the lines.
 const TARGET: &str = "rookery::audit";
@@ -135,8 +134,9 @@ impl Auditor {
 
 #[cfg(test)]
 mod tests {
+    use rookery_engine::observe::audit_log::AuditQuery;
+
     use super::*;
-    use crate::observe::audit_log::AuditQuery;
 
     #[test]
     fn each_change_has_a_record_and_a_flood_of_refused_calls_few() {

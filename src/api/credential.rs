@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use rookery_engine::domain::catalog::{NewCertificate, NewPassword};
+use rookery_engine::domain::credential::{Fingerprint, check_password};
+use rookery_engine::domain::id::PasswordId;
+use rookery_engine::verify::certificate::parse_pem;
+use rookery_engine::verify::password::PasswordVerifier;
 use zeroize::Zeroizing;
 
 use super::error::ApiError;
 use super::validate::FieldViolation;
-use crate::domain::catalog::{NewCertificate, NewPassword};
-use crate::domain::credential::{Fingerprint, check_password};
-use crate::domain::id::PasswordId;
-use crate::verify::certificate::parse_pem;
-use crate::verify::password::PasswordVerifier;
 
 /// Most certificates in one create request; the catalog's own limit per entity is usually lower (U-D8).
 pub const CERTIFICATES_PER_REQUEST_MAX: usize = 100;

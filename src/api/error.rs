@@ -2,15 +2,15 @@
 //! operation (U-P2).
 
 use prost::Message;
+use rookery_engine::domain::catalog::{PageError, Rejection};
+use rookery_engine::store::StoreError;
+use rookery_engine::verify::pool::PoolError;
 use rookery_proto::google::rpc as pb;
 use tonic::{Code, Status};
 
 use super::packed::any;
 use super::publish::PublishError;
 use super::validate::FieldViolation;
-use crate::domain::catalog::{PageError, Rejection};
-use crate::store::StoreError;
-use crate::verify::pool::PoolError;
 
 /// Why a call fails.
 #[derive(Debug, thiserror::Error)]
@@ -168,9 +168,10 @@ fn code_of_store_error(error: &StoreError) -> Code {
 
 #[cfg(test)]
 mod tests {
+    use rookery_engine::domain::catalog::{Limit, Resource};
+    use rookery_engine::domain::id::RegistryId;
+
     use super::*;
-    use crate::domain::catalog::{Limit, Resource};
-    use crate::domain::id::RegistryId;
 
     #[test]
     fn domain_errors_have_the_chosen_codes() {

@@ -9,6 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use rookery_engine::domain::id::TokenId;
+use rookery_engine::domain::principal::Principal;
+use rookery_engine::mqtt::client_side::{
+    ServerPacket, decode_server_packet, encode_connect, encode_disconnect, encode_subscribe,
+};
+use rookery_engine::mqtt::frame::{Frame, FrameLimits, REMAINING_LENGTH_MAX, next_frame};
+use rookery_engine::mqtt::packet::connect::ConnectRef;
+use rookery_engine::mqtt::packet::control::DisconnectRef;
+use rookery_engine::mqtt::packet::subscribe::{SubscribeOptions, SubscribeRequest};
+use rookery_engine::mqtt::packet_type::PacketType;
+use rookery_engine::mqtt::qos::{PacketIdentifier, QoS};
+use rookery_engine::mqtt::reason::Reason;
+use rookery_engine::mqtt::version::Version;
 use rookery_proto::rookery::messages::v1 as pb;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -17,19 +30,6 @@ use tonic::Status;
 
 use super::convert;
 use super::error::ApiError;
-use crate::domain::id::TokenId;
-use crate::domain::principal::Principal;
-use crate::mqtt::client_side::{
-    ServerPacket, decode_server_packet, encode_connect, encode_disconnect, encode_subscribe,
-};
-use crate::mqtt::frame::{Frame, FrameLimits, REMAINING_LENGTH_MAX, next_frame};
-use crate::mqtt::packet::connect::ConnectRef;
-use crate::mqtt::packet::control::DisconnectRef;
-use crate::mqtt::packet::subscribe::{SubscribeOptions, SubscribeRequest};
-use crate::mqtt::packet_type::PacketType;
-use crate::mqtt::qos::{PacketIdentifier, QoS};
-use crate::mqtt::reason::Reason;
-use crate::mqtt::version::Version;
 
 /// Messages that a view gets in one second; what exceeds it is left out.
 pub const MESSAGES_PER_SECOND_MAX: u32 = 500;
@@ -232,9 +232,10 @@ impl ViewSender {
 
 #[cfg(test)]
 mod tests {
+    use rookery_engine::mqtt::client_side::encode_publish;
+    use rookery_engine::mqtt::packet::publish::PublishRef;
+
     use super::*;
-    use crate::mqtt::client_side::encode_publish;
-    use crate::mqtt::packet::publish::PublishRef;
 
     #[tokio::test]
     async fn a_caller_that_does_not_read_holds_nobody_up_and_is_told_what_it_missed() {

@@ -3,19 +3,18 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
+use rookery_engine::domain::address::CanonicalTopic;
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::domain::resolve::TopicOptions;
+use rookery_engine::domain::session::SessionId;
+use rookery_engine::mqtt::qos::QoS;
+use rookery_engine::store::ClusterMember;
 use rookery_proto::rookery::admin::v1::ClusterEvent;
 use rookery_proto::rookery::node::v1::{Answer, answer, question};
 use tokio::sync::broadcast;
 use tonic::{Code, Status, async_trait};
 use zeroize::Zeroizing;
-
-use crate::domain::address::CanonicalTopic;
-use crate::domain::catalog::Catalog;
-use crate::domain::principal::SpaceId;
-use crate::domain::resolve::TopicOptions;
-use crate::domain::session::SessionId;
-use crate::mqtt::qos::QoS;
-use crate::store::ClusterMember;
 
 /// The cluster as this node knows it, without asking anybody.
 #[derive(Debug, Clone)]

@@ -4,9 +4,8 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-
-use crate::domain::principal::Principal;
-use crate::mqtt::qos::QoS;
+use rookery_engine::domain::principal::Principal;
+use rookery_engine::mqtt::qos::QoS;
 
 /// A message to publish.
 #[derive(Debug, Clone)]

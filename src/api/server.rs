@@ -5,6 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
+use rookery_engine::observe::health::Checks;
 use rookery_proto::FILE_DESCRIPTOR_SET;
 use rookery_proto::rookery::admin::v1::access_service_server::AccessServiceServer;
 use rookery_proto::rookery::admin::v1::audit_service_server::AuditServiceServer;
@@ -65,7 +66,6 @@ use super::grpc::token::TokenApi;
 use super::iam::Bearers;
 use super::rest::RestLayer;
 use super::tracing::TraceLayer;
-use crate::observe::health::Checks;
 
 /// Limits of the API server. Connections as such are limited where they are accepted.
 #[derive(Debug, Clone)]

@@ -5,11 +5,10 @@ use std::task::{Context, Poll};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use rookery_engine::observe::traces;
 use tonic::codegen::http::{HeaderMap, Request, Response};
 use tower::{Layer, Service};
 use tracing::Instrument as _;
-
-use crate::observe::traces;
 
 /// Wraps the services of the API.
 #[derive(Debug, Clone, Copy)]

@@ -10,6 +10,16 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use prost::Message as _;
 use prost_types::Timestamp;
+use rookery_engine::actors::close::CloseReason;
+use rookery_engine::actors::environment::Environment;
+use rookery_engine::actors::shard::counters::CounterTotals;
+use rookery_engine::actors::shard::{Control, Inspection};
+use rookery_engine::actors::slot::OutboxSlot;
+use rookery_engine::clock;
+use rookery_engine::domain::session::SessionId;
+use rookery_engine::observe::audit_log::AuditLog;
+use rookery_engine::observe::logging;
+use rookery_engine::store::{MemberRole, Release, Store};
 use rookery_proto::rookery::admin::v1::{
     DrainNodeResponse, LinkDetails, NodeDetails, NodeStatus, SessionQueues, ShedNodeResponse, StateHash,
 };
@@ -21,17 +31,7 @@ use super::certificates::CertificateStanding;
 use super::drain::Drain;
 use super::trust::SharedTrust;
 use super::{audit_log, connection_log, device_history, disk};
-use crate::actors::close::CloseReason;
-use crate::actors::environment::Environment;
-use crate::actors::shard::counters::CounterTotals;
-use crate::actors::shard::{Control, Inspection};
-use crate::actors::slot::OutboxSlot;
 use crate::api::operators;
-use crate::clock;
-use crate::domain::session::SessionId;
-use crate::observe::audit_log::AuditLog;
-use crate::observe::logging;
-use crate::store::{MemberRole, Release, Store};
 
 /// How long a shard may take to look at one of its connections.
 const INSPECTION_MAX: Duration = Duration::from_secs(2);
@@ -282,7 +282,7 @@ impl NodeAnswers {
     }
 
     /// What an operator should know of this node; empty if all is well.
-    fn reason(&self, serving: bool, status: &crate::store::NodeStatus) -> String {
+    fn reason(&self, serving: bool, status: &rookery_engine::store::NodeStatus) -> String {
         let state = if serving { disk::shortage(status) } else { Some(self.why_fenced()) };
         let reasons: Vec<String> = state.into_iter().chain(self.store.astray(&self.data_dir)).collect();
         reasons.join("; ")
@@ -290,8 +290,8 @@ impl NodeAnswers {
 
     fn why_fenced(&self) -> String {
         match &*self.store.lease().state().borrow() {
-            crate::store::LeaseState::Fenced { reason, .. } => reason.clone(),
-            crate::store::LeaseState::Serving { .. } => "the lease has run out".to_owned(),
+            rookery_engine::store::LeaseState::Fenced { reason, .. } => reason.clone(),
+            rookery_engine::store::LeaseState::Serving { .. } => "the lease has run out".to_owned(),
         }
     }
 
@@ -324,7 +324,7 @@ impl NodeAnswers {
         }
         let last = Arc::clone(&self.last_hash);
         let computing = tokio::task::spawn_blocking(move || {
-            let hash = crate::store::replica::state_hash(&view);
+            let hash = rookery_engine::store::replica::state_hash(&view);
             let hash = hash.iter().map(|byte| format!("{byte:02x}")).collect();
             let computed = StateHash { hash, index: view.applied_index() };
             *last.lock() = computed.clone();

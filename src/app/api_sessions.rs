@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use actix_rt::{Arbiter, ArbiterHandle};
 use futures::future::BoxFuture;
+use rookery_engine::actors::authenticator::TokenLogin;
+use rookery_engine::actors::connection;
+use rookery_engine::actors::environment::Environment;
+use rookery_engine::domain::id::TokenId;
+use rookery_engine::domain::principal::Principal;
 use tokio::io::DuplexStream;
 
-use crate::actors::authenticator::TokenLogin;
-use crate::actors::connection;
-use crate::actors::environment::Environment;
 use crate::api::error::ApiError;
 use crate::api::follow::SessionOpener;
-use crate::domain::id::TokenId;
-use crate::domain::principal::Principal;
 
 /// Bytes on the way in each direction. What does not fit waits where it would wait for a socket.
 const BUFFER_BYTES: usize = 256 * 1024;

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use rookery_engine::store::Store;
+
 use super::first_start::NodeOrigin;
 use crate::config::Config;
-use crate::store::Store;
 
 /// Runs as long as the node.
 pub async fn tell(store: Arc<Store>, config: Config, origin: NodeOrigin) {

@@ -1,11 +1,11 @@
 //! This node's part of the answer to a question about the audit log.
 
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::observe::audit_log::{self, AuditLog, AuditQuery};
 use rookery_proto::rookery::admin::v1::{AuditRecord, ListAuditRecordsRequest, ListAuditRecordsResponse};
 
 use super::connection_log::nanoseconds;
 use crate::api::convert::timestamp;
-use crate::domain::timestamp::Timestamp;
-use crate::observe::audit_log::{self, AuditLog, AuditQuery};
 
 /// Reads the records of this node.
 ///

@@ -9,16 +9,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use rookery_engine::clock;
+use rookery_engine::net::pki::{self, ServerIdentity, ServerNames, Validity, joint, validity};
+use rookery_engine::net::tls::ServerTls;
+use rookery_engine::observe::metrics::Sample;
 use sha2::{Digest, Sha256};
 use tokio::sync::Notify;
 use zeroize::Zeroizing;
 
 use super::first_start;
-use crate::clock;
 use crate::config::Config;
-use crate::net::pki::{self, ServerIdentity, ServerNames, Validity, joint, validity};
-use crate::net::tls::ServerTls;
-use crate::observe::metrics::Sample;
 
 /// Time between two looks at the files.
 const LOOK: Duration = Duration::from_secs(10);
@@ -228,13 +228,15 @@ fn content((certificate, key): &(PathBuf, PathBuf)) -> Option<[u8; 32]> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::config::{Flags, Sources, load};
-    use crate::net::pki::ServerNames;
-    use crate::net::tls::TlsSettings;
     use std::fs;
     use std::os::unix::fs::symlink;
     use std::path::Path;
+
+    use rookery_engine::net::pki::ServerNames;
+    use rookery_engine::net::tls::TlsSettings;
+
+    use super::*;
+    use crate::config::{Flags, Sources, load};
 
     /// A certificate and its key in `directory`, made anew.
     fn make(directory: &Path) {

@@ -1,13 +1,13 @@
 //! This node's part of the answer to a question about the connection log.
 
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::observe::connection_log::{ConnectionLog, ConnectionRecord, Level, Query};
 use rookery_proto::rookery::admin::v1::connection_log_record::Level as WireLevel;
 use rookery_proto::rookery::admin::v1::{
     ConnectionLogRecord, ListConnectionLogRequest, ListConnectionLogResponse,
 };
 
 use crate::api::convert::timestamp;
-use crate::domain::timestamp::Timestamp;
-use crate::observe::connection_log::{ConnectionLog, ConnectionRecord, Level, Query};
 
 /// Reads the records of this node.
 ///

@@ -3,18 +3,18 @@
 use std::time::Instant;
 
 use prost_types::Timestamp as WireTimestamp;
+use rookery_engine::clock;
+use rookery_engine::domain::connection_event::ConnectionEvent;
+use rookery_engine::domain::credential::Fingerprint;
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::input::pem;
+use rookery_engine::observe::connection_log::{ConnectionLog, ConnectionRecord, Query};
+use rookery_engine::observe::refused_clients::{self, RefusedClient};
+use rookery_engine::verify::certificate;
 use rookery_proto::rookery::fleet::v1 as fleet;
 use rookery_proto::rookery::node::v1 as pb;
 
 use crate::api::convert::timestamp;
-use crate::clock;
-use crate::domain::connection_event::ConnectionEvent;
-use crate::domain::credential::Fingerprint;
-use crate::domain::timestamp::Timestamp;
-use crate::input::pem;
-use crate::observe::connection_log::{ConnectionLog, ConnectionRecord, Query};
-use crate::observe::refused_clients::{self, RefusedClient};
-use crate::verify::certificate;
 
 /// Records that are looked through: a device that was refused every second for hours has had a session before.
 const RECORDS_MAX: usize = 10_000;
@@ -125,8 +125,9 @@ fn time_of_day(moment: Instant, now: Instant) -> WireTimestamp {
 
 #[cfg(test)]
 mod tests {
+    use rookery_engine::observe::connection_log::Level;
+
     use super::*;
-    use crate::observe::connection_log::Level;
 
     fn record(at_ns: u64, code: &'static str, message: &str) -> ConnectionRecord {
         ConnectionRecord {

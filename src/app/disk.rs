@@ -1,8 +1,7 @@
 //! A disk that is full: a node refuses changes then and goes on serving, so the log must say it.
 
+use rookery_engine::store::NodeStatus;
 use tokio::sync::watch;
-
-use crate::store::NodeStatus;
 
 /// What is wrong with the disk of a node: less is free than must stay free.
 pub fn shortage(status: &NodeStatus) -> Option<String> {

@@ -5,7 +5,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use actix_rt::{Arbiter, ArbiterHandle};
-use futures::stream;
+use futures::{FutureExt as _, stream};
+use rookery_engine::actors::authenticator::PeerCertificate;
+use rookery_engine::actors::connection;
+use rookery_engine::actors::environment::Environment;
+use rookery_engine::domain::credential::Fingerprint;
+use rookery_engine::net::handover;
+use rookery_engine::net::listener::{
+    Accepted, ConnectionLimit, Listener, ListenerCounters, ListenerSettings,
+};
+use rookery_engine::net::proxy_header::Proxies;
+use rookery_engine::net::tls::{ServerTls, TlsSettings};
+use rookery_engine::net::transport::Stream;
+use rookery_engine::net::websocket::WebSockets;
+use rookery_engine::observe::audit_log::AuditLog;
+use rookery_engine::observe::health::Checks;
+use rookery_engine::verify::certificate;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::sync::{Notify, mpsc, watch};
@@ -17,25 +32,11 @@ use super::operators::ClusterOperators;
 use super::parts::DoorParts;
 use super::publisher::MessagePath;
 use super::{NodeStartError, descriptors, first_start, health, samples};
-use crate::actors::authenticator::PeerCertificate;
-use crate::actors::connection;
-use crate::actors::environment::Environment;
-use crate::actors::shard::buffer::Transport;
 use crate::api::audit::Auditor;
 use crate::api::connection::Connection;
 use crate::api::{self, Backend, ServerLimits};
 use crate::config::Config;
-use crate::domain::connection_event::Cause;
-use crate::domain::credential::Fingerprint;
-use crate::net::listener::{Accepted, ConnectionLimit, Listener, ListenerCounters, ListenerSettings};
-use crate::net::proxy_header::Proxies;
-use crate::net::tls::{ServerTls, TlsSettings};
-use crate::net::transport::Stream;
-use crate::net::websocket::{ClientStream, WebSockets};
-use crate::observe::audit_log::AuditLog;
-use crate::observe::health::Checks;
 use crate::ops;
-use crate::verify::certificate;
 
 /// API connections that wait for the server to take them; further ones wait in the kernel.
 const API_BACKLOG: usize = 64;
@@ -125,7 +126,7 @@ pub async fn open(
 
     let (stop, stopped) = watch::channel(false);
     let look = Arc::new(Notify::new());
-    service.spawn(watch.run(Arc::clone(&look)));
+    service.spawn(watch.run(Arc::clone(&look)).boxed());
     let audit_log = parts.audit_log.clone();
     let mut doors =
         Doors { addresses: Vec::new(), mqtt: Vec::new(), others: Vec::new(), stop, look, audit_log };
@@ -139,7 +140,9 @@ pub async fn open(
         doors.addresses.push((name, listener.local_address()));
         counters.push((name, listener.counters()));
         let accept = Arc::clone(&accept);
-        doors.mqtt.push(entrance.spawn(listener.run(Arc::new(move |accepted| accept.take(accepted)))));
+        doors
+            .mqtt
+            .push(entrance.spawn(listener.run(Arc::new(move |accepted| accept.take(accepted))).boxed()));
     }
     if let Some(listener) = api {
         doors.addresses.push(("api", listener.local_address()));
@@ -221,10 +224,14 @@ fn serve_api(
     stopped: watch::Receiver<bool>,
 ) {
     let (sender, receiver) = mpsc::channel(API_BACKLOG);
-    let accepting = entrance.spawn(listener.run(Arc::new(move |accepted: Accepted| {
-        // A full backlog means that the server is hopelessly behind: the connection is closed.
-        let _ = sender.try_send((accepted.transport, accepted.peer));
-    })));
+    let accepting = entrance.spawn(
+        listener
+            .run(Arc::new(move |accepted: Accepted| {
+                // A full backlog means that the server is hopelessly behind: the connection is closed.
+                let _ = sender.try_send((accepted.transport, accepted.peer));
+            }))
+            .boxed(),
+    );
     let backend = Backend {
         catalog: parts.store.catalog(),
         publisher: Arc::new(MessagePath(Arc::clone(parts.environment))),
@@ -274,7 +281,7 @@ impl Reception {
             let stream: std::io::Result<Stream> = accepted.transport.attach();
             match stream {
                 Ok(stream) => {
-                    let stream = Box::new(ClientStream::new(stream, websockets));
+                    let stream = handover::transport(stream, websockets);
                     connection::start(&environment, stream, accepted.peer, certificate);
                 }
                 Err(error) => {
@@ -282,20 +289,6 @@ impl Reception {
                 }
             }
         });
-    }
-}
-
-impl Transport for ClientStream<Stream> {
-    fn is_of_foreign_page(&self) -> bool {
-        self.is_of_foreign_page()
-    }
-
-    fn refusal(&self) -> Option<Cause> {
-        self.refusal()
-    }
-
-    fn certificate(&self) -> Option<&[u8]> {
-        self.stream().certificate()
     }
 }
 

@@ -5,17 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_engine::actors::close::CloseReason;
+use rookery_engine::actors::environment::Environment;
+use rookery_engine::actors::shard::Control;
+use rookery_engine::actors::slot::OutboxSlot;
+use rookery_engine::domain::catalog::{PageRequest, SessionFilter};
+use rookery_engine::domain::session::SessionId;
+use rookery_engine::store::{ClusterMember, MemberRole, Store};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
-
-use crate::actors::close::CloseReason;
-use crate::actors::environment::Environment;
-use crate::actors::shard::Control;
-use crate::actors::slot::OutboxSlot;
-use crate::domain::catalog::{PageRequest, SessionFilter};
-use crate::domain::session::SessionId;
-use crate::store::{ClusterMember, MemberRole, Store};
 
 /// How long a node that stops tries to hand leadership over.
 const LEADERSHIP_MAX: Duration = Duration::from_secs(3);

@@ -6,19 +6,23 @@ use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use futures::FutureExt as _;
+use rookery_engine::actors::own_node::OwnNode;
+use rookery_engine::clock;
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::token::TokenHash;
+use rookery_engine::input;
+use rookery_engine::input::host::hosts;
+use rookery_engine::net::pki::{self, ServerIdentity, ServerNames, ServerPkiError, joint, names};
+use rookery_engine::store::{
+    CatalogHandle, Lease, STORAGE_DIRECTORY, StoreError, departure, fresh_id, rejoin,
+};
+
 use super::NodeStartError;
 use super::threads::Threads;
-use crate::actors::own_node::OwnNode;
 use crate::api::access::hash_secret;
 use crate::api::grpc::token::fresh_secret;
-use crate::clock;
 use crate::config::{Cluster, Config, NODE_NAME_BYTES_MAX};
-use crate::domain::catalog::Catalog;
-use crate::domain::token::TokenHash;
-use crate::input;
-use crate::input::host::hosts;
-use crate::net::pki::{self, ServerIdentity, ServerNames, ServerPkiError, joint, names};
-use crate::store::{CatalogHandle, Lease, STORAGE_DIRECTORY, StoreError, departure, fresh_id, rejoin};
 
 /// A shorter token of an operator is complained about.
 const TOKEN_BYTES_ADVISED: usize = 16;
@@ -186,7 +190,7 @@ impl Administrator {
         match lease.is_valid() {
             true => self.ensure().await,
             false => {
-                service.spawn(self.ensure_later());
+                service.spawn(self.ensure_later().boxed());
                 Ok(())
             }
         }

@@ -3,16 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_engine::actors::entrance::Entrance;
+use rookery_engine::actors::fence;
+use rookery_engine::actors::own_node::OwnNode;
+use rookery_engine::actors::shard::Shards;
+use rookery_engine::clock;
+use rookery_engine::observe::health::{Check, Checks};
+use rookery_engine::store::{Lease, NodeState};
+
 use super::certificates::CertificateStanding;
 use super::disk;
 use super::parts::DoorParts;
-use crate::actors::entrance::Entrance;
-use crate::actors::fence;
-use crate::actors::own_node::OwnNode;
-use crate::actors::shard::Shards;
-use crate::clock;
-use crate::observe::health::{Check, Checks};
-use crate::store::{Lease, NodeState};
 
 /// A connection thread that has not moved for this long is taken for dead.
 const SHARD_SILENCE_MAX: Duration = Duration::from_secs(20);

@@ -31,38 +31,38 @@ mod trust;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-pub use release::release;
-pub use renewal::HangUps;
-pub use stop::Signals;
-
 use actix_rt::Arbiter;
-use tokio::sync::watch;
-
-use crate::actors::authenticator::Authenticator;
-use crate::actors::environment::{ConnectionSettings, Environment, Foundation, StorageHandles};
-use crate::actors::forward::Forwarding;
-use crate::actors::own_node::OwnNode;
-use crate::actors::peer::Peers;
-use crate::actors::shard::wheel::TICK_MS;
-use crate::actors::shard::{self, OutboxLimits, Shards};
-use crate::actors::space_actor::SubscriptionSettings;
-use crate::actors::{activity, fence};
-use crate::config::{Config, Limits};
-use crate::domain::resolve::TopicOptions;
-use crate::domain::window::WindowLimits;
-use crate::net::pki::ServerPkiError;
-use crate::net::tls::TlsSetupError;
-use crate::observe::audit_log::AuditLog;
-use crate::observe::connection_log::ConnectionLog;
-use crate::store::{self, Formats, NodeStatus, OpenError, Release, StoreError};
-use crate::verify::password::{PasswordVerifier, VerifierError, VerifierSettings};
-use crate::verify::throttle::{Throttle, ThrottleSettings};
 use answers::{NodeAnswers, Standings};
 use certificates::CertificateStanding;
 use drain::Drain;
+use futures::FutureExt as _;
 use operators::ClusterOperators;
+pub use release::release;
+pub use renewal::HangUps;
+use rookery_engine::actors::authenticator::Authenticator;
+use rookery_engine::actors::environment::{ConnectionSettings, Environment, Foundation, StorageHandles};
+use rookery_engine::actors::forward::Forwarding;
+use rookery_engine::actors::own_node::OwnNode;
+use rookery_engine::actors::peer::Peers;
+use rookery_engine::actors::shard::wheel::TICK_MS;
+use rookery_engine::actors::shard::{self, OutboxLimits, Shards};
+use rookery_engine::actors::space_actor::SubscriptionSettings;
+use rookery_engine::actors::{activity, fence};
+use rookery_engine::domain::resolve::TopicOptions;
+use rookery_engine::domain::window::WindowLimits;
+use rookery_engine::net::pki::ServerPkiError;
+use rookery_engine::net::tls::TlsSetupError;
+use rookery_engine::observe::audit_log::AuditLog;
+use rookery_engine::observe::connection_log::ConnectionLog;
+use rookery_engine::store::{self, Formats, NodeStatus, OpenError, Release, StoreError};
+use rookery_engine::verify::password::{PasswordVerifier, VerifierError, VerifierSettings};
+use rookery_engine::verify::throttle::{Throttle, ThrottleSettings};
+pub use stop::Signals;
 use threads::Threads;
+use tokio::sync::watch;
 use trust::SharedTrust;
+
+use crate::config::{Config, Limits};
 
 /// Why the node cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -202,8 +202,8 @@ pub async fn start(config: &Config, release: &Release) -> Result<RunningNode, No
         audit_log: &standings.audit_log,
     };
     let doors = doors::open(config, &parts, &service, &entrance).await?;
-    service.spawn(standings.trust.run(doors.certificates_wanted()));
-    service.spawn(astray::tell(Arc::clone(&store), config.clone(), origin));
+    service.spawn(standings.trust.run(doors.certificates_wanted()).boxed());
+    service.spawn(astray::tell(Arc::clone(&store), config.clone(), origin).boxed());
     Ok(RunningNode { environment, store, drain, doors, arbiters, service, entrance })
 }
 
@@ -211,11 +211,6 @@ impl RunningNode {
     /// The listeners with their real addresses, in the order of the documentation.
     pub fn listeners(&self) -> &[(&'static str, SocketAddr)] {
         &self.doors.addresses
-    }
-
-    /// The shared handles of the node.
-    pub fn environment(&self) -> &Arc<Environment> {
-        &self.environment
     }
 }
 
@@ -278,10 +273,11 @@ fn answer_questions(
 
 /// What goes on beside the work of the node: sessions that have still to end, its lease, its disk.
 fn watch(service: &Threads, store: &store::Store, environment: &Arc<Environment>, config: &Config) {
-    service.spawn(Arc::clone(&environment.session_leases).retry());
+    service.spawn(Arc::clone(&environment.session_leases).retry().boxed());
     let (lease, entrance) = (environment.lease.clone(), Arc::clone(&environment.entrance));
-    service.spawn(fence::watch(lease, environment.shards.clone(), entrance, config.cluster.fenced_drop));
-    service.spawn(disk::watch(store.status()));
+    service
+        .spawn(fence::watch(lease, environment.shards.clone(), entrance, config.cluster.fenced_drop).boxed());
+    service.spawn(disk::watch(store.status()).boxed());
 }
 
 /// Notes which node this is as soon as it is known: a node that has still to join learns it later.

@@ -4,6 +4,16 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use prost::Message as _;
+use rookery_engine::actors::spaces::Spaces;
+use rookery_engine::clock;
+use rookery_engine::domain::address::CanonicalTopic;
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::domain::resolve::TopicOptions;
+use rookery_engine::domain::session::SessionId;
+use rookery_engine::domain::subscription::Grant;
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::store::{self, ClusterMember, Store};
 use rookery_proto::rookery::admin::v1::ClusterEvent;
 use rookery_proto::rookery::node::v1::{Answer, Question, question};
 use tokio::sync::broadcast;
@@ -11,19 +21,9 @@ use tonic::async_trait;
 use zeroize::Zeroizing;
 
 use super::topic_options;
-use crate::actors::spaces::Spaces;
 use crate::api::convert::timestamp;
 use crate::api::operators::{Match, MemberChange, Operators, Overview};
-use crate::clock;
 use crate::config::Config;
-use crate::domain::address::CanonicalTopic;
-use crate::domain::catalog::Catalog;
-use crate::domain::principal::SpaceId;
-use crate::domain::resolve::TopicOptions;
-use crate::domain::session::SessionId;
-use crate::domain::subscription::Grant;
-use crate::domain::timestamp::Timestamp;
-use crate::store::{self, ClusterMember, Store};
 
 /// A caller that is further behind misses events.
 const EVENTS_BEHIND_MAX: usize = 256;

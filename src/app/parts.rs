@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use actix_rt::Arbiter;
+use rookery_engine::actors::environment::Environment;
+use rookery_engine::observe::audit_log::AuditLog;
+use rookery_engine::store::Store;
+use rookery_engine::verify::password::PasswordVerifier;
 
 use super::certificates::CertificateStanding;
 use super::operators::ClusterOperators;
-use crate::actors::environment::Environment;
-use crate::observe::audit_log::AuditLog;
-use crate::store::Store;
-use crate::verify::password::PasswordVerifier;
 
 /// What the listeners hand their connections to.
 pub struct DoorParts<'a> {

@@ -5,13 +5,13 @@ use std::io;
 use std::net::TcpListener;
 use std::path::Path;
 
+use rookery_engine::input::text;
+use rookery_engine::store::{PeerOptions, STORAGE_DIRECTORY};
 use zeroize::Zeroizing;
 
 use super::NodeStartError;
 use super::first_start::{IDENTITY_FILE, write_secret};
 use crate::config::Config;
-use crate::input::text;
-use crate::store::{PeerOptions, STORAGE_DIRECTORY};
 
 /// The file with the secret that admits nodes, in the data directory, if the operator gives none.
 const JOIN_SECRET_FILE: &str = "join.secret";

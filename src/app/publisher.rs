@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use rookery_engine::actors::environment::Environment;
+use rookery_engine::actors::publisher::{self, PublisherError};
+use rookery_engine::domain::catalog::{Refused, Rejection};
+use rookery_engine::domain::principal::Principal;
+use rookery_engine::store::StoreError;
 
-use crate::actors::environment::Environment;
-use crate::actors::publisher::{self, PublisherError};
 use crate::api::publish::{ApiMessage, PublishError, Publisher};
-use crate::domain::catalog::{Refused, Rejection};
-use crate::domain::principal::Principal;
-use crate::store::StoreError;
 
 /// What the published API takes whatever the configuration says, in bytes.
 const PUBLISHED_BYTES_MAX: usize = 262_144;
@@ -81,8 +81,9 @@ fn not_stored(error: &StoreError) -> PublishError {
 
 #[cfg(test)]
 mod tests {
+    use rookery_engine::domain::catalog::Resource;
+
     use super::*;
-    use crate::domain::catalog::Resource;
 
     #[test]
     fn a_device_that_was_deleted_meanwhile_is_not_found() {

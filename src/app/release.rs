@@ -1,13 +1,9 @@
 //! Which release this source is.
 
+use rookery_engine::store::{FORMATS, Release};
+
 use super::NodeStartError;
 use crate::config::Config;
-use crate::store::{Formats, Release};
-
-/// What this source writes to the log, to snapshots and to other nodes, and reads. A release that adds a format raises
-/// the second number and writes the new one only where the cluster's format says so (`Proposer::format`); the release
-/// after it may raise the first one. See docs/operations/upgrade.md.
-const FORMATS: Formats = Formats::new(1, 2);
 
 /// The release that this source is.
 pub fn release() -> Release {

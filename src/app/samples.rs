@@ -3,23 +3,24 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use rookery_engine::actors::environment::Environment;
+use rookery_engine::actors::forward::ForwardingCounters;
+use rookery_engine::actors::shard::counters::CounterTotals;
+use rookery_engine::actors::shard::{ShardHandle, Shards};
+use rookery_engine::actors::traffic::Traffic;
+use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::net::listener::ListenerCounters;
+use rookery_engine::net::websocket::WebSockets;
+use rookery_engine::observe::histogram::{Distribution, Histogram};
+use rookery_engine::observe::logging;
+use rookery_engine::observe::metrics::{Family, Metrics, Sample, SampleValue};
+use rookery_engine::store::NodeStatus;
+use rookery_engine::verify::password::PasswordVerifier;
+
 use super::certificates::CertificateStanding;
 use super::health;
 use super::parts::DoorParts;
-use crate::actors::environment::Environment;
-use crate::actors::forward::ForwardingCounters;
-use crate::actors::shard::counters::CounterTotals;
-use crate::actors::shard::{ShardHandle, Shards};
-use crate::actors::traffic::Traffic;
-use crate::domain::principal::SpaceId;
-use crate::net::listener::ListenerCounters;
-use crate::net::websocket::WebSockets;
-use crate::observe::histogram::{Distribution, Histogram};
-use crate::observe::logging;
-use crate::observe::metrics::{Family, Metrics, Sample, SampleValue};
 use crate::ops::Operations;
-use crate::store::NodeStatus;
-use crate::verify::password::PasswordVerifier;
 
 /// Everything for the operations listener.
 pub fn operations(
@@ -52,7 +53,7 @@ pub fn operations(
     let environment = Arc::clone(parts.environment);
     let for_traffic = Arc::clone(&environment);
     let spaces = move || space_samples(&environment);
-    let sources: Vec<crate::observe::metrics::Source> = vec![
+    let sources: Vec<rookery_engine::observe::metrics::Source> = vec![
         Arc::new(move || totals(&shards).samples()),
         Arc::new(move || forwarding_samples(&all_shards, &forwarding.counters)),
         Arc::new(move || listener_samples(&listeners, &websockets)),

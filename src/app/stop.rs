@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use futures::FutureExt as _;
+use rookery_engine::actors::close::CloseReason;
+use rookery_engine::actors::environment::Environment;
+use rookery_engine::actors::shard::Control;
+use rookery_engine::clock;
+use rookery_engine::observe::logging;
+use rookery_engine::store::Store;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::timeout_at;
 
 use super::RunningNode;
-use crate::actors::close::CloseReason;
-use crate::actors::environment::Environment;
-use crate::actors::shard::Control;
-use crate::clock;
-use crate::observe::logging;
-use crate::store::Store;
 
 /// Exit code of a process that was told twice to stop.
 const EXIT_INTERRUPTED: i32 = 130;
@@ -74,7 +75,7 @@ impl RunningNode {
         self.doors.close_others().await;
         let store = self.store;
         // The storage lives on its own runtime; a task that cannot be joined has already ended.
-        let _ = self.service.spawn(async move { store.shutdown().await }).await;
+        let _ = self.service.spawn(async move { store.shutdown().await }.boxed()).await;
         tracing::info!("storage is closed");
         for arbiter in &self.arbiters {
             arbiter.stop();

@@ -4,9 +4,10 @@ use std::borrow::Cow;
 use std::io;
 use std::path::Path;
 
+use rookery_engine::input::{file, key, pem};
+
 use super::error::CliError;
 use super::output::note;
-use crate::input::{file, key, pem};
 
 /// The certificates of a file; `-` is standard input. Whatever else the file holds, such as the private key, does not leave
 /// this program.

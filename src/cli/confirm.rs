@@ -2,10 +2,11 @@
 
 use std::io::{Write as _, stderr, stdin};
 
+use rookery_engine::domain::plain_text;
+
 use super::arguments::cluster::Confirmed;
 use super::error::CliError;
 use super::output::terminal;
-use crate::domain::plain_text;
 
 impl Confirmed {
     /// Whether there is somebody to ask who has not answered yet.

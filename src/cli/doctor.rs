@@ -12,6 +12,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use rookery_engine::clock;
+use rookery_engine::net::pki::{self, ServerIdentity, Validity};
+use rookery_engine::store::astray;
 use rustix::process::{Resource, getrlimit};
 
 use super::arguments::Format;
@@ -20,10 +23,7 @@ use super::error::CliError;
 use super::output::table::{Column, NAME, shown};
 use super::output::value::Value;
 use super::output::{print_object, terminal, write};
-use crate::clock;
 use crate::config::{self, Config, Sources};
-use crate::net::pki::{self, ServerIdentity, Validity};
-use crate::store::astray;
 
 /// With fewer a node of a fleet runs out of connections.
 const DESCRIPTORS_WANTED: u64 = 65_536;

@@ -1,11 +1,12 @@
 //! Finding who logs in, whatever kind it is of: sessions and routes are asked for by the id of a registry, device or broker.
 
+use rookery_engine::domain::id::{GENERATED_ID_CHARACTERS, GENERATED_ID_PREFIX, check};
+
 use super::arguments::ClientArguments;
 use super::arguments::target::Reference;
 use super::client::Client;
 use super::error::CliError;
 use super::resource::{BROKER, DEVICE, REGISTRY, ResourceKind, id_in};
-use crate::domain::id::{GENERATED_ID_CHARACTERS, GENERATED_ID_PREFIX, check};
 
 /// Everybody who can have a session.
 pub const ENTITIES: &[&ResourceKind] = &[&REGISTRY, &DEVICE, &BROKER];

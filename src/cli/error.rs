@@ -4,12 +4,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use prost::Message as _;
+use rookery_engine::domain::plain_text;
 use rookery_proto::google::rpc as pb;
 use rustls::CertificateError;
 use thiserror::Error;
 use tonic::{Code, Status};
-
-use crate::domain::plain_text;
 
 /// Why a command failed.
 #[derive(Debug, Error)]

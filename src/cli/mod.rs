@@ -34,6 +34,7 @@ use std::process::ExitCode;
 
 use clap::{Arg, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
+use rookery_engine::store::Formats;
 
 use self::arguments::ClientArguments;
 use self::arguments::admin::{OperationCommand, TokenCommand};
@@ -52,7 +53,6 @@ use self::arguments::server::{DemoArguments, ServeArguments};
 use self::client::Client;
 use self::commands::{CommandContext, backup};
 use self::error::{CliError, Failure};
-use crate::store::Formats;
 
 /// A self-hosted IoT message broker: MQTT 3.1.1, registries of devices, the API of Yandex IoT Core
 #[derive(Parser, Debug)]

@@ -4,12 +4,13 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use rookery_engine::input::host::hosts;
+
 use super::arguments::ClientArguments;
 use super::output::remark;
 use super::output::value::Value;
 use super::resource::{BROKER, DEVICE, ResourceKind};
 use super::secret::RequestPassword;
-use crate::input::host::hosts;
 
 /// Where the listeners are unless somebody says otherwise.
 const USUAL_API: &str = "127.0.0.1:8443";

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use rookery_engine::store::{self, rejoin};
+
 use super::arguments::cluster::{Confirmed, RecoverArguments};
 use super::error::CliError;
 use super::output::note;
-use crate::store::{self, rejoin};
 
 /// Makes a new cluster out of one node's data directory.
 ///

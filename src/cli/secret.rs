@@ -2,13 +2,13 @@
 
 use std::io::{self, IsTerminal as _};
 
+use rookery_engine::input::text;
+use rookery_engine::verify::generate;
 use zeroize::Zeroizing;
 
 use super::arguments::credential::PasswordSource;
 use super::error::CliError;
 use super::output::note;
-use crate::input::text;
-use crate::verify::generate;
 
 /// A password for a request.
 pub struct RequestPassword {

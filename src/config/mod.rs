@@ -15,9 +15,8 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 pub use raw::{Flags, Sources};
+use rookery_engine::domain::quota::CatalogLimits;
 pub use settings::Limits;
-
-use crate::domain::quota::CatalogLimits;
 
 /// One mistake in the configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -3,15 +3,29 @@
 use std::path::PathBuf;
 
 use figment::Figment;
-use figment::providers::{Env, Format, Serialized, Toml};
+use figment::providers::{Env, Format, Serialized};
 use figment::value::{Dict, Value};
+use rookery_engine::input;
+use serde::de::DeserializeOwned;
 
 use super::Problem;
 use super::settings::{Raw, Texts};
-use crate::input;
 
 /// How the variables of the environment begin.
 const PREFIX: &str = "ROOKERY_";
+
+/// In place of figment's own, which brings a whole editor for TOML into the build.
+struct Toml;
+
+impl Format for Toml {
+    type Error = toml::de::Error;
+
+    const NAME: &'static str = "TOML";
+
+    fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, Self::Error> {
+        toml::from_str(text)
+    }
+}
 
 /// Where the configuration comes from.
 #[derive(Debug, Clone, Default)]
@@ -78,13 +92,18 @@ pub fn read(sources: &Sources) -> (Raw, Vec<Problem>) {
         // Variables without a section, such as ROOKERY_ENDPOINT, belong to the client commands.
         figment = figment.merge(Env::prefixed(PREFIX).filter(|key| key.as_str().contains("__")).split("__"));
     }
-    let mut raw = figment.extract().unwrap_or_else(|error| {
+    let mut raw = typed(&figment).unwrap_or_else(|error| {
         let (raw, more) = all_problems(&figment, &error);
         problems.extend(more);
         raw
     });
     apply_flags(&mut raw, &sources.flags);
     (raw, problems)
+}
+
+/// By way of plain values: `Figment::extract` would compile the reading of each section several times.
+fn typed(figment: &Figment) -> Result<Raw, Box<figment::Error>> {
+    Ok(Value::from(figment.extract::<Dict>()?).deserialize()?)
 }
 
 /// Everything that is wrong with the values, not only the first thing: each key is tried alone. The tree has the keys
@@ -104,7 +123,7 @@ fn all_problems(figment: &Figment, first: &figment::Error) -> (Raw, Vec<Problem>
             let path = [section.as_str(), key.as_str()].join(".");
             let path = path.trim_end_matches('.');
             let alone = Figment::from(Serialized::defaults(Raw::default())).merge((path, value.clone()));
-            match alone.extract::<Raw>() {
+            match typed(&alone) {
                 Ok(_) => right = right.merge((path, value)),
                 Err(error) => problems.push(problem(figment, Some(path), &error)),
             }
@@ -113,7 +132,7 @@ fn all_problems(figment: &Figment, first: &figment::Error) -> (Raw, Vec<Problem>
     if problems.is_empty() {
         problems.push(problem(figment, None, first));
     }
-    (right.extract().unwrap_or_default(), problems)
+    (typed(&right).unwrap_or_default(), problems)
 }
 
 /// What to say about a variable that would be one of the configuration if it had one underscore more.

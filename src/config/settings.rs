@@ -6,11 +6,11 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use rookery_engine::domain::quota::CatalogLimits;
+use rookery_engine::domain::rate::Rate;
 use serde::{Deserialize, Serialize};
 
 use super::Problem;
-use crate::domain::quota::CatalogLimits;
-use crate::domain::rate::Rate;
 
 /// Any number but 0.
 const POSITIVE: RangeInclusive<u64> = 1..=u64::MAX;

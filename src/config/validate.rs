@@ -4,14 +4,14 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rookery_engine::domain::quota::CatalogLimits;
+use rookery_engine::input::file::expand;
+use rookery_engine::input::host::hosts;
+use rookery_engine::input::log_filter::{Understood, understand};
 use tracing_subscriber::EnvFilter;
 
 use super::settings::{Limits, Raw, RawCluster, RawQuotas};
 use super::{Cluster, Config, Log, LogFormat, NODE_NAME_BYTES_MAX, NodeConfig, Problem, Problems, Security};
-use crate::domain::quota::CatalogLimits;
-use crate::input::file::expand;
-use crate::input::host::hosts;
-use crate::input::log_filter::{Understood, understand};
 
 /// Turns the tree as read into the typed one, or reports everything that is wrong with it.
 pub fn validate(raw: &Raw) -> Result<Config, Problems> {

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures::future::join_all;
+use rookery_engine::verify::generate;
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -15,7 +16,6 @@ use super::story::{certificate, login, open, publish};
 use crate::cli::arguments::ClientArguments;
 use crate::cli::arguments::mqtt::MqttConnection;
 use crate::cli::client::Client;
-use crate::verify::generate;
 
 /// Name, area, what it measures, and around which value.
 const SENSORS: [(&str, &str, &str, f64); 8] = [

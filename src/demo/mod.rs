@@ -13,13 +13,14 @@ use std::io::Write as _;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use fleet::DemoFleet;
+
 use crate::app::{self, RunningNode};
 use crate::cli::arguments::server::DemoArguments;
 use crate::cli::arguments::{ClientArguments, Format};
 use crate::cli::error::CliError;
 use crate::cli::next;
 use crate::config::{Config, Flags, Problems, Sources, load};
-use fleet::DemoFleet;
 
 /// Why the demo failed.
 #[derive(Debug, thiserror::Error)]

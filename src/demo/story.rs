@@ -4,16 +4,17 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use rookery_engine::mqtt::client_side::{ServerPacket, encode_puback, encode_publish, encode_subscribe};
+use rookery_engine::mqtt::packet::publish::PublishRef;
+use rookery_engine::mqtt::packet::subscribe::{SubscribeOptions, SubscribeRequest};
+use rookery_engine::mqtt::qos::{PacketIdentifier, QoS};
+
 use super::fleet::DemoFleet;
 use super::{DemoError, say};
 use crate::cli::arguments::ClientArguments;
 use crate::cli::arguments::mqtt::MqttConnection;
 use crate::cli::error::CliError;
 use crate::cli::mqtt::connection::{MqttSession, failed};
-use crate::mqtt::client_side::{ServerPacket, encode_puback, encode_publish, encode_subscribe};
-use crate::mqtt::packet::publish::PublishRef;
-use crate::mqtt::packet::subscribe::{SubscribeOptions, SubscribeRequest};
-use crate::mqtt::qos::{PacketIdentifier, QoS};
 
 /// How long a message may take before the demo gives up.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -143,6 +144,6 @@ async fn wait<T>(
     }
 }
 
-fn encoding(error: crate::mqtt::encode_error::EncodeError) -> DemoError {
+fn encoding(error: rookery_engine::mqtt::encode_error::EncodeError) -> DemoError {
     failed(error.to_string()).into()
 }

@@ -300,7 +300,7 @@ def timeless(text):
 
 
 def main():
-    source = pathlib.Path(__file__).parents[2] / "src/domain/connection_event.rs"
+    source = pathlib.Path(__file__).parents[2] / "src/engine/domain/connection_event.rs"
     codes = set(re.findall(r'^ +\w+ = "([a-z-]+)",$', source.read_text(encoding="utf-8"), re.MULTILINE))
     assert codes - REASONS.keys() == LEFT_OUT.keys(), f"no case for {codes - REASONS.keys() - LEFT_OUT.keys()}"
     with tempfile.TemporaryDirectory() as folder:

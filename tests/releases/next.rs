@@ -3,10 +3,10 @@
 
 use std::process::ExitCode;
 
-use rookery::store::{Formats, Release};
+use rookery_engine::store::{Formats, Release};
 
 fn main() -> ExitCode {
-    let this = rookery::app::release();
+    let this = rookery::release();
     let version = format!("{}-next", this.version);
     let formats = Formats::new(this.formats.newest(), this.formats.newest() + 1);
     rookery::run::main(&Release { version, formats })

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::repository::{Finding, Source, report, sources};
 use crate::tokens::Path;
 
-/// Where the code of the product lies.
-const PACKAGES: [&str; 2] = ["src", "cluster/src"];
+/// Where the code of the product lies, inner folders first.
+const PACKAGES: [&str; 3] = ["src/engine", "src", "cluster/src"];
 
 /// Modules with fewer words than this are looked into: the package, and the modules at its top.
 const DEPTH: usize = 3;
@@ -33,7 +33,9 @@ fn no_folder_has_a_circle() {
 
 /// The modules of a package without its tests. The root has the package's name as its only word.
 fn modules<'a>(package: &str, sources: &'a [Source]) -> BTreeMap<Module, &'a Source> {
-    let of_package = sources.iter().filter(|source| !source.is_test_file());
+    let package_of = |source: &Source| PACKAGES.into_iter().find(|folder| source.path.starts_with(folder));
+    let of_package =
+        sources.iter().filter(|source| !source.is_test_file() && package_of(source) == Some(package));
     let named = of_package.filter_map(|source| {
         let inner = source.path.strip_prefix(package)?.strip_prefix('/')?.strip_suffix(".rs")?;
         let words = inner.split('/').filter(|word| !["mod", "lib"].contains(word));

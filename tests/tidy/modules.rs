@@ -74,7 +74,7 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("axum", &["api", "app", "ops"]),
     ("figment", &["config"]),
     ("rcgen", &["net", "cli", "demo", "harness", "load", "suites", "cluster"]),
-    ("rookery", &["main", "fuzz", "instructions", "releases"]),
+    ("rookery", &["main", "releases"]),
     ("rookery_cluster", &["store", "api", "cluster", "instructions"]),
     ("rookery_harness", &["suites"]),
     ("rookery_proto", &["api", "store", "cli", "cluster", "app", "harness", "load", "suites"]),
@@ -207,6 +207,35 @@ fn reserved_crates_stay_in_their_modules() {
     report(findings);
 }
 
+/// See `src/engine/lib.rs`.
+#[test]
+fn the_engine_names_the_targets_of_its_log() {
+    let mut findings = Vec::new();
+    for source in sources().iter().filter(|source| source.path.starts_with("src/engine/")) {
+        for [level, bang, _, first] in source.tokens.array_windows() {
+            let is_event = ["trace", "debug", "info", "warn", "error"].contains(&level.text.as_str())
+                && bang.text == "!";
+            if is_event && first.text != "target" {
+                findings.push(Finding::new(&source.path, level.line, "a log event without `target:`"));
+            }
+        }
+    }
+    report(findings);
+}
+
+/// The suites know the program from outside only.
+#[test]
+fn suites_do_not_use_the_engine() {
+    let mut findings = Vec::new();
+    for source in sources().iter().filter(|source| place(source) == "suites") {
+        let uses = source.paths.iter().filter(|path| names(path, "rookery_engine"));
+        findings.extend(
+            uses.map(|path| Finding::new(&source.path, path.line, "a suite must not use the engine")),
+        );
+    }
+    report(findings);
+}
+
 /// The published API, through which it makes devices, is no code of the product.
 #[test]
 fn the_load_generator_shares_no_code_with_the_product() {
@@ -230,7 +259,7 @@ fn rank(module: &str) -> Option<usize> {
 /// The module of `src/`, or the package, or `suites`.
 fn place(source: &Source) -> String {
     if let Some(module) = source.module() {
-        let binary = if source.path == "src/lib.rs" { "lib" } else { "main" };
+        let binary = if source.path.ends_with("/lib.rs") { "lib" } else { "main" };
         return module.first().map_or(binary, String::as_str).to_owned();
     }
     let mut parts = source.path.split('/');
@@ -256,7 +285,7 @@ fn target(module: &[String], path: &Path) -> Option<String> {
     let place: Vec<_> = module.iter().chain(&path.inside).cloned().collect();
     let supers = path.segments.iter().take_while(|segment| *segment == "super").count();
     let rest = match path.segments.first()?.as_str() {
-        "crate" => &path.segments[1..],
+        "crate" | "rookery_engine" => &path.segments[1..],
         "super" if supers == place.len() => &path.segments[supers..],
         _ => return None,
     };
@@ -292,13 +321,16 @@ mod tests {
     fn upward_and_sideward_imports_are_found_in_every_spelling() {
         let text =
             "use crate::{mqtt::Name, actors::Shard};\nfn f() { crate::api::g() }\n// use crate::cli;\n";
-        let rule = "src/store/mod.rs:1: store (rank 3) must not import actors (rank 4)";
+        let rule = "src/engine/store/mod.rs:1: store (rank 3) must not import actors (rank 4)";
         assert_eq!(
-            check("src/store/mod.rs", text),
-            [rule, "src/store/mod.rs:2: store (rank 3) must not import api (rank 5)"]
+            check("src/engine/store/mod.rs", text),
+            [rule, "src/engine/store/mod.rs:2: store (rank 3) must not import api (rank 5)"]
         );
-        assert_eq!(check("src/net/a.rs", "use super::super::api::X;").len(), 1);
-        assert_eq!(check("src/net/a.rs", "use super::api::X; use crate::actors::Y;"), Vec::<String>::new());
-        assert_eq!(check("src/net/a.rs", "mod b { use super::super::super::api::X; }").len(), 1);
+        assert_eq!(check("src/engine/net/a.rs", "use super::super::api::X;").len(), 1);
+        assert_eq!(
+            check("src/engine/net/a.rs", "use super::api::X; use crate::actors::Y;"),
+            Vec::<String>::new()
+        );
+        assert_eq!(check("src/engine/net/a.rs", "mod b { use super::super::super::api::X; }").len(), 1);
     }
 }

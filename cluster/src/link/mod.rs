@@ -28,6 +28,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use parking_lot::Mutex;
 use rookery_proto::rookery::cluster::v1::link_server::LinkServer;
 use tokio::runtime::Handle;
@@ -239,7 +240,7 @@ impl Links {
         for node_id in targets.keys().filter(|_| !changing.is_closed) {
             changing.tasks.entry(*node_id).or_insert_with(|| {
                 let peer = Arc::clone(self.inner.peers.get_or_add(*node_id));
-                context.runtime.spawn(sender::run(Arc::clone(context), peer)).abort_handle()
+                context.runtime.spawn(sender::run(Arc::clone(context), peer).boxed()).abort_handle()
             });
         }
         for peer in self.inner.peers.iter() {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, stream};
-use rand::Rng;
+use rand::RngExt;
 use rookery_proto::rookery::cluster::v1::{DeliverRequest, DeliverResponse, LinkOpening};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};

@@ -30,8 +30,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use parking_lot::Mutex;
-use rand::RngCore;
+use rand::Rng;
 use rookery_proto::rookery::cluster::v1::{RenewLeaseRequest, RenewLeaseResponse};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -138,7 +139,7 @@ impl LivenessControl {
             is_retired: AtomicBool::new(false),
             was_serving: AtomicBool::new(false),
         });
-        tokio::spawn(look(Arc::downgrade(&inner), state));
+        tokio::spawn(look(Arc::downgrade(&inner), state).boxed());
         LivenessControl { inner }
     }
 
@@ -167,9 +168,9 @@ impl LivenessControl {
         *inner.core.lock() = LivenessCore::Running(running.clone());
         inner.applied.events.open();
         let tasks = [
-            tokio::spawn(renewal::run(Arc::clone(inner), running, channels)),
-            tokio::spawn(registration::run(Arc::clone(inner), Arc::clone(&propose))),
-            tokio::spawn(decisions::run(Arc::clone(inner), propose)),
+            tokio::spawn(renewal::run(Arc::clone(inner), running, channels).boxed()),
+            tokio::spawn(registration::run(Arc::clone(inner), Arc::clone(&propose)).boxed()),
+            tokio::spawn(decisions::run(Arc::clone(inner), propose).boxed()),
         ];
         LivenessTasks { inner: Arc::clone(inner), tasks }
     }

@@ -219,7 +219,7 @@ pub(crate) fn nonce() -> bytes::Bytes {
 /// Random bytes.
 pub(crate) fn random(count: usize) -> Vec<u8> {
     let mut bytes = vec![0; count];
-    rand::RngCore::fill_bytes(&mut rand::rng(), &mut bytes);
+    rand::Rng::fill_bytes(&mut rand::rng(), &mut bytes);
     bytes
 }
 

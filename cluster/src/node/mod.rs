@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use parking_lot::Mutex;
 use rookery_proto::rookery::cluster::v1::change_request::Change;
 use tokio::sync::{mpsc, watch};
@@ -93,7 +94,8 @@ impl<R: Replica> ClusterNode<R> {
         };
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
         let mut status = shared.view.status.subscribe();
-        let supervisor = tokio::spawn(supervisor::run(Arc::clone(&shared), generation, receiver, home));
+        let supervisor =
+            tokio::spawn(supervisor::run(Arc::clone(&shared), generation, receiver, home).boxed());
         // The sender lives in `shared`, so this cannot fail.
         let _current = status.wait_for(|status| status.state != NodeState::Starting).await;
         Ok(ClusterNode { shared, requests, supervisor: Mutex::new(Some(supervisor)), peer_address })

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use futures::stream::BoxStream;
 use openraft::ServerState;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
@@ -176,7 +177,7 @@ impl raft_server::Raft for RaftService {
         let (guard, proposals) = (Arc::clone(&self.guard), self.proposals.clone());
         let intake = ProposalIntake { raft, guard, proposals, from };
         let (answers, receiver) = mpsc::channel(WINDOW_ENTRIES);
-        tokio::spawn(intake.run(request.into_inner(), answers));
+        tokio::spawn(intake.run(request.into_inner(), answers).boxed());
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 

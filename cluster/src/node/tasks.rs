@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use rookery_proto::rookery::cluster::v1::change_request::Change;
 use rookery_proto::rookery::cluster::v1::raft_server::RaftServer;
 use tokio::sync::watch;
@@ -73,7 +74,7 @@ pub(crate) async fn start<R: Replica>(
     shared.read_index.begin(raft, log, shared.place().node_id);
     let ElectionContext { applied, heard, channels, .. } = &shared.elections;
     let guard = ElectionGuard { voters: shared.elections.voters(raft), heard: Arc::clone(heard) };
-    tasks.spawn(guard.run());
+    tasks.spawn(guard.run().boxed());
     if let (Some(settings), Some(credentials)) = (&shared.peer_settings, &shared.place().credentials) {
         let search = Search {
             raft: raft.clone(),
@@ -83,7 +84,7 @@ pub(crate) async fn start<R: Replica>(
             identity: credentials.identity().clone(),
             join: settings.join.clone(),
         };
-        tasks.spawn(search.run());
+        tasks.spawn(search.run().boxed());
         let lookout = Lookout {
             raft: raft.clone(),
             heard: Arc::clone(heard),
@@ -92,11 +93,11 @@ pub(crate) async fn start<R: Replica>(
             join: settings.join.clone(),
             found: shared.view.strangers.clone(),
         };
-        tasks.spawn(lookout.run());
+        tasks.spawn(lookout.run().boxed());
     }
-    tasks.spawn(report_unreachable(shared.links.clone(), shared.liveness.unreachable().clone()));
-    tasks.spawn(step_aside(Arc::clone(shared)));
-    tasks.spawn(upgrade::run(Arc::clone(shared)));
+    tasks.spawn(report_unreachable(shared.links.clone(), shared.liveness.unreachable().clone()).boxed());
+    tasks.spawn(step_aside(Arc::clone(shared)).boxed());
+    tasks.spawn(upgrade::run(Arc::clone(shared)).boxed());
     let proposer = shared.system_proposer();
     let propose: Propose = Arc::new(move |change| {
         let proposer = proposer.clone();
@@ -107,7 +108,7 @@ pub(crate) async fn start<R: Replica>(
         until_serving(shared, raft).await?;
     }
     if let Some(membership) = &shared.membership {
-        tasks.spawn(membership.controller());
+        tasks.spawn(membership.controller().boxed());
     }
     Ok(NodeTasks { tasks, liveness: shared.liveness.clone(), _leases: leases })
 }

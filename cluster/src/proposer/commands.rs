@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use futures::FutureExt as _;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -48,7 +49,7 @@ impl<T: Send + 'static> Commands<T> {
             channels.clone(),
             self.pause.clone(),
         );
-        tokio::spawn(driver.run())
+        tokio::spawn(driver.run().boxed())
     }
 
     /// Proposes changes of the table of nodes.

@@ -1,5 +1,6 @@
 //! One call whose answer serves all that wait for it.
 
+use futures::FutureExt as _;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::interface::peer::BoxFuture;
@@ -26,7 +27,7 @@ impl<T: Clone + Send + 'static> Joint<T> {
     /// Must be called on the runtime on which the calls are to be made.
     pub(crate) fn new(call: impl FnMut() -> BoxFuture<T> + Send + 'static) -> Joint<T> {
         let (waiting, asked) = mpsc::channel(WAITING_MAX);
-        tokio::spawn(serve(asked, call));
+        tokio::spawn(serve(asked, call).boxed());
         Joint { waiting }
     }
 

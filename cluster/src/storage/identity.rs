@@ -9,7 +9,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
-use rand::RngCore;
+use rand::Rng;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 

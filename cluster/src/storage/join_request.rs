@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use rand::RngCore;
+use rand::Rng;
 
 use crate::interface::error::ClusterStartError;
 use crate::storage::files::{io_error, sync_parent, write_atomically};

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use parking_lot::RwLock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
@@ -88,7 +89,7 @@ impl PeerServer {
                 tracing::error!(%error, "the peer listener ended");
             }
         });
-        let accepting = tokio::spawn(accept(listener, Arc::new(acceptor)));
+        let accepting = tokio::spawn(accept(listener, Arc::new(acceptor)).boxed());
         Ok(PeerServer { tls, admission, address, tasks: [accepting, serving] })
     }
 
@@ -127,7 +128,7 @@ async fn accept(listener: TcpListener, acceptor: Arc<Acceptor>) {
                     tracing::warn!(%remote, "too many peers connect at the same time");
                     continue;
                 };
-                tokio::spawn(greet(Arc::clone(&acceptor), stream, remote, slot));
+                tokio::spawn(greet(Arc::clone(&acceptor), stream, remote, slot).boxed());
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection of a peer");

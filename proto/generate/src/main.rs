@@ -71,7 +71,25 @@ fn generate() -> anyhow::Result<BTreeMap<String, Vec<u8>>> {
         .out_dir(directory.path())
         .emit_rerun_if_changed(false)
         .compile_fds_with_config(documented.file_descriptor_set(), config)?;
-    read(directory.path())
+    let mut files = read(directory.path())?;
+    for (_, code) in files.iter_mut().filter(|(name, _)| name.ends_with(".rs")) {
+        *code = share_unary_code(str::from_utf8(code)?)?.into_bytes();
+    }
+    Ok(files)
+}
+
+/// Has the servers use `proto/src/unary.rs`. tonic has no option for that.
+fn share_unary_code(mut code: &str) -> anyhow::Result<String> {
+    let mut changed = String::new();
+    while let Some((method, rest)) = code.split_once("grpc.unary(method, req)") {
+        let (before, between) = method
+            .rsplit_once("tonic_prost::ProstCodec::default()")
+            .context("tonic writes servers in a new way")?;
+        let call = "grpc.unary(crate::unary::EncodedMethod::new(method), req)";
+        changed.extend([before, "crate::unary::BytesCodec", between, call]);
+        code = rest;
+    }
+    Ok(changed + code)
 }
 
 /// The descriptors with their comments, for those who ask the server what it offers. The places of all other parts of a

@@ -4,13 +4,13 @@
 //! exist.
 
 use prost_reflect::DynamicMessage;
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::id::FolderId;
+use rookery_engine::domain::token::{ApiAction, ApiToken};
 use tonic::Status;
 
 use super::method::{FolderScope, Method, Needed};
 use super::named::{Name, Named, names_of};
-use crate::domain::catalog::Catalog;
-use crate::domain::id::FolderId;
-use crate::domain::token::{ApiAction, ApiToken};
 
 /// What is known before the request is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,18 +2,20 @@
 
 use std::sync::Arc;
 
-use crate::domain::catalog::{
+use rookery_engine::domain::catalog::{
     Broker, Catalog, Device, Operation, OperationMetadata, OperationResponse, Owner, Record, Registry,
     RegistryStatus, SpaceAttributes,
 };
-use crate::domain::credential::{CredentialReference, Password};
-use crate::domain::id::{BrokerId, DeviceId, FolderId, OperationId, PasswordId, RegistryId, TokenId};
-use crate::domain::principal::Principal;
-use crate::domain::session::{Session, SessionId};
-use crate::domain::subscription::Subscriptions;
-use crate::domain::timestamp::Timestamp;
-use crate::domain::token::{ApiToken, FolderGrant, Role, TokenProof};
-use crate::mqtt::version::Version;
+use rookery_engine::domain::credential::{CredentialReference, Password};
+use rookery_engine::domain::id::{
+    BrokerId, DeviceId, FolderId, OperationId, PasswordId, RegistryId, TokenId,
+};
+use rookery_engine::domain::principal::Principal;
+use rookery_engine::domain::session::{Session, SessionId};
+use rookery_engine::domain::subscription::Subscriptions;
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::domain::token::{ApiToken, FolderGrant, Role, TokenProof};
+use rookery_engine::mqtt::version::Version;
 
 /// The session of the registry with this number.
 pub fn session_id(number: u8) -> SessionId {

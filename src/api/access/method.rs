@@ -6,13 +6,13 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor, ReflectMessage as _};
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::principal::Principal;
+use rookery_engine::domain::token::ApiAction;
 
 use super::named::names_anything;
 use crate::api::consistency::is_read;
 use crate::api::validate;
-use crate::domain::catalog::Catalog;
-use crate::domain::principal::Principal;
-use crate::domain::token::ApiAction;
 
 const REFLECTION_PREFIX: &str = "/grpc.reflection.";
 const HEALTH_PREFIX: &str = "/grpc.health.v1.Health/";

@@ -23,6 +23,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use prost_reflect::DynamicMessage;
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::token::{ApiAction, ApiToken, TokenHash};
 use sha2::{Digest, Sha256};
 use smol_str::SmolStr;
 use tonic::body::Body;
@@ -39,8 +41,6 @@ use super::audit::{AuditedCall, Auditor, Concerned};
 use super::connection::Peer;
 use super::consistency::Consistency;
 use super::error::ApiError;
-use crate::domain::catalog::Catalog;
-use crate::domain::token::{ApiAction, ApiToken, TokenHash};
 
 /// Longest secret that is looked at, in bytes; longer ones are refused unread.
 pub const SECRET_BYTES_MAX: usize = 4096;
@@ -303,12 +303,12 @@ where
 #[cfg(test)]
 mod tests {
     use parking_lot::Mutex;
+    use rookery_engine::domain::token::Role;
+    use rookery_engine::store::{ReadError, StoreError};
 
     use super::fixture::{fleet, token};
     use super::*;
     use crate::api::consistency::ALLOW_STALE;
-    use crate::domain::token::Role;
-    use crate::store::{ReadError, StoreError};
 
     const GET_DEVICE: &str = "/yandex.cloud.iot.devices.v1.DeviceService/Get";
     const CREATE_DEVICE: &str = "/yandex.cloud.iot.devices.v1.DeviceService/Create";

@@ -2,11 +2,10 @@
 //! definitions.
 
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage as _, Value};
-
-use crate::domain::catalog::{Catalog, Operation};
-use crate::domain::id::{FolderId, OperationId, TokenId};
-use crate::domain::principal::Principal;
-use crate::domain::session::SessionId;
+use rookery_engine::domain::catalog::{Catalog, Operation};
+use rookery_engine::domain::id::{FolderId, OperationId, TokenId};
+use rookery_engine::domain::principal::Principal;
+use rookery_engine::domain::session::SessionId;
 
 /// Longest id that is looked at or written down, in characters.
 const ID_CHARACTERS_MAX: usize = 100;

@@ -2,14 +2,14 @@
 
 use std::collections::HashMap;
 
+use rookery_engine::domain::catalog::{AttributesPatch, Edits, EntriesPatch, TopicAliases};
+use rookery_engine::domain::labels::Labels;
+use rookery_engine::domain::log_options::{LogDestination, LogLevel, LogOptions, LogOptionsEdit};
 use rookery_proto::yandex::cloud::iot::{broker, devices};
 use smol_str::SmolStr;
 
 use crate::api::update_mask::UpdateMask;
 use crate::api::validate::FieldViolation;
-use crate::domain::catalog::{AttributesPatch, Edits, EntriesPatch, TopicAliases};
-use crate::domain::labels::Labels;
-use crate::domain::log_options::{LogDestination, LogLevel, LogOptions, LogOptionsEdit};
 
 /// Labels of a request.
 ///

@@ -1,10 +1,10 @@
 //! Brokers.
 
+use rookery_engine::domain::catalog::Broker;
 use rookery_proto::yandex::cloud::iot::broker::v1 as pb;
 
 use super::attributes::{labels_to_pb, log_options_to_broker};
 use super::timestamp;
-use crate::domain::catalog::Broker;
 
 /// A broker as the API shows it.
 pub fn broker(broker: &Broker) -> pb::Broker {

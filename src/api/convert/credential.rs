@@ -1,11 +1,11 @@
 //! Certificates and passwords, which exist once per kind of owner on the wire.
 
+use rookery_engine::domain::credential::Certificate;
+use rookery_engine::domain::id::PasswordId;
+use rookery_engine::domain::timestamp::Timestamp;
 use rookery_proto::yandex::cloud::iot::{broker, devices};
 
 use super::timestamp;
-use crate::domain::credential::Certificate;
-use crate::domain::id::PasswordId;
-use crate::domain::timestamp::Timestamp;
 
 /// A certificate of a registry.
 pub fn registry_certificate(

@@ -1,11 +1,11 @@
 //! Devices and their monitoring data.
 
+use rookery_engine::domain::catalog::Device;
+use rookery_engine::domain::monitoring::MonitoringRecord;
 use rookery_proto::yandex::cloud::iot::devices::v1 as pb;
 
 use super::attributes::{labels_to_pb, topic_aliases_to_pb};
 use super::timestamp;
-use crate::domain::catalog::Device;
-use crate::domain::monitoring::MonitoringRecord;
 
 /// A device as the API shows it in the BASIC view.
 pub fn device(device: &Device) -> pb::Device {

@@ -2,6 +2,20 @@
 
 use std::sync::Arc;
 
+use pb::fleet_object::Object;
+use rookery_engine::domain::catalog::{
+    Broker, Device, NewCertificate, NewPassword, PutAttributes, PutCredentials, PutEntity, Registry,
+    RegistryReference, RegistryStatus,
+};
+use rookery_engine::domain::credential::{Certificate, CertificateDigest, Fingerprint, Password};
+use rookery_engine::domain::id::{self, FolderId, PasswordId, RegistryId};
+use rookery_engine::domain::labels::Labels;
+use rookery_engine::domain::log_options::{LogDestination, LogLevel, LogOptions};
+use rookery_engine::domain::name::{check_description, check_name};
+use rookery_engine::domain::rule::{Rule, check_rules};
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::store::fresh_id;
+use rookery_engine::verify::hash;
 use rookery_proto::rookery::fleet::v1 as pb;
 use smol_str::SmolStr;
 
@@ -10,20 +24,6 @@ use super::rule::{rule, rules_of_request};
 use super::timestamp;
 use crate::api::credential::read_certificate;
 use crate::api::validate::FieldViolation;
-use crate::domain::catalog::{
-    Broker, Device, NewCertificate, NewPassword, PutAttributes, PutCredentials, PutEntity, Registry,
-    RegistryReference, RegistryStatus,
-};
-use crate::domain::credential::{Certificate, CertificateDigest, Fingerprint, Password};
-use crate::domain::id::{self, FolderId, PasswordId, RegistryId};
-use crate::domain::labels::Labels;
-use crate::domain::log_options::{LogDestination, LogLevel, LogOptions};
-use crate::domain::name::{check_description, check_name};
-use crate::domain::rule::{Rule, check_rules};
-use crate::domain::timestamp::Timestamp;
-use crate::store::fresh_id;
-use crate::verify::hash;
-use pb::fleet_object::Object;
 
 /// Stands for the hash of a password in a dry run, where clients need not compute it. Nothing matches it.
 const HASH_OF_DRY_RUN: &str = "-";

@@ -1,18 +1,18 @@
 //! Messages.
 
 use bytes::Bytes;
+use rookery_engine::clock;
+use rookery_engine::domain::catalog::StoredMessage;
+use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::mqtt::packet::publish::PublishRef;
+use rookery_engine::mqtt::properties::{Properties, Property};
+use rookery_engine::mqtt::qos::QoS;
 use rookery_proto::rookery::messages::v1 as pb;
 
 use super::timestamp;
 use crate::api::publish::ApiMessage;
 use crate::api::validate::FieldViolation;
-use crate::clock;
-use crate::domain::catalog::StoredMessage;
-use crate::domain::principal::SpaceId;
-use crate::domain::timestamp::Timestamp;
-use crate::mqtt::packet::publish::PublishRef;
-use crate::mqtt::properties::{Properties, Property};
-use crate::mqtt::qos::QoS;
 
 /// A message to publish.
 ///

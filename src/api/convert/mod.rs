@@ -11,8 +11,8 @@ pub mod registry;
 pub mod rule;
 pub mod token;
 
-use crate::domain::principal::Principal;
-use crate::domain::timestamp::Timestamp;
+use rookery_engine::domain::principal::Principal;
+use rookery_engine::domain::timestamp::Timestamp;
 
 /// A point in time as the API shows it.
 pub fn timestamp(at: Timestamp) -> prost_types::Timestamp {

@@ -1,6 +1,7 @@
 //! Operations: the envelope, and which wire types go into it.
 
 use prost_types::Any;
+use rookery_engine::domain::catalog::{Operation, OperationMetadata, OperationResponse, Owner};
 use rookery_proto::yandex::cloud::iot::broker::v1 as brokers;
 use rookery_proto::yandex::cloud::iot::devices::v1 as devices;
 use rookery_proto::yandex::cloud::operation as pb;
@@ -11,7 +12,6 @@ use super::credential::{
 };
 use super::timestamp;
 use crate::api::packed::any;
-use crate::domain::catalog::{Operation, OperationMetadata, OperationResponse, Owner};
 
 /// An operation as the API shows it: always finished (U-P1).
 pub fn operation(operation: &Operation) -> pb::Operation {

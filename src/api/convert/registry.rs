@@ -1,10 +1,10 @@
 //! Registries and data stream exports.
 
+use rookery_engine::domain::catalog::{AliasMatch, Export, Registry, RegistryStatus};
 use rookery_proto::yandex::cloud::iot::devices::v1 as pb;
 
 use super::attributes::{labels_to_pb, log_options_to_registry};
 use super::timestamp;
-use crate::domain::catalog::{AliasMatch, Export, Registry, RegistryStatus};
 
 /// A registry as the API shows it.
 pub fn registry(registry: &Registry) -> pb::Registry {

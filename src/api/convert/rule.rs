@@ -1,10 +1,9 @@
 //! Topic rules.
 
+use rookery_engine::domain::rights::Right;
+use rookery_engine::domain::rule::Rule;
 use rookery_proto::rookery::fleet::v1 as pb;
 use smol_str::SmolStr;
-
-use crate::domain::rights::Right;
-use crate::domain::rule::Rule;
 
 /// A rule as the API shows it.
 pub fn rule(rule: &Rule) -> pb::Rule {
@@ -17,7 +16,7 @@ pub fn rule(rule: &Rule) -> pb::Rule {
     }
 }
 
-/// The rules in a request. Their form is still to be checked ([`crate::domain::rule::check_rules`]).
+/// The rules in a request. Their form is still to be checked ([`rookery_engine::domain::rule::check_rules`]).
 pub fn rules_of_request(rules: &[pb::Rule]) -> Vec<Rule> {
     let texts = |texts: &[String]| texts.iter().map(SmolStr::new).collect();
     let rule = |rule: &pb::Rule| Rule {

@@ -1,12 +1,12 @@
 //! API tokens.
 
+use rookery_engine::domain::id::FolderId;
+use rookery_engine::domain::token::{ApiToken, FolderGrant, Role};
+use rookery_engine::verify::certificate::sha256;
 use rookery_proto::rookery::admin::v1::{self as pb, token::Role as WireRole};
 
 use super::timestamp;
 use crate::api::validate::FieldViolation;
-use crate::domain::id::FolderId;
-use crate::domain::token::{ApiToken, FolderGrant, Role};
-use crate::verify::certificate::sha256;
 
 /// The role and the roles in folders of a request.
 ///

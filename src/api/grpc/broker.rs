@@ -1,5 +1,8 @@
 //! `yandex.cloud.iot.broker.v1.BrokerService`.
 
+use rookery_engine::domain::catalog::{Change, CreateBroker, Owner, PageRequest, UpdateBroker};
+use rookery_engine::domain::id::{BrokerId, FolderId};
+use rookery_engine::store::fresh_id;
 use rookery_proto::yandex::cloud::iot::broker::v1::{self as pb, broker_service_server::BrokerService};
 use rookery_proto::yandex::cloud::operation::Operation;
 use smol_str::SmolStr;
@@ -11,9 +14,6 @@ use crate::api::convert::broker::broker;
 use crate::api::convert::credential::{broker_certificate, broker_password};
 use crate::api::error::ApiError;
 use crate::api::update_mask::UpdateMask;
-use crate::domain::catalog::{Change, CreateBroker, Owner, PageRequest, UpdateBroker};
-use crate::domain::id::{BrokerId, FolderId};
-use crate::store::fresh_id;
 
 /// Most entries of one page of brokers.
 const BROKERS_PAGE_SIZE_MAX: usize = 1000;

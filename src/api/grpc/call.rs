@@ -4,6 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Name;
+use rookery_engine::domain::catalog::{Catalog, Change, IdempotencyKey, Rejection, Resource};
+use rookery_engine::domain::principal::Principal;
+use rookery_engine::store::{CatalogHandle, MutationContext};
+use rookery_engine::verify::password::PasswordVerifier;
 use rookery_proto::yandex::cloud::operation as pb;
 use smol_str::SmolStr;
 use tonic::metadata::MetadataMap;
@@ -17,10 +21,6 @@ use crate::api::follow::SessionOpener;
 use crate::api::operators::Operators;
 use crate::api::publish::{ApiMessage, PublishError, Publisher};
 use crate::api::validate::{FieldViolation, check};
-use crate::domain::catalog::{Catalog, Change, IdempotencyKey, Rejection, Resource};
-use crate::domain::principal::Principal;
-use crate::store::{CatalogHandle, MutationContext};
-use crate::verify::password::PasswordVerifier;
 
 /// Longest idempotency key, in bytes. Official clients send UUIDs.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;

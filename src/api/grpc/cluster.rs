@@ -4,6 +4,7 @@ use std::pin::Pin;
 
 use futures::future::join_all;
 use futures::{Stream, StreamExt as _, stream};
+use rookery_engine::store::{ClusterMember, MemberRole};
 use rookery_proto::rookery::admin::v1::{self as pb, cluster_service_server::ClusterService};
 use rookery_proto::rookery::node::v1::{Details, answer, question};
 use tokio_stream::wrappers::BroadcastStream;
@@ -11,7 +12,6 @@ use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
 use crate::api::operators::{MemberChange, Overview, ask, find_member, member_name};
-use crate::store::{ClusterMember, MemberRole};
 
 /// The service.
 pub struct ClusterApi {

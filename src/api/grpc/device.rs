@@ -1,5 +1,10 @@
 //! `yandex.cloud.iot.devices.v1.DeviceService`.
 
+use rookery_engine::domain::catalog::{
+    Catalog, Change, CreateDevice, Device, Owner, PageRequest, Resource, UpdateDevice,
+};
+use rookery_engine::domain::id::{DeviceId, FolderId, RegistryId};
+use rookery_engine::store::fresh_id;
 use rookery_proto::yandex::cloud::iot::devices::v1::{self as pb, device_service_server::DeviceService};
 use rookery_proto::yandex::cloud::operation::Operation;
 use smol_str::SmolStr;
@@ -11,11 +16,6 @@ use crate::api::convert::credential::{device_certificate, device_password};
 use crate::api::convert::device::{device, monitoring_data};
 use crate::api::error::ApiError;
 use crate::api::update_mask::UpdateMask;
-use crate::domain::catalog::{
-    Catalog, Change, CreateDevice, Device, Owner, PageRequest, Resource, UpdateDevice,
-};
-use crate::domain::id::{DeviceId, FolderId, RegistryId};
-use crate::store::fresh_id;
 
 /// Most entries of one page of devices.
 const DEVICES_PAGE_SIZE_MAX: usize = 20_000;

@@ -4,15 +4,14 @@ use std::future::ready;
 use std::pin::Pin;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt as _, stream};
+use futures::{FutureExt as _, Stream, StreamExt as _, stream};
+use rookery_engine::observe::health::Checks;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_stream::wrappers::WatchStream;
 use tonic::{Request, Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_server::Health};
-
-use crate::observe::health::Checks;
 
 /// How often the checks run for all who watch.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -28,7 +27,7 @@ impl HealthApi {
     /// watches no more. Must be called on the runtime of the server.
     pub fn start(ready: Checks, stop: oneshot::Receiver<()>) -> Self {
         let (status, seen) = watch::channel(status(&ready));
-        tokio::spawn(look(ready.clone(), status, stop));
+        tokio::spawn(look(ready.clone(), status, stop).boxed());
         Self { ready, seen }
     }
 }
@@ -100,8 +99,9 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
+    use rookery_engine::observe::health::Check;
+
     use super::*;
-    use crate::observe::health::Check;
 
     fn asked(service: &str) -> Request<HealthCheckRequest> {
         Request::new(HealthCheckRequest { service: service.to_owned() })

@@ -2,6 +2,11 @@
 
 use std::sync::Arc;
 
+use rookery_engine::clock;
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::domain::token::ApiToken;
+use rookery_engine::verify::service_key;
 use rookery_proto::yandex::cloud::iam::v1::create_iam_token_request::Identity;
 use rookery_proto::yandex::cloud::iam::v1::{self as pb, iam_token_service_server::IamTokenService};
 use tonic::{Request, Response, Status};
@@ -13,11 +18,6 @@ use crate::api::error::ApiError;
 use crate::api::iam::jwt::{Jwt, JwtError};
 use crate::api::iam::signed::{self, LIFETIME_S};
 use crate::api::validate::check;
-use crate::clock;
-use crate::domain::catalog::Catalog;
-use crate::domain::timestamp::Timestamp;
-use crate::domain::token::ApiToken;
-use crate::verify::service_key;
 
 /// The service.
 pub struct IamTokenApi {

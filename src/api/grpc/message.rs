@@ -5,6 +5,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
+use rookery_engine::clock;
+use rookery_engine::domain::catalog::{
+    Catalog, Command, PageRequest, Rejection, Resource, SetPermanent, StoredMessage, StoredPage, StoredQuery,
+};
+use rookery_engine::domain::id::TokenId;
+use rookery_engine::domain::principal::{Principal, SpaceId};
+use rookery_engine::domain::resolve;
+use rookery_engine::mqtt::topic::validate_topic_filter;
+use rookery_engine::store::{CatalogHandle, StoreError};
 use rookery_proto::rookery::messages::v1::{self as pb, message_service_server::MessageService};
 use smol_str::SmolStr;
 use tokio::sync::Semaphore;
@@ -17,15 +26,6 @@ use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::follow::{ViewSender, Viewer};
 use crate::api::validate::FieldViolation;
-use crate::clock;
-use crate::domain::catalog::{
-    Catalog, Command, PageRequest, Rejection, Resource, SetPermanent, StoredMessage, StoredPage, StoredQuery,
-};
-use crate::domain::id::TokenId;
-use crate::domain::principal::{Principal, SpaceId};
-use crate::domain::resolve;
-use crate::mqtt::topic::validate_topic_filter;
-use crate::store::{CatalogHandle, StoreError};
 
 /// Most stored messages of one answer, and most that one call deletes.
 const STORED_PAGE_SIZE_MAX: usize = 1000;

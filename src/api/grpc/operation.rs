@@ -1,13 +1,13 @@
 //! `yandex.cloud.operation.OperationService`.
 
+use rookery_engine::domain::catalog::Resource;
+use rookery_engine::domain::id::OperationId;
 use rookery_proto::yandex::cloud::operation::{self as pb, operation_service_server::OperationService};
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept, not_found};
 use crate::api::convert;
 use crate::api::error::ApiError;
-use crate::domain::catalog::Resource;
-use crate::domain::id::OperationId;
 
 /// The service.
 pub struct OperationApi {

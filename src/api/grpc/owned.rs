@@ -1,5 +1,9 @@
 //! What registries, devices and brokers have in common: credentials and operations.
 
+use rookery_engine::domain::catalog::{Catalog, Change, NewCredentials, Owner, PageRequest, Rejection};
+use rookery_engine::domain::credential::{Certificate, Fingerprint, Password};
+use rookery_engine::domain::id::PasswordId;
+use rookery_engine::store::fresh_id;
 use rookery_proto::yandex::cloud::operation as pb;
 use smol_str::SmolStr;
 use tonic::{Response, Status};
@@ -10,10 +14,6 @@ use crate::api::convert;
 use crate::api::credential::{hash_password, read_certificate, read_certificates};
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
-use crate::domain::catalog::{Catalog, Change, NewCredentials, Owner, PageRequest, Rejection};
-use crate::domain::credential::{Certificate, Fingerprint, Password};
-use crate::domain::id::PasswordId;
-use crate::store::fresh_id;
 
 /// Most entries of one page of operations.
 const OPERATIONS_PAGE_SIZE_MAX: usize = 1000;

@@ -1,5 +1,10 @@
 //! `yandex.cloud.iot.devices.v1.RegistryService`.
 
+use rookery_engine::domain::catalog::{
+    Change, CreateRegistry, NewExport, Owner, PageRequest, Resource, UpdateRegistry,
+};
+use rookery_engine::domain::id::{ExportId, FolderId, RegistryId};
+use rookery_engine::store::fresh_id;
 use rookery_proto::yandex::cloud::iot::devices::v1::{self as pb, registry_service_server::RegistryService};
 use rookery_proto::yandex::cloud::operation::Operation;
 use smol_str::SmolStr;
@@ -11,11 +16,6 @@ use crate::api::convert::credential::{registry_certificate, registry_password};
 use crate::api::convert::registry::{device_alias, export, registry};
 use crate::api::error::ApiError;
 use crate::api::update_mask::UpdateMask;
-use crate::domain::catalog::{
-    Change, CreateRegistry, NewExport, Owner, PageRequest, Resource, UpdateRegistry,
-};
-use crate::domain::id::{ExportId, FolderId, RegistryId};
-use crate::store::fresh_id;
 
 /// Most entries of one page of registries.
 const REGISTRIES_PAGE_SIZE_MAX: usize = 1000;

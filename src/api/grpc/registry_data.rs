@@ -1,5 +1,7 @@
 //! `yandex.cloud.iot.devices.v1.RegistryDataService`.
 
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::principal::Principal;
 use rookery_proto::yandex::cloud::iot::devices::v1::{
     self as pb, registry_data_service_server::RegistryDataService,
 };
@@ -7,8 +9,6 @@ use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
 use crate::api::publish::ApiMessage;
-use crate::domain::catalog::Catalog;
-use crate::domain::principal::Principal;
 
 /// The service.
 pub struct RegistryDataApi {

@@ -1,12 +1,12 @@
 //! `rookery.fleet.v1.RetainedService`.
 
+use rookery_engine::domain::catalog::{AttributesPatch, Change, UpdateBroker};
+use rookery_engine::domain::id::BrokerId;
 use rookery_proto::rookery::fleet::v1::{self as pb, retained_service_server::RetainedService};
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
 use crate::api::error::ApiError;
-use crate::domain::catalog::{AttributesPatch, Change, UpdateBroker};
-use crate::domain::id::BrokerId;
 
 /// The service.
 pub struct RetainedApi {

@@ -1,5 +1,14 @@
 //! `rookery.fleet.v1.RuleService`.
 
+use rookery_engine::domain::catalog::{Catalog, Change, Device, Rejection, SetRules};
+use rookery_engine::domain::id::RegistryId;
+use rookery_engine::domain::permission::{Action, free_rights};
+use rookery_engine::domain::principal::Principal;
+use rookery_engine::domain::resolve::{self, TopicOptions};
+use rookery_engine::domain::rights::{Right, Rights, closest};
+use rookery_engine::domain::rule::check_rules;
+use rookery_engine::mqtt::qos::QoS;
+use rookery_engine::mqtt::topic::{intersect, levels_match};
 use rookery_proto::rookery::fleet::v1::{self as pb, rule_service_server::RuleService};
 use tonic::{Request, Response, Status};
 
@@ -7,15 +16,6 @@ use super::call::{Backend, accept};
 use crate::api::convert::rule::{right, rule, rules_of_request};
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
-use crate::domain::catalog::{Catalog, Change, Device, Rejection, SetRules};
-use crate::domain::id::RegistryId;
-use crate::domain::permission::{Action, free_rights};
-use crate::domain::principal::Principal;
-use crate::domain::resolve::{self, TopicOptions};
-use crate::domain::rights::{Right, Rights, closest};
-use crate::domain::rule::check_rules;
-use crate::mqtt::qos::QoS;
-use crate::mqtt::topic::{intersect, levels_match};
 
 /// The service.
 pub struct RuleApi {

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use rookery_engine::domain::catalog::{Catalog, PageRequest, SessionFilter};
+use rookery_engine::domain::session::{Session, SessionId};
 use rookery_proto::rookery::admin::v1::{self as pb, session_service_server::SessionService};
 use rookery_proto::rookery::node::v1::{answer, question};
 use smol_str::SmolStr;
@@ -11,8 +13,6 @@ use super::call::{Backend, accept};
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::operators::{Overview, ask, find_member, member_name};
-use crate::domain::catalog::{Catalog, PageRequest, SessionFilter};
-use crate::domain::session::{Session, SessionId};
 
 /// Most entries of one page of sessions.
 const SESSIONS_PAGE_SIZE_MAX: usize = 1000;

@@ -1,15 +1,15 @@
 //! `rookery.admin.v1.SpaceService`.
 
+use rookery_engine::domain::catalog::{Catalog, PageRequest};
+use rookery_engine::domain::id::{BrokerId, RegistryId};
+use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::domain::resolve::{self, PublishRefusal};
 use rookery_proto::rookery::admin::v1::{self as pb, space_service_server::SpaceService};
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
 use crate::api::error::ApiError;
 use crate::api::operators::member_name;
-use crate::domain::catalog::{Catalog, PageRequest};
-use crate::domain::id::{BrokerId, RegistryId};
-use crate::domain::principal::SpaceId;
-use crate::domain::resolve::{self, PublishRefusal};
 
 /// Most entries of one page of spaces.
 const SPACES_PAGE_SIZE_MAX: usize = 1000;

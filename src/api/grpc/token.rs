@@ -2,6 +2,12 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use rookery_engine::clock;
+use rookery_engine::domain::catalog::PageRequest;
+use rookery_engine::domain::id::TokenId;
+use rookery_engine::domain::token::{ApiToken, TokenProof};
+use rookery_engine::store::fresh_id;
+use rookery_engine::verify::service_key;
 use rookery_proto::rookery::admin::v1::{self as pb, token_service_server::TokenService};
 use smol_str::SmolStr;
 use tonic::{Request, Response, Status};
@@ -12,12 +18,6 @@ use crate::api::audit::Concerned;
 use crate::api::convert::token::{roles, token};
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
-use crate::clock;
-use crate::domain::catalog::PageRequest;
-use crate::domain::id::TokenId;
-use crate::domain::token::{ApiToken, TokenProof};
-use crate::store::fresh_id;
-use crate::verify::service_key;
 
 /// Most entries of one page of tokens.
 const TOKENS_PAGE_SIZE_MAX: usize = 1000;

@@ -5,11 +5,10 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use rookery_engine::domain::id::TokenId;
+use rookery_engine::domain::timestamp::Timestamp;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
-
-use crate::domain::id::TokenId;
-use crate::domain::timestamp::Timestamp;
 
 /// The one algorithm that is taken. What the text names is only compared with it, and selects nothing.
 const ALGORITHM: &str = "PS256";

@@ -16,14 +16,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use rookery_engine::clock;
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::store::CatalogHandle;
 
 use self::signed::SignedToken;
 use super::access::{Caller, Tokens, hash_secret};
 use super::error::ApiError;
 use super::operators::Operators;
-use crate::clock;
-use crate::domain::catalog::Catalog;
-use crate::store::CatalogHandle;
 
 /// Everybody whom the API may know.
 pub struct Bearers {

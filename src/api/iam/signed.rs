@@ -4,10 +4,9 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
-
-use crate::domain::id::TokenId;
-use crate::domain::timestamp::Timestamp;
-use crate::domain::token::ApiToken;
+use rookery_engine::domain::id::TokenId;
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::domain::token::ApiToken;
 
 const PREFIX: &str = "t1.";
 
@@ -60,8 +59,9 @@ fn content(account: &ApiToken, expires_at_s: u64) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use rookery_engine::domain::token::{Role, TokenProof};
+
     use super::*;
-    use crate::domain::token::{Role, TokenProof};
 
     const SECRET: [u8; 32] = [7; 32];
     const END: Timestamp = Timestamp::from_nanoseconds(1_000_000_000_000);
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn a_token_is_good_until_it_expires_and_for_its_key_only() {
         let token = sign(&SECRET, &account(), END).expect("it is a key");
-        let form = regex::Regex::new(r"^t1\.[A-Z0-9a-z_-]+\.[A-Z0-9a-z_-]{86}$").expect("a pattern");
+        let form = regex_lite::Regex::new(r"^t1\.[A-Z0-9a-z_-]+\.[A-Z0-9a-z_-]{86}$").expect("a pattern");
         assert!(form.is_match(&token), "{token}");
         assert!(is_valid(&token, &SECRET, &account(), 999));
         assert!(!is_valid(&token, &SECRET, &account(), 1_000), "expired");

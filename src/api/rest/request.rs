@@ -4,13 +4,13 @@ use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value};
+use rookery_engine::input::text;
 use serde::Deserializer;
 use serde_json::{Map, Value as Json};
 use serde_path_to_error::Track;
 
 use super::routes::{Captured, RestRoute};
 use crate::api::validate::FieldViolation;
-use crate::input::text;
 
 /// What a violation of the whole body is called.
 const BODY: &str = "body";

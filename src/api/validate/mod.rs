@@ -10,7 +10,6 @@ use std::fmt;
 
 use prost::{Message, Name};
 use prost_reflect::{DescriptorPool, DynamicMessage, MapKey, MessageDescriptor, ReflectMessage, Value};
-
 pub use rules::{FieldRules, Range};
 use rules::{MessageRules, RULES};
 

@@ -8,7 +8,7 @@ use prost_reflect::{
     DescriptorPool, DynamicMessage, ExtensionDescriptor, FieldDescriptor, MessageDescriptor, OneofDescriptor,
     Value,
 };
-use regex::Regex;
+use regex_lite::Regex;
 
 /// The compiled rules. Deterministic: compiled from constants, and a test compiles them too.
 pub static RULES: LazyLock<ValidationRules> =
@@ -37,7 +37,7 @@ pub enum RulesError {
         /// The annotated field.
         field: String,
         /// What is wrong with it.
-        error: regex::Error,
+        error: regex_lite::Error,
     },
 }
 

@@ -2,11 +2,10 @@
 
 use bytes::Bytes;
 use prost::Message as _;
+use rookery_engine::net::pki::joint::{self, JointAuthority};
+use rookery_engine::store::AskError;
 use rookery_proto::rookery::node::v1::{Answer, Trust, answer};
 use zeroize::Zeroizing;
-
-use crate::net::pki::joint::{self, JointAuthority};
-use crate::store::AskError;
 
 /// What a member said when it was asked.
 pub enum TrustReply {
@@ -93,8 +92,9 @@ impl TrustSituation {
 
 #[cfg(test)]
 mod tests {
+    use rookery_engine::input::pem;
+
     use super::*;
-    use crate::input::pem;
 
     fn authority(name: &str) -> String {
         pem::encode(pem::CERTIFICATE, name.as_bytes())

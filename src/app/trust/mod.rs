@@ -18,6 +18,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use prost::Message as _;
+use rookery_engine::clock;
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::token::Role;
+use rookery_engine::input;
+use rookery_engine::net::pki::ServerPkiError;
+use rookery_engine::net::pki::joint;
+use rookery_engine::store::Store;
 use rookery_proto::rookery::node::v1::{AskTrust, Question, Trust, question};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -26,14 +33,7 @@ use zeroize::Zeroizing;
 use self::decision::{TrustDecision, TrustReply, TrustSituation};
 use super::first_start::{ADMIN_TOKEN_FILE, FOUNDER, own_certificates, write_secret};
 use crate::api::access::hash_secret;
-use crate::clock;
 use crate::config::Config;
-use crate::domain::catalog::Catalog;
-use crate::domain::token::Role;
-use crate::input;
-use crate::net::pki::ServerPkiError;
-use crate::net::pki::joint;
-use crate::store::Store;
 
 /// Time between two rounds of questions while a node waits for the CA.
 const ROUND: Duration = Duration::from_millis(200);

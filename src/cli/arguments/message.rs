@@ -1,11 +1,11 @@
 //! `rookery message`.
 
 use clap::{ArgGroup, Args, Subcommand};
+use rookery_engine::mqtt::qos::QoS;
 
 use super::LimitArgument;
 use super::cluster::Confirmed;
 use super::mqtt::{MessageSource, PropertyArguments, parse_qos};
-use crate::mqtt::qos::QoS;
 
 /// Messages, with a token instead of a password: publish, follow, and see what is stored
 #[derive(Subcommand, Clone, Debug)]

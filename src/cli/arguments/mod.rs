@@ -26,8 +26,7 @@ pub mod target;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-
-use crate::input::host::hosts;
+use rookery_engine::input::host::hosts;
 
 /// Where the API of the server is, and how to print its answers. Accepted by every command.
 #[derive(Args, Clone, Debug)]

@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-
-use crate::mqtt::packet::subscribe::RetainHandling;
-use crate::mqtt::qos::QoS;
-use crate::mqtt::version::Version;
+use rookery_engine::mqtt::packet::subscribe::RetainHandling;
+use rookery_engine::mqtt::qos::QoS;
+use rookery_engine::mqtt::version::Version;
 
 /// Heading of what MQTT 3.1.1 does not have.
 const ONLY_IN_5: &str = "MQTT 5";

@@ -14,7 +14,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
-use rand::Rng as _;
+use rand::RngExt as _;
+use rookery_engine::input::file;
 use serde_json::Value as Json;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -28,7 +29,6 @@ use self::tls::TlsConnection;
 use super::arguments::ClientArguments;
 use super::error::{CliError, Obstacle, innermost};
 use super::output::remark;
-use crate::input::file;
 
 /// Where the API is when nothing else is said.
 const DEFAULT_ENDPOINT: &str = "127.0.0.1:8443";

@@ -6,6 +6,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use rookery_engine::input::file;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
@@ -14,7 +15,6 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, ConfigBuilder, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
 use crate::cli::error::CliError;
-use crate::input::file;
 
 /// The first half of a client's TLS configuration: which servers are recognized.
 pub type Recognizing = ConfigBuilder<ClientConfig, rustls::client::WantsClientCert>;

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use rookery_engine::input::{file, pem};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
@@ -16,7 +17,6 @@ use crate::cli::output::table::{self, CREATED_AT, Column, ID, NAME};
 use crate::cli::output::value::{Spelling, Value};
 use crate::cli::output::{print_message, print_object, write};
 use crate::cli::resource::Pages;
-use crate::input::{file, pem};
 
 const TOKEN_SERVICE: &str = "rookery.admin.v1.TokenService";
 

@@ -6,6 +6,11 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use prost_reflect::DynamicMessage;
+use rookery_engine::clock;
+use rookery_engine::input::file::expand;
+use rookery_engine::input::text;
+use rookery_engine::store::backup::{self, BackupContent, BackupError};
+use rookery_engine::store::{FileOwner, Formats, Recovered, STORAGE_DIRECTORY};
 use serde_json::json;
 use zeroize::Zeroizing;
 
@@ -16,11 +21,6 @@ use crate::cli::error::{CliError, using};
 use crate::cli::output::value::Value;
 use crate::cli::output::{note, print_object};
 use crate::cli::sealed;
-use crate::clock;
-use crate::input::file::expand;
-use crate::input::text;
-use crate::store::backup::{self, BackupContent, BackupError};
-use crate::store::{FileOwner, Formats, Recovered, STORAGE_DIRECTORY};
 
 /// A shorter secret can be guessed.
 const SECRET_BYTES_MIN: usize = 32;

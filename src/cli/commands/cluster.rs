@@ -4,6 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use prost_reflect::DynamicMessage;
+use rookery_engine::clock;
+use rookery_engine::domain::plain_text;
 use serde_json::json;
 
 use super::CommandContext;
@@ -18,8 +20,6 @@ use crate::cli::output::{
     counted, json, note, print_facts, print_object, table, terminal, write, write_while_read,
 };
 use crate::cli::resource::entries;
-use crate::clock;
-use crate::domain::plain_text;
 
 pub(super) const CLUSTER: &str = "rookery.admin.v1.ClusterService";
 pub(super) const NODE: &str = "rookery.admin.v1.NodeService";

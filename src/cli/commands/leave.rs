@@ -5,6 +5,8 @@ mod hold;
 use std::path::Path;
 use std::time::Duration;
 
+use rookery_engine::clock;
+use rookery_engine::store::departure;
 use serde_json::json;
 
 use super::CommandContext;
@@ -13,8 +15,6 @@ use crate::cli::error::CliError;
 use crate::cli::kubernetes::{self, Fate};
 use crate::cli::output::note;
 use crate::cli::output::value::Value;
-use crate::clock;
-use crate::store::departure;
 
 const CLUSTER: &str = "rookery.admin.v1.ClusterService";
 const NODE: &str = "rookery.admin.v1.NodeService";

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use rookery_engine::clock;
+use rookery_engine::domain::plain_text;
+use rookery_engine::domain::timestamp::Timestamp;
 use serde_json::json;
 
 use super::CommandContext;
@@ -12,9 +15,6 @@ use crate::cli::output::table::seconds;
 use crate::cli::output::value::Value;
 use crate::cli::output::{json, print_object, terminal, write_while_read};
 use crate::cli::resource::{ResourceKind, entries};
-use crate::clock;
-use crate::domain::plain_text;
-use crate::domain::timestamp::Timestamp;
 
 const LOGS: &str = "rookery.admin.v1.ConnectionLogService";
 

@@ -3,6 +3,7 @@
 use std::fs;
 
 use prost_reflect::{DynamicMessage, Value as Field};
+use rookery_engine::mqtt::packet::publish::PublishRef;
 use rookery_proto::rookery::messages::v1::Message;
 use serde_json::json;
 
@@ -18,7 +19,6 @@ use crate::cli::output::table::{Column, STORED_AT};
 use crate::cli::output::value::{Spelling, Value};
 use crate::cli::output::{counted, json, note, print_object, write_bytes};
 use crate::cli::resource::Pages;
-use crate::mqtt::packet::publish::PublishRef;
 
 const MESSAGES: &str = "rookery.messages.v1.MessageService";
 

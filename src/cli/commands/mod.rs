@@ -24,9 +24,10 @@ pub mod session;
 mod status;
 mod top;
 
+use rookery_engine::store::Formats;
+
 use super::arguments::{ClientArguments, Format};
 use super::client::Client;
-use crate::store::Formats;
 
 /// What every command works with.
 pub struct CommandContext {

@@ -1,6 +1,8 @@
 //! Who is online, and why not: `rookery device why`, `rookery device find`, `rookery refused` and `rookery session list
 //! --by-backlog`.
 
+use rookery_engine::domain::credential::Fingerprint;
+use rookery_engine::domain::plain_text;
 use serde_json::json;
 
 use super::CommandContext;
@@ -12,8 +14,6 @@ use crate::cli::output::table::{Column, ID, NAME, SINCE, seconds};
 use crate::cli::output::value::Value;
 use crate::cli::output::{note, print_facts, remark, terminal, write};
 use crate::cli::resource::{DEVICE, Pages, REGISTRY, entries};
-use crate::domain::credential::Fingerprint;
-use crate::domain::plain_text;
 
 const STATUS: &str = "rookery.fleet.v1.StatusService";
 

@@ -1,6 +1,7 @@
 //! `rookery registry rule` and `rookery device rights`.
 
 use prost_reflect::DynamicMessage;
+use rookery_engine::domain::plain_text;
 use serde_json::{Value as Json, json};
 
 use super::CommandContext;
@@ -13,7 +14,6 @@ use crate::cli::output::value::Value;
 use crate::cli::output::{print_facts, remark, write};
 use crate::cli::pairs;
 use crate::cli::resource::{DEVICE, REGISTRY};
-use crate::domain::plain_text;
 
 const RULES: &str = "rookery.fleet.v1.RuleService";
 

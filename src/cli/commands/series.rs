@@ -3,9 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use rookery_engine::domain::timestamp::Timestamp;
+
 use crate::cli::error::{CliError, using};
 use crate::cli::output::note;
-use crate::domain::timestamp::Timestamp;
 
 const PREFIX: &str = "rookery-";
 const SUFFIX: &str = ".backup";

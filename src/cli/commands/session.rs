@@ -1,5 +1,6 @@
 //! `rookery session` and `rookery space`.
 
+use rookery_engine::domain::plain_text;
 use serde_json::json;
 
 use super::CommandContext;
@@ -11,7 +12,6 @@ use crate::cli::output::table::{CONNECTED_AT, Column, ID, NAME};
 use crate::cli::output::value::Value;
 use crate::cli::output::{counted, note, print_facts, print_object, table, terminal, write};
 use crate::cli::resource::{Pages, ResourceKind};
-use crate::domain::plain_text;
 
 const SESSIONS: &str = "rookery.admin.v1.SessionService";
 pub(super) const SPACES: &str = "rookery.admin.v1.SpaceService";

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use rookery_engine::clock;
+use rookery_engine::domain::plain_text;
+use rookery_engine::domain::timestamp::Timestamp;
 use serde_json::{Number, json};
 
 use super::CommandContext;
@@ -11,9 +14,6 @@ use crate::cli::arguments::Format;
 use crate::cli::error::CliError;
 use crate::cli::output::value::{Spelling, Value};
 use crate::cli::output::{print_object, terminal, write};
-use crate::clock;
-use crate::domain::plain_text;
-use crate::domain::timestamp::Timestamp;
 
 /// Messages are counted for so long.
 const MOMENT: Duration = Duration::from_secs(1);

@@ -3,6 +3,7 @@
 use std::io::{IsTerminal as _, stdout};
 use std::time::{Duration, Instant};
 
+use rookery_engine::clock;
 use serde_json::json;
 
 use super::CommandContext;
@@ -16,7 +17,6 @@ use crate::cli::output::table::{self, Column, NAME};
 use crate::cli::output::value::{Spelling, Value};
 use crate::cli::output::{counted, note, print_object, repaint, terminal, write_while_read};
 use crate::cli::resource::entries;
-use crate::clock;
 
 /// Spaces that are shown: those with most sessions.
 const SPACES_SHOWN: usize = 10;

@@ -5,15 +5,15 @@ use std::io::{Write as _, stderr};
 use std::sync::Arc;
 
 use futures::stream;
+use pb::apply_response::Change;
+use pb::fleet_object::Object as Message;
+use rookery_engine::domain::id::is_value_character;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::read::{FleetFile, Object, Path};
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::output::{grouped, terminal};
-use crate::domain::id::is_value_character;
-use pb::apply_response::Change;
-use pb::fleet_object::Object as Message;
 
 /// How many steps of a long work are shown as one.
 const STEPS: usize = 500;

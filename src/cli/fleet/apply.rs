@@ -3,6 +3,8 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use pb::apply_response::Change;
+use pb::fleet_object::Object as Message;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::answers::{self, ApplyResults, ProgressLine, Supplement};
@@ -12,8 +14,6 @@ use crate::cli::arguments::fleet::ApplyArguments;
 use crate::cli::commands::CommandContext;
 use crate::cli::error::CliError;
 use crate::cli::output::note;
-use pb::apply_response::Change;
-use pb::fleet_object::Object as Message;
 
 /// A dry run found something to do.
 const WOULD_CHANGE: u8 = 3;

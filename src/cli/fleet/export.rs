@@ -5,6 +5,9 @@ use std::io::{BufWriter, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
 
+use pb::fleet_object::Object as Message;
+use rookery_engine::domain::log_options::LogLevel;
+use rookery_engine::input::file;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use crate::cli::arguments::Format;
@@ -13,9 +16,6 @@ use crate::cli::commands::CommandContext;
 use crate::cli::error::CliError;
 use crate::cli::output::value::Value;
 use crate::cli::output::{json, write_bytes, yaml};
-use crate::domain::log_options::LogLevel;
-use crate::input::file;
-use pb::fleet_object::Object as Message;
 
 /// Bytes that are written at once.
 const CHUNK_BYTES: usize = 64 * 1024;

@@ -1,5 +1,7 @@
 //! What is said about a fleet file: what differs, how much was done, what is wrong.
 
+use pb::apply_response::Change;
+use rookery_engine::domain::plain_text::one_line;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::answers::{ApplyResults, ObjectResult};
@@ -8,8 +10,6 @@ use crate::cli::arguments::Format;
 use crate::cli::error::CliError;
 use crate::cli::output::value::Value;
 use crate::cli::output::{grouped, note, print_object, write};
-use crate::domain::plain_text::one_line;
-use pb::apply_response::Change;
 
 /// Says what a dry run has found.
 pub(super) fn plan(

@@ -7,13 +7,13 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path as FilePath;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use rookery_engine::input::file;
+use rookery_engine::verify::hash::{HashCost, Hasher};
 use zeroize::Zeroizing;
 
 use super::answers::{ApplyResults, Hashes, ProgressLine};
 use super::read::{FleetFile, Object, PasswordLocation, PasswordReference, Path};
 use crate::cli::error::CliError;
-use crate::input::file;
-use crate::verify::hash::{HashCost, Hasher};
 
 /// Bits of a file's mode that let others than its owner in.
 const OTHERS: u32 = 0o077;

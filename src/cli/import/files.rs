@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rookery_engine::input::file;
 use zeroize::Zeroizing;
 
 use super::folder;
@@ -11,7 +12,6 @@ use super::mistakes::{FileLine, ImportMistakes};
 use crate::cli::error::CliError;
 use crate::cli::tree::look;
 use crate::cli::tree::node::Node;
-use crate::input::file;
 
 /// How deep folders are looked into; a link to a folder above ends here.
 const DEPTH_MAX: usize = 8;

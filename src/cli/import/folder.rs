@@ -5,6 +5,7 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::path::Path;
 
+use rookery_engine::input::file::expand;
 use tempfile::NamedTempFile;
 
 use super::fleet::{ImportedFleet, ImportedRegistry};
@@ -12,7 +13,6 @@ use super::report::ImportReport;
 use crate::cli::arguments::import::Destination;
 use crate::cli::error::CliError;
 use crate::cli::output::{json, yaml};
-use crate::input::file::expand;
 
 const FLEET: &str = "fleet.yaml";
 const REPORT: &str = "report.md";

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use rookery_engine::domain::labels::{LABEL_CHARACTERS_MAX, Labels};
+
 use super::report::{ImportReport, code};
-use crate::domain::labels::{LABEL_CHARACTERS_MAX, Labels};
 
 /// Texts that had to change to be values of labels: label, text, value.
 pub type Changed = BTreeMap<(String, String), String>;

@@ -19,6 +19,8 @@ mod rights;
 mod table;
 mod yandex;
 
+use rookery_engine::domain::plain_text::one_line;
+
 use self::fleet::{ImportedDevice, ImportedFleet, ImportedRegistry, ImportedSpace};
 use self::report::{ImportReport, code, codes};
 use super::arguments::ClientArguments;
@@ -26,7 +28,6 @@ use super::arguments::import::{Destination, ImportCommand, RegistryArguments};
 use super::error::CliError;
 use super::output::value::Value;
 use super::output::{note, print_object};
-use crate::domain::plain_text::one_line;
 
 /// Imports, and says what came of it.
 ///

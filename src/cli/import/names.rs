@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use rookery_engine::domain::name::NAME_CHARACTERS_MAX;
 use sha2::{Digest as _, Sha256};
-
-use crate::domain::name::NAME_CHARACTERS_MAX;
 
 /// Whether a text can be an id or a name: `[A-Za-z0-9._:@-]`, beginning with a letter or digit. No topic level can be
 /// forged with these.

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use crate::domain::plain_text::one_line;
+use rookery_engine::domain::plain_text::one_line;
 
 /// Longest text of an export that is shown whole, in characters.
 const TEXT_CHARACTERS_MAX: usize = 200;

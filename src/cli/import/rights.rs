@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rookery_engine::domain::rule::{GENERAL_RULES_MAX, PATTERNS_PER_RULE_MAX, RULES_MAX};
+use rookery_engine::mqtt::topic::{intersect, validate_topic_filter};
+
 use super::fleet::{ImportedDevice, ImportedRule};
 use super::report::{ImportReport, code, codes};
-use crate::domain::rule::{GENERAL_RULES_MAX, PATTERNS_PER_RULE_MAX, RULES_MAX};
-use crate::mqtt::topic::{intersect, validate_topic_filter};
 
 /// The label that devices with equal rights get.
 const LABEL: &str = "access";
@@ -225,8 +226,9 @@ pub fn report_refused(refused: Refused, report: &mut ImportReport) {
 
 #[cfg(test)]
 mod tests {
+    use rookery_engine::domain::rule;
+
     use super::*;
-    use crate::domain::rule;
 
     fn device(id: &str) -> ImportedDevice {
         ImportedDevice { id: id.to_owned(), name: id.to_owned(), ..ImportedDevice::default() }

@@ -3,7 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
+use rookery_engine::input::file;
+use rookery_engine::mqtt::client_side::{
+    ServerPacket, decode_server_packet, encode_connect, encode_disconnect, encode_publish,
+};
+use rookery_engine::mqtt::frame::{FrameLimits, next_frame};
+use rookery_engine::mqtt::packet::connect::{ConnackProperties, ConnectRef};
+use rookery_engine::mqtt::packet::control::DisconnectRef;
+use rookery_engine::mqtt::packet::publish::PublishRef;
+use rookery_engine::mqtt::packet_type::PacketType;
+use rookery_engine::mqtt::qos::QoS;
+use rookery_engine::mqtt::reason::Reason;
+use rookery_engine::mqtt::version::Version;
 use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{PrivateKeyDer, ServerName};
@@ -19,18 +31,6 @@ use crate::cli::client::trust::{certificates, recognizing};
 use crate::cli::error::{CliError, Obstacle, innermost};
 use crate::cli::mqtt::refusal;
 use crate::cli::{entity, secret};
-use crate::input::file;
-use crate::mqtt::client_side::{
-    ServerPacket, decode_server_packet, encode_connect, encode_disconnect, encode_publish,
-};
-use crate::mqtt::frame::{FrameLimits, next_frame};
-use crate::mqtt::packet::connect::{ConnackProperties, ConnectRef};
-use crate::mqtt::packet::control::DisconnectRef;
-use crate::mqtt::packet::publish::PublishRef;
-use crate::mqtt::packet_type::PacketType;
-use crate::mqtt::qos::QoS;
-use crate::mqtt::reason::Reason;
-use crate::mqtt::version::Version;
 
 /// Keep alive announced by this client; pings are sent in time.
 const KEEP_ALIVE_S: u16 = 60;
@@ -250,8 +250,9 @@ impl MqttSession {
         &mut self,
         use_packet: impl FnOnce(ServerPacket<'_>) -> T,
     ) -> Result<T, CliError> {
-        let protocol =
-            |error: crate::mqtt::violation::Violation| failed(format!("the server broke MQTT: {error}"));
+        let protocol = |error: rookery_engine::mqtt::violation::Violation| {
+            failed(format!("the server broke MQTT: {error}"))
+        };
         self.received.drain(..self.consumed);
         self.consumed = 0;
         loop {

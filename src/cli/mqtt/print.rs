@@ -3,15 +3,15 @@
 use std::io::{IsTerminal as _, stdout};
 
 use base64::Engine as _;
+use rookery_engine::domain::plain_text;
+use rookery_engine::mqtt::packet::publish::PublishRef;
+use rookery_engine::mqtt::qos::PacketIdentifier;
+use rookery_engine::mqtt::topic::has_wildcard;
 use serde_json::json;
 
 use crate::cli::arguments::Format;
 use crate::cli::output::value::Value;
 use crate::cli::output::{json, yaml};
-use crate::domain::plain_text;
-use crate::mqtt::packet::publish::PublishRef;
-use crate::mqtt::qos::PacketIdentifier;
-use crate::mqtt::topic::has_wildcard;
 
 /// How messages are printed.
 pub struct Print {

@@ -8,6 +8,8 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use prost::Message as _;
 use prost_reflect::{DynamicMessage, MessageDescriptor, Value as Field};
+use rookery_engine::mqtt::packet::publish::PublishRef;
+use rookery_engine::mqtt::properties::SubscriptionIdentifiers;
 use rookery_proto::rookery::messages::v1 as pb;
 
 use crate::api::convert::message::{to_publish, with_properties};
@@ -15,8 +17,6 @@ use crate::cli::arguments::mqtt::PropertyArguments;
 use crate::cli::client::descriptors;
 use crate::cli::error::CliError;
 use crate::cli::output::value::{Spelling, Value};
-use crate::mqtt::packet::publish::PublishRef;
-use crate::mqtt::properties::SubscriptionIdentifiers;
 
 /// The flag for each field of a message.
 const FLAGS: [(&str, &str); 5] = [
@@ -127,8 +127,9 @@ pub fn payload(message: &DynamicMessage) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use rookery_engine::mqtt::properties::Properties;
+
     use super::*;
-    use crate::mqtt::properties::Properties;
 
     fn arguments() -> PropertyArguments {
         PropertyArguments {

@@ -4,6 +4,13 @@ use std::fs;
 use std::io::{self, BufRead as _};
 use std::time::Duration;
 
+use rookery_engine::mqtt::client_side::{ServerPacket, encode_acknowledgement, encode_pingreq};
+use rookery_engine::mqtt::packet::publish::PublishRef;
+use rookery_engine::mqtt::packet_type::PacketType;
+use rookery_engine::mqtt::properties::Properties;
+use rookery_engine::mqtt::qos::{PacketIdentifier, QoS};
+use rookery_engine::mqtt::reason::Reason;
+use rookery_engine::mqtt::topic::name::validate_topic_name;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
@@ -11,13 +18,6 @@ use super::connection::{MqttSession, failed};
 use crate::cli::arguments::ClientArguments;
 use crate::cli::arguments::mqtt::PublishArguments;
 use crate::cli::error::CliError;
-use crate::mqtt::client_side::{ServerPacket, encode_acknowledgement, encode_pingreq};
-use crate::mqtt::packet::publish::PublishRef;
-use crate::mqtt::packet_type::PacketType;
-use crate::mqtt::properties::Properties;
-use crate::mqtt::qos::{PacketIdentifier, QoS};
-use crate::mqtt::reason::Reason;
-use crate::mqtt::topic::name::validate_topic_name;
 
 /// Lines of standard input read ahead of what was published.
 const LINES_AHEAD_MAX: usize = 16;

@@ -1,8 +1,8 @@
 //! What it means when a server refuses something, with the server's own words if it has any.
 
-use crate::domain::plain_text;
-use crate::mqtt::reason::{ConnectReturnCode, Reason};
-use crate::mqtt::version::Version;
+use rookery_engine::domain::plain_text;
+use rookery_engine::mqtt::reason::{ConnectReturnCode, Reason};
+use rookery_engine::mqtt::version::Version;
 
 /// What a connection means that is closed without a word.
 pub const CLOSED: &str = "the server closed the connection: a publish to a topic that this identity may not use, a \

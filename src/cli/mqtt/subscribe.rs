@@ -2,6 +2,18 @@
 
 use std::collections::HashSet;
 
+use rookery_engine::mqtt::client_side::{
+    ServerPacket, encode_acknowledgement, encode_pingreq, encode_subscribe,
+};
+use rookery_engine::mqtt::packet::publish::PublishRef;
+use rookery_engine::mqtt::packet::subscribe::{SubscribeOptions, SubscribeRequest};
+use rookery_engine::mqtt::packet_type::PacketType;
+use rookery_engine::mqtt::properties::SubscriptionIdentifiers;
+use rookery_engine::mqtt::qos::{PacketIdentifier, QoS};
+use rookery_engine::mqtt::reason::Reason;
+use rookery_engine::mqtt::topic::filter::validate_topic_filter;
+use rookery_engine::mqtt::version::Version;
+
 use super::connection::{MqttSession, failed};
 use super::print::Print;
 use super::{properties, refusal};
@@ -10,15 +22,6 @@ use crate::cli::arguments::mqtt::SubscribeArguments;
 use crate::cli::error::CliError;
 use crate::cli::output::value::Spelling;
 use crate::cli::output::{note, write_bytes};
-use crate::mqtt::client_side::{ServerPacket, encode_acknowledgement, encode_pingreq, encode_subscribe};
-use crate::mqtt::packet::publish::PublishRef;
-use crate::mqtt::packet::subscribe::{SubscribeOptions, SubscribeRequest};
-use crate::mqtt::packet_type::PacketType;
-use crate::mqtt::properties::SubscriptionIdentifiers;
-use crate::mqtt::qos::{PacketIdentifier, QoS};
-use crate::mqtt::reason::Reason;
-use crate::mqtt::topic::filter::validate_topic_filter;
-use crate::mqtt::version::Version;
 
 /// Prints messages until interrupted, or until the wanted number has arrived.
 pub async fn run(client: &ClientArguments, arguments: &SubscribeArguments) -> Result<(), CliError> {
@@ -168,9 +171,10 @@ impl MqttSubscriber<'_> {
 
 #[cfg(test)]
 mod tests {
+    use rookery_engine::mqtt::packet::acknowledge::Acknowledgement;
+
     use super::*;
     use crate::cli::arguments::Format;
-    use crate::mqtt::packet::acknowledge::Acknowledgement;
 
     #[test]
     fn a_message_with_qos_2_is_printed_once_however_often_it_comes() {

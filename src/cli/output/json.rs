@@ -1,8 +1,7 @@
 //! JSON that is safe to look at: what a terminal must not get stands as `\uXXXX`, which reads back as the same text.
 
+use rookery_engine::domain::plain_text::{escaped, is_plain};
 use serde::Serialize;
-
-use crate::domain::plain_text::{escaped, is_plain};
 
 /// Over several lines, with a newline at the end.
 pub fn pretty(value: &impl Serialize) -> String {

@@ -1,7 +1,7 @@
 //! Prints results in the shapes of `yc`: tables for lists and YAML for single objects, or YAML or JSON for both.
 //! Results go to standard output, everything else to standard error.
 //!
-//! Much of what is printed was chosen by devices. [`crate::domain::plain_text`] says which characters must not reach a
+//! Much of what is printed was chosen by devices. [`rookery_engine::domain::plain_text`] says which characters must not reach a
 //! terminal; here they become escapes that read back as the same text in JSON and YAML, and that people see elsewhere.
 
 pub mod json;
@@ -13,12 +13,12 @@ pub mod yaml;
 use std::io::{self, Write as _};
 
 use prost_reflect::DynamicMessage;
+use rookery_engine::domain::plain_text;
 
 use self::table::Column;
 use self::value::{Spelling, Value};
 use super::arguments::Format;
 use super::error::CliError;
-use crate::domain::plain_text;
 
 /// Moves the cursor of a terminal to the top and clears what is below.
 const CLEAR: &str = "\x1b[H\x1b[J";

@@ -1,8 +1,9 @@
 //! Tables, as `yc` draws them: whole for programs and files, and as wide as the terminal for people.
 
+use rookery_engine::domain::plain_text;
+
 use super::terminal;
 use super::value::Value;
-use crate::domain::plain_text;
 
 /// One column: its heading and the field it shows.
 #[derive(Clone, Copy, Debug)]

@@ -3,8 +3,9 @@
 //! Our own, because devices choose some of these texts. `serde-saphyr` writes characters that reverse a line or hide
 //! text (U+202E, U+E0041) as they are, also in double quotes.
 
+use rookery_engine::domain::plain_text::{escaped, is_plain};
+
 use super::value::Value;
-use crate::domain::plain_text::{escaped, is_plain};
 
 /// The value as a YAML document, with a newline at the end.
 pub fn to_yaml(value: &Value) -> String {

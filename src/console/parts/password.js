@@ -1,6 +1,6 @@
 // Passwords that are made here and shown once.
 
-// No look-alikes, and only specials that need no quotes in shells and configuration files. As `src/verify/generate.rs`.
+// No look-alikes, and only specials that need no quotes in shells and configuration files. As `src/engine/verify/generate.rs`.
 const ALPHABET = 'abcdefghijkmnopqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789-_.';
 const LENGTH = 24;
 const GROUPS = [/[a-z]/, /[A-Z]/, /[0-9]/, /[-_.]/];

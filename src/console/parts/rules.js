@@ -85,7 +85,7 @@ export async function rules(registryId, signal) {
 // What cannot be taken for more than a part of one level.
 const PLAIN = /^[\w.:@-]+$/;
 
-/** The pattern with the values of a device in it, or nothing if the device lacks one. As `src/domain/rule.rs`. */
+/** The pattern with the values of a device in it, or nothing if the device lacks one. As `src/engine/domain/rule.rs`. */
 function expanded(pattern, device) {
   let isWhole = true;
   const text = pattern.replace(/\{([^}]*)\}/g, (_, key) => {

@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use rand::{Rng, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
+use rand::{RngExt, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 
 /// A node, or whoever leads when it happens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,7 +135,7 @@ fn fault(random: &mut StdRng, limits: Limits, part: Part) -> Fault {
     }
 }
 
-fn pair(random: &mut impl Rng, nodes: usize) -> (usize, usize) {
+fn pair(random: &mut impl RngExt, nodes: usize) -> (usize, usize) {
     let first = random.random_range(0..nodes);
     let second = (first + random.random_range(1..nodes)) % nodes;
     (first, second)

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use rookery_harness::{
     fixture::PASSWORD,
     packet::{self, Connect, Message, Packet},

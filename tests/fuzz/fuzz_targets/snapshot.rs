@@ -4,7 +4,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use rookery::store::wire::{decode_command, encode_command, read_snapshot, write_snapshot};
+use rookery_engine::store::wire::{decode_command, encode_command, read_snapshot, write_snapshot};
 
 /// The newest format that the release writes.
 const FORMAT: u32 = 2;

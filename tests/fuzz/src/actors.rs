@@ -1,6 +1,6 @@
 //! What messages between nodes are written from.
 
-#[path = "../../../src/actors/message.rs"]
+#[path = "../../../src/engine/actors/message.rs"]
 pub mod message;
-#[path = "../../../src/actors/slot.rs"]
+#[path = "../../../src/engine/actors/slot.rs"]
 pub mod slot;

@@ -1,13 +1,14 @@
 //! The pure modules under attack, compiled from their own sources.
 
-#[path = "../../../src/actors/forward/wire.rs"]
+#[path = "../../../src/engine/actors/forward/wire.rs"]
 pub mod chunk;
-#[path = "../../../src/mqtt/mod.rs"]
+#[path = "../../../src/engine/mqtt/mod.rs"]
 pub mod mqtt;
-#[path = "../../../src/net/websocket/frames.rs"]
+#[path = "../../../src/engine/net/websocket/frames.rs"]
 pub mod websocket_frames;
-#[path = "../../../src/net/websocket/request.rs"]
+#[path = "../../../src/engine/net/websocket/request.rs"]
 pub mod websocket_request;
 
 pub mod actors;
+#[expect(dead_code, reason = "some functions serve only the catalog, which is left out")]
 pub mod domain;

@@ -1,14 +1,16 @@
 //! A client over a stream in memory that does as little as a client can: it counts bytes instead of decoding packets.
 
 use anyhow::ensure;
-use rookery::mqtt::client_side::{encode_acknowledgement, encode_connect, encode_publish, encode_subscribe};
-use rookery::mqtt::packet::connect::ConnectRef;
-use rookery::mqtt::packet::publish::PublishRef;
-use rookery::mqtt::packet::subscribe::{SubscribeOptions, SubscribeRequest};
-use rookery::mqtt::packet_type::PacketType;
-use rookery::mqtt::qos::{PacketIdentifier, QoS};
-use rookery::mqtt::reason::Reason;
-use rookery::mqtt::version::Version;
+use rookery_engine::mqtt::client_side::{
+    encode_acknowledgement, encode_connect, encode_publish, encode_subscribe,
+};
+use rookery_engine::mqtt::packet::connect::ConnectRef;
+use rookery_engine::mqtt::packet::publish::PublishRef;
+use rookery_engine::mqtt::packet::subscribe::{SubscribeOptions, SubscribeRequest};
+use rookery_engine::mqtt::packet_type::PacketType;
+use rookery_engine::mqtt::qos::{PacketIdentifier, QoS};
+use rookery_engine::mqtt::reason::Reason;
+use rookery_engine::mqtt::version::Version;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
 /// Payload of every message.

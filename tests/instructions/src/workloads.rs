@@ -4,13 +4,13 @@ use std::future::Future;
 use std::pin::Pin;
 
 use bytes::Bytes;
-use rookery::actors::forward::wire::ChunkWriter;
-use rookery::domain::id::BrokerId;
-use rookery::domain::principal::SpaceId;
-use rookery::mqtt::properties::Properties;
-use rookery::mqtt::qos::QoS;
-use rookery::mqtt::version::Version;
 use rookery_cluster::{LinkSource, PeerService as _};
+use rookery_engine::actors::forward::wire::ChunkWriter;
+use rookery_engine::domain::id::BrokerId;
+use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::mqtt::properties::Properties;
+use rookery_engine::mqtt::qos::QoS;
+use rookery_engine::mqtt::version::Version;
 
 use crate::client::{Client, PAYLOAD, publish};
 use crate::world::{OTHER_NODE, World};

@@ -6,29 +6,31 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use rookery::actors::authenticator::{Authenticator, PeerCertificate};
-use rookery::actors::environment::{ConnectionSettings, Environment, Foundation, StorageHandles};
-use rookery::actors::forward::{Forwarding, PeerLinks};
-use rookery::actors::peer::Peers;
-use rookery::actors::shard::{self, OutboxLimits};
-use rookery::actors::space_actor::SubscriptionSettings;
-use rookery::actors::{activity, connection};
-use rookery::clock;
-use rookery::domain::catalog::{Change, Command, CreateBroker, Mutation, NewCertificate, NewCredentials};
-use rookery::domain::credential::Fingerprint;
-use rookery::domain::id::{BrokerId, FolderId, OperationId};
-use rookery::domain::labels::Labels;
-use rookery::domain::principal::Principal;
-use rookery::domain::resolve::{self, TopicOptions};
-use rookery::domain::session::SessionId;
-use rookery::domain::window::WindowLimits;
-use rookery::mqtt::qos::QoS;
-use rookery::mqtt::version::Version;
-use rookery::observe::connection_log::ConnectionLog;
-use rookery::store::{self, StoreOptions};
-use rookery::verify::password::{PasswordVerifier, VerifierSettings};
-use rookery::verify::throttle::{Throttle, ThrottleSettings};
 use rookery_cluster::LinkLoad;
+use rookery_engine::actors::authenticator::{Authenticator, PeerCertificate};
+use rookery_engine::actors::environment::{ConnectionSettings, Environment, Foundation, StorageHandles};
+use rookery_engine::actors::forward::{Forwarding, PeerLinks};
+use rookery_engine::actors::peer::Peers;
+use rookery_engine::actors::shard::{self, OutboxLimits};
+use rookery_engine::actors::space_actor::SubscriptionSettings;
+use rookery_engine::actors::{activity, connection};
+use rookery_engine::clock;
+use rookery_engine::domain::catalog::{
+    Change, Command, CreateBroker, Mutation, NewCertificate, NewCredentials,
+};
+use rookery_engine::domain::credential::Fingerprint;
+use rookery_engine::domain::id::{BrokerId, FolderId, OperationId};
+use rookery_engine::domain::labels::Labels;
+use rookery_engine::domain::principal::Principal;
+use rookery_engine::domain::resolve::{self, TopicOptions};
+use rookery_engine::domain::session::SessionId;
+use rookery_engine::domain::window::WindowLimits;
+use rookery_engine::mqtt::qos::QoS;
+use rookery_engine::mqtt::version::Version;
+use rookery_engine::observe::connection_log::ConnectionLog;
+use rookery_engine::store::{self, FORMATS, Release, StoreOptions};
+use rookery_engine::verify::password::{PasswordVerifier, VerifierSettings};
+use rookery_engine::verify::throttle::{Throttle, ThrottleSettings};
 
 use crate::client::Client;
 
@@ -74,7 +76,7 @@ impl World {
         let effects = store::Effects::new();
         let observer = foundation.observer(&effects, TopicOptions::default());
         let mut options = StoreOptions::new(data.path().join("raft"), "instructions".to_owned());
-        options.node.release = rookery::app::release();
+        options.node.release = Release { version: env!("CARGO_PKG_VERSION").to_owned(), formats: FORMATS };
         let store = store::open(options, Arc::new(observer), effects, Arc::new(store::NoPeers)).await?;
         foundation.own_node.set(u32::try_from(store.status().borrow().node_id)?);
         let catalog = store.catalog();

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::grants::{Beginning, GrantSettings, Grants, Ground, LeaseAnswer, LeaseRefusal, LeaseRequest};
 use crate::entries::command::{EvictNode, RegisterNode, SetLease, SettleLease, SystemChange, SystemCommand};

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use prost_reflect::{DynamicMessage, ReflectMessage as _, Value};
+use rookery_engine::domain::token::{ApiToken, Role};
 
 use super::*;
 use crate::api::access::decision::{AccessRefusal, Verdict, before_reading, of_request};
 use crate::api::access::fixture::{fleet, session_id, token};
-use crate::domain::token::{ApiToken, Role};
 
 const ROLES: [Role; 6] = [
     Role::Auditor,

@@ -10,6 +10,13 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
+use rookery_engine::clock;
+use rookery_engine::domain::catalog::{
+    Catalog, Change, Command, Device, Limit, Mutation, Outcome, PageRequest, Put, PutChange, PutEntity,
+    PutResult, Rejection, Resource,
+};
+use rookery_engine::domain::id::{FolderId, OperationId, RegistryId};
+use rookery_engine::store::{CatalogHandle, StoreError, fresh_id};
 use rookery_proto::google::rpc;
 use rookery_proto::rookery::fleet::v1 as pb;
 use smol_str::SmolStr;
@@ -20,13 +27,6 @@ use super::author::Author;
 use crate::api::convert::fleet::{Context, Parts};
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
-use crate::clock;
-use crate::domain::catalog::{
-    Catalog, Change, Command, Device, Limit, Mutation, Outcome, PageRequest, Put, PutChange, PutEntity,
-    PutResult, Rejection, Resource,
-};
-use crate::domain::id::{FolderId, OperationId, RegistryId};
-use crate::store::{CatalogHandle, StoreError, fresh_id};
 
 /// Commands that wait for the disk at once.
 const UNDER_WAY_MAX: usize = 256;

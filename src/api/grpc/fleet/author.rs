@@ -5,15 +5,17 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use rookery_engine::domain::catalog::{
+    Catalog, PutChange, PutEntity, RegistryReference, Rejection, Resource,
+};
+use rookery_engine::domain::id::FolderId;
+use rookery_engine::domain::token::{ApiAction, ApiToken};
 use smol_str::SmolStr;
 use tonic::Status;
 
 use crate::api::access::decision::denied;
 use crate::api::audit::{AuditedCall, Auditor};
 use crate::api::error::ApiError;
-use crate::domain::catalog::{Catalog, PutChange, PutEntity, RegistryReference, Rejection, Resource};
-use crate::domain::id::FolderId;
-use crate::domain::token::{ApiAction, ApiToken};
 
 /// The caller of one call.
 #[derive(Clone)]

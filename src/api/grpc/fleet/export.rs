@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures::{Stream, stream};
+use rookery_engine::domain::catalog::{Broker, Catalog, Owner, PageRequest, Registry};
 use rookery_proto::rookery::fleet::v1 as pb;
 use tonic::Status;
 
 use crate::api::convert::fleet::{
     Credentials, broker_to_pb, certificate_to_pb, device_to_pb, password_to_pb, registry_to_pb,
 };
-use crate::domain::catalog::{Broker, Catalog, Owner, PageRequest, Registry};
 
 /// Devices that are converted at once.
 const DEVICES_AT_ONCE: usize = 100;

@@ -7,7 +7,7 @@ mod export;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use futures::Stream;
+use futures::{FutureExt as _, Stream};
 use rookery_proto::rookery::fleet::v1::{self as pb, fleet_service_server::FleetService};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -55,7 +55,7 @@ impl FleetService for FleetApi {
         };
         let (answers, answered) = mpsc::channel(ANSWERS_MAX);
         // The API's time limit is for the first answer: what goes on for longer must not wait for it.
-        tokio::spawn(apply::run(self.backend.catalog.clone(), author, request.into_inner(), answers));
+        tokio::spawn(apply::run(self.backend.catalog.clone(), author, request.into_inner(), answers).boxed());
         Ok(Response::new(Box::pin(ReceiverStream::new(answered))))
     }
 

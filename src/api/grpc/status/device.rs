@@ -3,6 +3,16 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use rookery_engine::clock;
+use rookery_engine::domain::catalog::{Catalog, Device, Owner, RegistryStatus};
+use rookery_engine::domain::connection_event::{ConnectionEvent, End};
+use rookery_engine::domain::diagnosis::words::{self, Language};
+use rookery_engine::domain::diagnosis::{DeviceFacts, Finding, Happening, Permission, Resemblance, diagnose};
+use rookery_engine::domain::missing_rule::missing_rule;
+use rookery_engine::domain::principal::Principal;
+use rookery_engine::domain::resolve;
+use rookery_engine::domain::rule::Rule;
+use rookery_engine::domain::timestamp::Timestamp;
 use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_proto::rookery::fleet::v1::device_status::Reason;
 use rookery_proto::rookery::node::v1::{self as node, answer, question};
@@ -12,16 +22,6 @@ use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::grpc::call::Backend;
 use crate::api::operators::{ClusterAnswers, ask_all};
-use crate::clock;
-use crate::domain::catalog::{Catalog, Device, Owner, RegistryStatus};
-use crate::domain::connection_event::{ConnectionEvent, End};
-use crate::domain::diagnosis::words::{self, Language};
-use crate::domain::diagnosis::{DeviceFacts, Finding, Happening, Permission, Resemblance, diagnose};
-use crate::domain::missing_rule::missing_rule;
-use crate::domain::principal::Principal;
-use crate::domain::resolve;
-use crate::domain::rule::Rule;
-use crate::domain::timestamp::Timestamp;
 
 /// Most entries of the evidence.
 const EVIDENCE_MAX: usize = 20;

@@ -6,6 +6,13 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rookery_engine::domain::catalog::{
+    Catalog, Device, DeviceDirectory, DevicePosition, DeviceSearch, PageRequest,
+};
+use rookery_engine::domain::connection_event::{ConnectionEvent, Refusal};
+use rookery_engine::domain::diagnosis::words::{self, Language};
+use rookery_engine::domain::session::SessionId;
+use rookery_engine::verify::certificate;
 use rookery_proto::rookery::fleet::v1::list_device_summaries_request::{Order, Presence};
 use rookery_proto::rookery::fleet::v1::{self as pb, status_service_server::StatusService};
 use rookery_proto::rookery::node::v1::{answer, question};
@@ -17,11 +24,6 @@ use super::session;
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::operators::{ClusterAnswers, ask_all};
-use crate::domain::catalog::{Catalog, Device, DeviceDirectory, DevicePosition, DeviceSearch, PageRequest};
-use crate::domain::connection_event::{ConnectionEvent, Refusal};
-use crate::domain::diagnosis::words::{self, Language};
-use crate::domain::session::SessionId;
-use crate::verify::certificate;
 
 /// Most devices of a page.
 const DEVICES_PAGE_SIZE_MAX: usize = 1000;

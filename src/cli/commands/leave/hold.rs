@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use rookery_engine::clock;
 use serde_json::json;
 
 use crate::cli::commands::CommandContext;
@@ -12,7 +13,6 @@ use crate::cli::error::CliError;
 use crate::cli::output::note;
 use crate::cli::output::value::Value;
 use crate::cli::resource::entries;
-use crate::clock;
 
 const CLUSTER: &str = "rookery.admin.v1.ClusterService";
 

@@ -2,17 +2,17 @@
 
 use std::path::{Path as FilePath, PathBuf};
 
+use pb::certificate::Certificate;
+use rookery_engine::domain::credential::{Fingerprint, check_password};
+use rookery_engine::domain::id;
+use rookery_engine::input::{file, pem};
+use rookery_engine::verify::certificate::parse_pem;
+use rookery_engine::verify::{generate, hash};
 use rookery_proto::rookery::fleet::v1 as pb;
 use zeroize::Zeroizing;
 
 use crate::cli::tree::node::{Fields, Node};
 use crate::cli::tree::place::{Mistakes, Path, Place};
-use crate::domain::credential::{Fingerprint, check_password};
-use crate::domain::id;
-use crate::input::{file, pem};
-use crate::verify::certificate::parse_pem;
-use crate::verify::{generate, hash};
-use pb::certificate::Certificate;
 
 const CERTIFICATE_KEYS: [&str; 4] = ["file", "pem", "sha256", "fingerprint"];
 const PASSWORD_KEYS: [&str; 4] = ["file", "env", "hash", "generate"];

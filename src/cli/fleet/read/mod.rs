@@ -15,19 +15,18 @@ use std::collections::HashMap;
 use std::io;
 use std::path::{Path as FilePath, PathBuf};
 
+use pb::fleet_object::Object as Message;
+use rookery_engine::domain::alias;
+use rookery_engine::domain::id::{self, DeviceId};
+use rookery_engine::domain::labels::{LABELS_MAX, Labels};
+use rookery_engine::domain::name::{check_description, check_name};
+use rookery_engine::input::file;
 use rookery_proto::rookery::fleet::v1 as pb;
 
-use crate::cli::tree::node::{self, Fields, Node};
-use crate::cli::tree::{json, yaml};
-use crate::domain::alias;
-use crate::domain::id::{self, DeviceId};
-use crate::domain::labels::{LABELS_MAX, Labels};
-use crate::domain::name::{check_description, check_name};
-use crate::input::file;
-use pb::fleet_object::Object as Message;
-
 pub use self::credentials::{PasswordLocation, PasswordReference};
+use crate::cli::tree::node::{self, Fields, Node};
 pub use crate::cli::tree::place::{Mistakes, Path, Place};
+use crate::cli::tree::{json, yaml};
 
 /// Longest file, in bytes: half a million devices with certificates.
 const FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;

@@ -1,10 +1,10 @@
 //! Topic rules of a registry.
 
+use rookery_engine::domain::rule::{Rule, check_rules};
 use rookery_proto::rookery::fleet::v1::Rule as Message;
 
 use crate::cli::tree::node::Node;
 use crate::cli::tree::place::{Mistakes, Path, Place};
-use crate::domain::rule::{Rule, check_rules};
 
 const RULE_KEYS: [&str; 4] = ["devices", "publish", "subscribe", "note"];
 

@@ -2,8 +2,9 @@
 
 use std::path::Path as FilePath;
 
-use super::{FleetFile, pb, read};
 use pb::fleet_object::Object as Message;
+
+use super::{FleetFile, pb, read};
 
 fn fleet(files: &[(&str, &str)]) -> FleetFile {
     let directory = tempfile::tempdir().unwrap();

@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use rookery_engine::verify::certificate::{CertificateError, parse_pem};
+
 use super::policy::{self, Policy};
 use crate::cli::error::CliError;
 use crate::cli::import::files::{self, SourceContent};
@@ -11,7 +13,6 @@ use crate::cli::import::mistakes::{FileLine, ImportMistakes};
 use crate::cli::import::report::{ImportReport, code};
 use crate::cli::import::rights::Refused;
 use crate::cli::tree::node::Node;
-use crate::verify::certificate::{CertificateError, parse_pem};
 
 /// All that was found.
 #[derive(Default)]

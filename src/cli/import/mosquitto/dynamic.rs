@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rookery_engine::domain::name::DESCRIPTION_CHARACTERS_MAX;
+use rookery_engine::mqtt::topic::intersect;
 use zeroize::Zeroizing;
 
 use super::{Topic, Users};
 use crate::cli::import::mistakes::{FileLine, ImportMistakes};
 use crate::cli::tree::look;
 use crate::cli::tree::node::Node;
-use crate::domain::name::DESCRIPTION_CHARACTERS_MAX;
-use crate::mqtt::topic::intersect;
 
 /// What the plugin decides about, in the words of its file.
 const SEND: &str = "publishClientSend";

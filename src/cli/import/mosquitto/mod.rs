@@ -10,6 +10,8 @@ mod passwords;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use rookery_engine::input::file;
+use rookery_engine::verify::stored::StoredHash;
 use zeroize::Zeroizing;
 
 use super::files::FILE_BYTES_MAX;
@@ -21,8 +23,6 @@ use super::report::{ImportReport, code};
 use super::rights::{self, ImportedRights, Refused};
 use crate::cli::arguments::import::MosquittoArguments;
 use crate::cli::error::CliError;
-use crate::input::file;
-use crate::verify::stored::StoredHash;
 
 /// What stands for the user name in a pattern.
 const USER: &str = "%u";

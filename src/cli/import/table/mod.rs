@@ -6,6 +6,12 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::thread;
 
+use rookery_engine::domain::credential::PASSWORD_BYTES_MAX;
+use rookery_engine::domain::name::check_description;
+use rookery_engine::input::file;
+use rookery_engine::verify::certificate::parse_pem;
+use rookery_engine::verify::hash::{HashCost, Hasher};
+use rookery_engine::verify::stored::StoredHash;
 use zeroize::Zeroizing;
 
 use self::columns::{Field, Mapping, Table};
@@ -18,12 +24,6 @@ use super::registry_of;
 use super::report::{ImportReport, code};
 use crate::cli::arguments::import::CsvArguments;
 use crate::cli::error::CliError;
-use crate::domain::credential::PASSWORD_BYTES_MAX;
-use crate::domain::name::check_description;
-use crate::input::file;
-use crate::verify::certificate::parse_pem;
-use crate::verify::hash::{HashCost, Hasher};
-use crate::verify::stored::StoredHash;
 
 /// The devices of a table, and what is to be said about them.
 ///

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use rookery_engine::domain::credential::Fingerprint;
+use rookery_engine::verify::certificate::{CertificateError, parse_pem};
+
 use super::objects::{YandexCertificate, YandexExport};
 use super::{ImportedSpaces, id_in};
 use crate::cli::import::fleet::ImportedCertificate;
 use crate::cli::import::mistakes::ImportMistakes;
 use crate::cli::import::report::{ImportReport, code};
-use crate::domain::credential::Fingerprint;
-use crate::verify::certificate::{CertificateError, parse_pem};
 
 /// What is to be said about certificates.
 #[derive(Default)]

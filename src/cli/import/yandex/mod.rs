@@ -8,6 +8,8 @@ mod objects;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rookery_engine::domain::alias::conflicts;
+
 use self::objects::{FoundAlias, ObjectReader, YandexExport};
 use super::files::{self, SourceContent};
 use super::fleet::{ImportedDevice, ImportedFleet, ImportedRegistry, ImportedSpace};
@@ -15,7 +17,6 @@ use super::mistakes::ImportMistakes;
 use super::report::{ImportReport, code, codes};
 use crate::cli::arguments::import::YandexArguments;
 use crate::cli::error::CliError;
-use crate::domain::alias::conflicts;
 
 /// The fleet of an export, and what is to be said about it.
 ///

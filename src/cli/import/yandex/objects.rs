@@ -4,11 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use rookery_engine::domain::name::check_name;
+
 use crate::cli::import::fleet::{ImportedDevice, ImportedSpace};
 use crate::cli::import::mistakes::{FileLine, ImportMistakes};
 use crate::cli::import::names::fits;
 use crate::cli::tree::node::{Content, Node};
-use crate::domain::name::check_name;
 
 /// What hides a part of a value in documentation and logs.
 const MASK: &str = "********";

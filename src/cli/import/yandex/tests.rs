@@ -1,13 +1,13 @@
 use std::fs;
 use std::path::Path;
 
+use rookery_engine::domain::credential::Fingerprint;
+use rookery_engine::verify::certificate::parse_pem;
 use tempfile::TempDir;
 
 use super::*;
 use crate::cli::arguments::import::Destination;
 use crate::cli::import::fleet::ImportedCertificate;
-use crate::domain::credential::Fingerprint;
-use crate::verify::certificate::parse_pem;
 
 const REGISTRY: &str = "arenou2oj4ct42eq8g3n";
 const BROKER: &str = "are8mjfvrc1ffara02di";

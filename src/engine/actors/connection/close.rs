@@ -1,0 +1,211 @@
+//! How a connection ends: once, whoever wants it, and even if its actor panics.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix::prelude::{ActorContext, Context};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::{ConnectionActor, Flow, LiveSession, Phase};
+use crate::actors::close::CloseReason;
+use crate::actors::event_log;
+use crate::actors::post::post_always;
+use crate::actors::session_lease::SessionLease;
+use crate::actors::shard::link::Link;
+use crate::actors::shard::wills::SentWill;
+use crate::actors::shard::{self, ShardState, flusher};
+use crate::actors::space_actor::messages::DeviceDisconnected;
+use crate::mqtt::frame::{FrameLimits, next_frame};
+use crate::mqtt::packet::control::{DisconnectRef, encode_disconnect};
+use crate::mqtt::packet::{ClientPacket, decode_client_packet};
+use crate::mqtt::reason::Reason;
+use crate::mqtt::violation::Violation;
+
+const LOG_TARGET: &str = "rookery::actors::connection::close";
+
+/// How long a closed connection may take to say goodbye.
+const GOODBYE: Duration = Duration::from_secs(1);
+
+/// What a closed connection may still send; it is read and dropped, because closing a socket with unread bytes would
+/// reset it and could destroy the CONNACK that says why.
+const GOODBYE_BYTES_MAX: u64 = 64 * 1024;
+
+impl ConnectionActor {
+    /// Ends the connection.
+    pub(super) fn close(&mut self, reason: &CloseReason, context: &mut Context<Self>) {
+        let found = self.finish_received(reason);
+        self.end(found.as_ref().unwrap_or(reason));
+        context.stop();
+    }
+
+    /// Publishes what had arrived complete before the client left: some send CONNECT, SUBSCRIBE and PUBLISH in one go
+    /// and are gone before the SUBACK, which the PUBLISH waited for. Returns how the connection ended if that, too,
+    /// was among it.
+    fn finish_received(&mut self, reason: &CloseReason) -> Option<CloseReason> {
+        let Phase::Live(session) = &mut self.phase else { return None };
+        if !matches!(reason, CloseReason::StreamEnded | CloseReason::ConnectionLost) {
+            return None;
+        }
+        let shard = shard::current();
+        if !shard.borrow_mut().check_lease() {
+            return None;
+        }
+        // The client cannot wait, and out of order is better than lost.
+        session.logged.forget();
+        let tail = self.link.tail.take();
+        let limits = FrameLimits { packet_bytes_max: self.packet_bytes_max };
+        let mut rest = &tail[..];
+        while let Ok(Some(frame)) = next_frame(rest, limits) {
+            rest = &rest[frame.len..];
+            match decode_client_packet(&frame, self.link.version.get()) {
+                Ok(ClientPacket::Publish(packet)) => {
+                    let mut shard = shard.borrow_mut();
+                    match session.publish(&self.environment, &mut shard, self.slot, &packet, None) {
+                        Flow::Close(reason) => return Some(reason),
+                        // The client is gone and cannot wait for room: the rest is lost, as if it had not arrived.
+                        Flow::Later => break,
+                        Flow::Continue | Flow::Pause => {}
+                    }
+                }
+                Ok(ClientPacket::Disconnect(packet)) => return Some(by_client(&packet, session)),
+                Ok(_) => {}
+                Err(_) => break,
+            }
+        }
+        None
+    }
+
+    fn end(&mut self, reason: &CloseReason) {
+        let shard = shard::current();
+        let mut shard = shard.borrow_mut();
+        let mut after_will = None;
+        match std::mem::replace(&mut self.phase, Phase::Closed) {
+            Phase::Closed => return,
+            Phase::Live(mut session) => {
+                // Whatever goes wrong with it, the session must leave the log and the shard.
+                let will = AssertUnwindSafe(|| self.fire_will(&mut session, &mut shard, reason));
+                let sent = catch_unwind(will).unwrap_or_else(|_panic| {
+                    shard.handle().counters.connection_panics.add(1);
+                    None
+                });
+                self.environment.event_log.disconnected(&session.identity, reason);
+                match sent {
+                    Some(sent) => after_will = Some((sent, self.leave_later(&session.session_lease))),
+                    None => self.leave(&session.session_lease),
+                }
+                session.space.forget_snapshot(session.session_lease.id);
+                if let Some(device) = session.identity.principal.device().cloned() {
+                    post_always(&session.space_actor, DeviceDisconnected { device });
+                }
+            }
+            Phase::Connecting(connecting) => {
+                if let Some(session_lease) = &connecting.session_lease {
+                    self.leave(session_lease);
+                }
+                event_log::ended_before_connect(self.peer, reason);
+                if reason.sends_away() {
+                    connecting.send_away(&mut shard, self.slot);
+                }
+            }
+            Phase::Opened => event_log::ended_before_connect(self.peer, reason),
+        }
+        if self.link.is_live.get() {
+            self.say_why(&mut shard, reason);
+        }
+        flusher::write_now(&mut shard, self.slot);
+        match after_will {
+            Some((sent, leave)) => shard.remove_after_will(self.slot, sent, leave),
+            None => shard.remove(self.slot),
+        }
+        drop(shard);
+        if !matches!(reason, CloseReason::ConnectionLost) {
+            say_goodbye(&self.link);
+        }
+    }
+
+    /// Tells a client of MQTT 5 why its connection ends.
+    fn say_why(&self, shard: &mut ShardState, reason: &CloseReason) {
+        let Some(code) = reason.reason().filter(|_| self.link.version.get().has_properties()) else { return };
+        let text = reason.to_string();
+        let text = shard.get(self.slot.into()).and_then(|outbox| outbox.words(&text));
+        shard.send_control(self.slot, |out| encode_disconnect(out, code, text));
+    }
+
+    /// The session ends in the log, unless the log itself has ended it.
+    fn leave(&self, session_lease: &SessionLease) {
+        if !self.link.is_ended.get() {
+            self.environment.session_leases.leave(session_lease);
+        }
+    }
+
+    /// As [`Self::leave`], when what is returned is called.
+    fn leave_later(&self, session_lease: &SessionLease) -> Box<dyn FnOnce()> {
+        if self.link.is_ended.get() {
+            return Box::new(|| {});
+        }
+        Box::new(self.environment.session_leases.leave_later(session_lease))
+    }
+
+    fn fire_will(
+        &self,
+        session: &mut LiveSession,
+        shard: &mut ShardState,
+        reason: &CloseReason,
+    ) -> Option<SentWill> {
+        let will = session.will.take()?;
+        if matches!(reason, CloseReason::NodeGone | CloseReason::Fenced)
+            || reason.fires_will() && !shard.check_lease()
+        {
+            shard.handle().counters.wills_lost.add(1);
+        } else if reason.fires_will() {
+            return session.publish_will(&self.environment, shard, self.slot, &will);
+        }
+        None
+    }
+}
+
+/// The reason that a client gives with its DISCONNECT.
+pub(super) fn by_client(packet: &DisconnectRef, session: &LiveSession) -> CloseReason {
+    match packet.reason {
+        _ if packet.session_expiry_s.is_some_and(|it| it > 0) && !session.is_to_be_kept => {
+            CloseReason::Violation(Violation::SessionExpiryRaised)
+        }
+        Reason::Success => CloseReason::Disconnected,
+        // Any other reason is not a normal end (MQTT5-3.1.2-10).
+        _ => CloseReason::DisconnectedWithWill,
+    }
+}
+
+/// Shuts the stream down politely, in the background.
+fn say_goodbye(link: &Rc<Link>) {
+    let nothing = Box::new(tokio::io::join(tokio::io::empty(), tokio::io::sink()));
+    let mut transport = link.transport.replace(nothing);
+    actix_rt::spawn(async move {
+        let goodbye = async {
+            if transport.shutdown().await.is_ok() {
+                let mut rest = transport.take(GOODBYE_BYTES_MAX);
+                let _ = tokio::io::copy(&mut rest, &mut tokio::io::sink()).await;
+            }
+        };
+        // A peer that does not take the goodbye is dropped without one.
+        let _ = tokio::time::timeout(GOODBYE, goodbye).await;
+    });
+}
+
+impl Drop for ConnectionActor {
+    /// A panic ends an actor silently. This frees its slot, ends its subscriptions and publishes its will.
+    fn drop(&mut self) {
+        if matches!(self.phase, Phase::Closed) || !std::thread::panicking() {
+            return;
+        }
+        // Unwinding has ended every borrow of the shard; a second panic here would end the process.
+        if let Ok(shard) = shard::current().try_borrow_mut() {
+            shard.handle().counters.connection_panics.add(1);
+        } else {
+            return;
+        }
+        tracing::error!(target: LOG_TARGET, peer = %self.peer, "a connection ended by a panic");
+        self.end(&CloseReason::Internal);
+    }
+}

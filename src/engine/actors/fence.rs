@@ -1,0 +1,119 @@
+//! What becomes of the clients of a node that has lost its cluster: they wait, and after a while they are dropped, so
+//! that they look for another node.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::close::CloseReason;
+use super::entrance::Entrance;
+use super::shard::{Control, Shards};
+use crate::clock;
+use crate::store::{Lease, LeaseState};
+
+const LOG_TARGET: &str = "rookery::actors::fence";
+
+/// How often the lease is looked at.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// Drops all clients when the node has not served for `drop_after`; runs as long as the node.
+pub async fn watch(lease: Lease, shards: Shards, entrance: Arc<Entrance>, drop_after: Duration) {
+    let mut fence = Fence::default();
+    let mut interval = tokio::time::interval(INTERVAL);
+    loop {
+        interval.tick().await;
+        match fence.look(lease.is_valid(), clock::monotonic(), drop_after) {
+            FenceAction::None => {}
+            FenceAction::Fenced => {
+                let reason = reason(&lease);
+                tracing::warn!(target: LOG_TARGET, reason, "this node serves no clients: it has lost its cluster");
+            }
+            FenceAction::Serves => tracing::info!(target: LOG_TARGET, "this node serves clients again"),
+            FenceAction::Drop => {
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    after_s = drop_after.as_secs(),
+                    "all clients are dropped: the cluster is gone"
+                );
+                for shard in shards.iter() {
+                    shard.control(Control::CloseAll(CloseReason::Fenced));
+                }
+            }
+        }
+        entrance.set_cut_off(fence.has_dropped);
+    }
+}
+
+/// Why the node does not serve, for operators; empty if it does.
+pub fn reason(lease: &Lease) -> String {
+    match &*lease.state().borrow() {
+        LeaseState::Fenced { reason, .. } => reason.clone(),
+        // The lease has run out, which the cluster's own task has not noted yet.
+        LeaseState::Serving { .. } if !lease.is_valid() => "no word from a quorum for one lease".to_owned(),
+        LeaseState::Serving { .. } => String::new(),
+    }
+}
+
+/// What is to be done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FenceAction {
+    None,
+    Fenced,
+    Serves,
+    Drop,
+}
+
+/// Since when the node does not serve.
+#[derive(Debug, Default)]
+struct Fence {
+    has_served: bool,
+    since: Option<Instant>,
+    has_dropped: bool,
+}
+
+impl Fence {
+    fn look(&mut self, serves: bool, now: Instant, drop_after: Duration) -> FenceAction {
+        if serves {
+            let was_fenced = self.since.take().is_some() && self.has_served;
+            *self = Self { has_served: true, ..Self::default() };
+            return if was_fenced { FenceAction::Serves } else { FenceAction::None };
+        }
+        let Some(since) = self.since else {
+            self.since = Some(now);
+            // A node that starts has no clients yet.
+            return if self.has_served { FenceAction::Fenced } else { FenceAction::None };
+        };
+        if self.has_dropped || now.saturating_duration_since(since) < drop_after {
+            return FenceAction::None;
+        }
+        self.has_dropped = true;
+        FenceAction::Drop
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_are_dropped_once_for_each_time_that_the_cluster_is_gone() {
+        let (mut fence, start) = (Fence::default(), clock::monotonic());
+        let mut look =
+            |serves, second| fence.look(serves, start + Duration::from_secs(second), Duration::from_secs(30));
+        let starting = [look(false, 0), look(false, 1), look(true, 2)];
+        assert_eq!(starting, [FenceAction::None, FenceAction::None, FenceAction::None]);
+        let short = [look(false, 10), look(false, 39), look(true, 40)];
+        assert_eq!(short, [FenceAction::Fenced, FenceAction::None, FenceAction::Serves]);
+        let long = [look(false, 50), look(false, 79), look(false, 80), look(false, 200), look(true, 201)];
+        assert_eq!(
+            long,
+            [
+                FenceAction::Fenced,
+                FenceAction::None,
+                FenceAction::Drop,
+                FenceAction::None,
+                FenceAction::Serves
+            ]
+        );
+        assert_eq!([look(false, 300), look(false, 330)], [FenceAction::Fenced, FenceAction::Drop]);
+    }
+}

@@ -1,0 +1,297 @@
+//! SUBSCRIBE and UNSUBSCRIBE: the log changes the subscriptions, on all nodes; the answer waits until all that serve
+//! have followed.
+//!
+//! A subscription begins when its entry is applied here: under the catalog's write lock the observer puts it into the
+//! index, and keeps a snapshot of the catalog for the stored messages. A permanent message is applied, and delivered
+//! live, under the same lock. So each reaches a new subscription exactly once: as a stored one if it is older than the
+//! snapshot, as a live one if it is younger. The connection holds live ones back until the stored ones are sent.
+//!
+//! Retained messages of free topics can be many more: the connection reads them by itself (`connection::retained`).
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use actix::prelude::{AsyncContext, Context, Handler, Message};
+
+use super::SpaceActor;
+use super::messages::{StoredDelivery, Subscribe, Subscribed, Unsubscribe, Unsubscribed};
+use crate::actors::close::CloseReason;
+use crate::actors::post::post_always;
+use crate::actors::reply::Reply;
+use crate::actors::space::SnapshotOfChange;
+use crate::clock;
+use crate::domain::address::CanonicalTopic;
+use crate::domain::catalog::command::ChangeSubscriptions;
+use crate::domain::catalog::{Catalog, LogPosition};
+use crate::domain::interest::Interest;
+use crate::domain::principal::{Principal, SpaceId};
+use crate::domain::resolve;
+use crate::mqtt::packet::subscribe::{RetainHandling, SubackCode};
+use crate::mqtt::qos::QoS;
+use crate::mqtt::reason::Reason;
+use crate::store::{ChangedSubscriptions, StoreError};
+
+/// What the log has made of a [`Subscribe`].
+pub struct SubscriptionsApplied {
+    principal: Principal,
+    request: Subscribe,
+    /// For each request, why it was not proposed, if it was not.
+    refused: Vec<Option<Reason>>,
+    /// If some of the filters select stored messages.
+    snapshot: Option<SnapshotOfChange>,
+    result: Result<ChangedSubscriptions, StoreError>,
+}
+
+impl Message for SubscriptionsApplied {
+    type Result = ();
+}
+
+/// Why a filter is refused, for a client of MQTT 5.
+fn reason(filter: &str, is_malformed: bool) -> Reason {
+    match is_malformed {
+        _ if filter.starts_with("$share/") => Reason::SharedSubscriptionsNotSupported,
+        true => Reason::TopicFilterInvalid,
+        false => Reason::NotAuthorized,
+    }
+}
+
+/// The stored messages that a new subscription gets, up to `room`.
+fn stored_messages(
+    interest: &Interest,
+    granted: QoS,
+    space: &SpaceId,
+    catalog: &Catalog,
+    retain: bool,
+    mut room: usize,
+) -> Vec<StoredDelivery> {
+    let (Some(selection), SpaceId::Registry(registry)) = (interest.stored(), space) else {
+        return Vec::new();
+    };
+    let mut found = Vec::new();
+    for filter in &selection.filters {
+        let selected = catalog.stored_messages(&SpaceId::Registry(registry.clone()), filter.filter(), room);
+        room = room.saturating_sub(selected.messages.len());
+        found.extend(selected.messages.iter().filter_map(|message| {
+            // Only canonical topics are ever stored.
+            let topic = CanonicalTopic::parse(&message.topic, registry).ok()?;
+            let (payload, qos) = (message.payload.clone(), message.qos.min(granted));
+            let properties = message.properties_at(clock::now())?;
+            Some(StoredDelivery { name: filter.name(&topic), payload, properties, qos, retain })
+        }));
+    }
+    found
+}
+
+impl SpaceActor {
+    fn subscribe(&self, mut request: Subscribe, context: &Context<Self>) {
+        let (services, id) = (&self.services, request.session_lease.id);
+        let topics = services.settings.topics;
+        let Some(session) = services.catalog.session(id).filter(|it| it.epoch == request.session_lease.epoch)
+        else {
+            // Its connection is being closed for the true reason, unless that is lost.
+            return request.reply.close(CloseReason::NodeGone);
+        };
+        let principal = session.principal.clone();
+        for asked in &mut request.requests {
+            if asked.retain_handling == RetainHandling::SendIfNew
+                && session.subscriptions.get(&asked.filter).is_some()
+            {
+                asked.retain_handling = RetainHandling::DoNotSend;
+            }
+        }
+        // A packet may hold many thousands of filters, so they are resolved without the catalog's lock.
+        let catalog = services.catalog.view();
+        let filters = request.requests.iter().map(|asked| &asked.filter);
+        let interests: Vec<Result<Interest, Reason>> = filters
+            .map(|filter| {
+                resolve::filter(&principal, filter, &catalog, topics)
+                    .map_err(|refusal| reason(filter, refusal.is_malformed()))
+            })
+            .collect();
+        let is_in_vain = |interest: &Interest| catalog.is_in_vain(&principal, interest);
+        let in_vain: Vec<&str> =
+            interests.iter().flatten().filter(|it| is_in_vain(it)).map(Interest::filter).collect();
+        if !in_vain.is_empty() {
+            services.event_log.subscriptions_in_vain(&principal, session.peer, &in_vain);
+        }
+        drop(catalog);
+        let selects_stored = interests.iter().flatten().any(|interest| interest.stored().is_some());
+        let refused: Vec<Option<Reason>> =
+            interests.iter().map(|interest| interest.as_ref().err().copied()).collect();
+        if !refused.contains(&None) {
+            let decisions = refused.into_iter().flatten().map(Err).collect();
+            return answer(request, decisions, Vec::new(), LogPosition::default());
+        }
+        let added = request.requests.iter().zip(&refused).filter(|(_, refused)| refused.is_none());
+        let command = ChangeSubscriptions {
+            id,
+            epoch: request.session_lease.epoch,
+            added: added.map(|(asked, _)| (asked.filter.clone(), asked.options)).collect(),
+            removed: Vec::new(),
+            subscriptions_max: u32::try_from(services.settings.subscriptions_max).unwrap_or(u32::MAX),
+        };
+        let snapshot = selects_stored.then(|| self.space.snapshot_at_change(id));
+        let actor = context.address();
+        services.catalog.change_subscriptions_async(command, move |result| {
+            post_always(&actor, SubscriptionsApplied { principal, request, refused, snapshot, result });
+        });
+    }
+
+    fn changed(&mut self, message: SubscriptionsApplied) {
+        let SubscriptionsApplied { principal, request, refused, snapshot, result } = message;
+        self.space.forget_snapshot(request.session_lease.id);
+        let changed = match result {
+            Ok(changed) => changed,
+            Err(StoreError::Rejected(_)) => return request.reply.close(CloseReason::NodeGone),
+            Err(error) if error.may_have_applied() => return request.reply.close(CloseReason::NotConfirmed),
+            Err(_) => {
+                let decisions = refused.into_iter().map(|why| Err(why.unwrap_or(Reason::UnspecifiedError)));
+                return answer(request, decisions.collect(), Vec::new(), LogPosition::default());
+            }
+        };
+        let mut of_log = changed.codes.into_iter();
+        let decide = |refused: Option<Reason>| match refused {
+            Some(reason) => Err(reason),
+            None => match of_log.next() {
+                Some(SubackCode::Granted(qos)) => Ok(qos),
+                // The session has too many.
+                _ => Err(Reason::QuotaExceeded),
+            },
+        };
+        let decisions: Vec<Result<QoS, Reason>> = refused.into_iter().map(decide).collect();
+        let at_change = snapshot.as_ref().and_then(|snapshot| snapshot.get());
+        let stored = self.stored_for(&principal, &request, &decisions, at_change);
+        let position = changed.position;
+        self.services.barrier.wait(position.index, move || answer(request, decisions, stored, position));
+    }
+
+    /// What new subscriptions are sent at once.
+    fn stored_for(
+        &mut self,
+        principal: &Principal,
+        request: &Subscribe,
+        decisions: &[Result<QoS, Reason>],
+        at_change: Option<&Catalog>,
+    ) -> Vec<StoredDelivery> {
+        let services = Arc::clone(&self.services);
+        let settings = &services.settings;
+        let mut stored: Vec<StoredDelivery> = Vec::new();
+        let mut monitoring = Vec::new();
+        for (asked, decision) in request.requests.iter().zip(decisions) {
+            let (filter, Ok(granted)) = (&asked.filter, decision) else { continue };
+            if asked.retain_handling == RetainHandling::DoNotSend {
+                continue;
+            }
+            if let Some(catalog) = at_change
+                && let Ok(interest) = resolve::filter(principal, filter, catalog, settings.topics)
+            {
+                let room = settings.stored_messages_per_subscribe_max.saturating_sub(stored.len());
+                let retain = settings.retain_flag_on_stored;
+                stored.extend(stored_messages(&interest, *granted, &self.space.id, catalog, retain, room));
+            }
+            let interest = resolve::granted(principal, filter, settings.topics);
+            monitoring.extend(interest.filter(Interest::is_monitoring));
+        }
+        deduplicate(&mut stored);
+        let has_others = services.catalog.read(|catalog| catalog.epochs().nth(1).is_some());
+        if !monitoring.is_empty() && has_others {
+            self.space.repeat_monitoring();
+        }
+        for interest in &monitoring {
+            self.monitoring_snapshots(interest, &mut stored);
+        }
+        stored
+    }
+
+    fn unsubscribe(&self, request: Unsubscribe) {
+        let Unsubscribe { session_lease, packet_identifier, filters, reply } = request;
+        let catalog = &self.services.catalog;
+        let Some(session) = catalog.session(session_lease.id).filter(|it| it.epoch == session_lease.epoch)
+        else {
+            return reply.close(CloseReason::NodeGone);
+        };
+        // Each once, found in one pass: a packet may name a hundred thousand.
+        let mut known: HashSet<&str> = session.subscriptions.iter().map(|(filter, _)| filter).collect();
+        let existed: Vec<bool> = filters.iter().map(|filter| known.remove(filter.as_str())).collect();
+        let removed = filters.into_iter().zip(&existed).filter(|(_, existed)| **existed);
+        let removed: Vec<_> = removed.map(|(filter, _)| filter).collect();
+        let answer = Unsubscribed { packet_identifier, existed };
+        if removed.is_empty() {
+            return reply.send(answer);
+        }
+        let command = ChangeSubscriptions {
+            id: session_lease.id,
+            epoch: session_lease.epoch,
+            added: Vec::new(),
+            removed,
+            subscriptions_max: u32::MAX,
+        };
+        catalog.change_subscriptions_async(command, move |result| finish_unsubscribe(&result, answer, reply));
+    }
+}
+
+fn answer(
+    request: Subscribe,
+    decisions: Vec<Result<QoS, Reason>>,
+    stored: Vec<StoredDelivery>,
+    position: LogPosition,
+) {
+    let Subscribe { packet_identifier, requests, at, span, reply, .. } = request;
+    reply.send(Subscribed { packet_identifier, requests, decisions, position, stored, at, span });
+}
+
+fn finish_unsubscribe(
+    result: &Result<ChangedSubscriptions, StoreError>,
+    answer: Unsubscribed,
+    reply: Reply<Unsubscribed>,
+) {
+    match result {
+        Ok(_) => reply.send(answer),
+        Err(StoreError::Rejected(_)) => reply.close(CloseReason::NodeGone),
+        // UNSUBACK cannot refuse (MQTT-3.10.4-4), so the session ends with what it could not end.
+        Err(_) => reply.close(CloseReason::NotConfirmed),
+    }
+}
+
+/// One copy per delivered name at the highest QoS, also of stored messages (U-T7).
+fn deduplicate(stored: &mut Vec<StoredDelivery>) {
+    let mut kept: Vec<StoredDelivery> = Vec::with_capacity(stored.len());
+    let mut places = std::collections::HashMap::new();
+    for message in stored.drain(..) {
+        match places.entry(Arc::clone(&message.name)) {
+            std::collections::hash_map::Entry::Vacant(place) => {
+                place.insert(kept.len());
+                kept.push(message);
+            }
+            std::collections::hash_map::Entry::Occupied(place) => {
+                let earlier = &mut kept[*place.get()];
+                earlier.qos = earlier.qos.max(message.qos);
+            }
+        }
+    }
+    *stored = kept;
+}
+
+impl Handler<Subscribe> for SpaceActor {
+    type Result = ();
+
+    fn handle(&mut self, message: Subscribe, context: &mut Self::Context) {
+        self.subscribe(message, context);
+    }
+}
+
+impl Handler<SubscriptionsApplied> for SpaceActor {
+    type Result = ();
+
+    fn handle(&mut self, message: SubscriptionsApplied, _context: &mut Self::Context) {
+        self.changed(message);
+    }
+}
+
+impl Handler<Unsubscribe> for SpaceActor {
+    type Result = ();
+
+    fn handle(&mut self, message: Unsubscribe, _context: &mut Self::Context) {
+        self.unsubscribe(message);
+    }
+}

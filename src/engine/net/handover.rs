@@ -1,0 +1,29 @@
+//! The stream of an MQTT client as its actor gets it.
+
+use std::sync::Arc;
+
+use super::transport::Stream;
+use super::websocket::{ClientStream, WebSockets};
+use crate::actors::shard::buffer::Transport;
+use crate::domain::connection_event::Cause;
+
+/// Hides whether a client speaks over TCP, TLS or WebSocket.
+// Reading and writing are generic, so they are compiled where this is: in the package that is optimized for speed.
+#[inline(never)]
+pub fn transport(stream: Stream, websockets: Arc<WebSockets>) -> Box<dyn Transport> {
+    Box::new(ClientStream::new(stream, websockets))
+}
+
+impl Transport for ClientStream<Stream> {
+    fn is_of_foreign_page(&self) -> bool {
+        self.is_of_foreign_page()
+    }
+
+    fn refusal(&self) -> Option<Cause> {
+        self.refusal()
+    }
+
+    fn certificate(&self) -> Option<&[u8]> {
+        self.stream().certificate()
+    }
+}

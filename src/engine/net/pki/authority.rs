@@ -1,0 +1,288 @@
+//! The private CA of a data directory, and the server certificate it issues.
+//!
+//! The CA is valid from 1970 to the end of the year 9999, which RFC 5280 gives to certificates without an end: devices
+//! in the field carry it, and no clock, of theirs or of the node that makes it, can make it useless. The server
+//! certificate is an ECDSA P-256 one (small handshakes, supported by BearSSL and mbedTLS) that lives 825 days. It is
+//! replaced in its last 180 days, when it begins in the future (the clock was ahead when it was made), and at a start
+//! when the names it must cover have changed. Clients that trust the CA do not notice.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyPair, KeyUsagePurpose, SerialNumber,
+};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+use zeroize::Zeroizing;
+
+use super::{ServerIdentity, ServerNames, ServerPkiError, Validity, files, validity};
+use crate::input::pem;
+
+const LOG_TARGET: &str = "rookery::net::pki::authority";
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// How the names of the CAs begin that are made here.
+const AUTHORITY_NAME: &str = "Rookery private CA";
+
+/// Life of a server certificate: 825 days, the most that Apple's platforms accept.
+const SERVER_LIFE: Duration = Duration::from_secs(825 * 24 * 60 * 60);
+
+/// A server certificate that ends sooner than this is replaced.
+const SERVER_RENEWAL: Duration = Duration::from_secs(180 * 24 * 60 * 60);
+
+/// The four files.
+pub(super) struct Paths {
+    /// The certificate of the CA; behind it may be those of other nodes, see [`super::joint`].
+    pub(super) authority_certificate: PathBuf,
+    pub(super) authority_key: PathBuf,
+    server_certificate: PathBuf,
+    server_key: PathBuf,
+}
+
+impl Paths {
+    pub(super) fn new(directory: &Path) -> Self {
+        Self {
+            authority_certificate: directory.join("ca.pem"),
+            authority_key: directory.join("ca.key"),
+            server_certificate: directory.join("server.pem"),
+            server_key: directory.join("server.key"),
+        }
+    }
+}
+
+/// Opens the PKI directory, making the CA and the server certificate where they are missing, and a
+/// new server certificate where it is of no use for long or does not cover `names`. The key and the name
+/// of a CA that exists never change.
+pub fn open_or_create(
+    directory: &Path,
+    names: &ServerNames,
+    now: SystemTime,
+) -> Result<ServerIdentity, ServerPkiError> {
+    let paths = Paths::new(directory);
+    files::create_directory(directory)?;
+    match (paths.authority_certificate.exists(), paths.authority_key.exists()) {
+        (true, true) => mend_authority(&paths, now),
+        // A server certificate is only made when the CA is complete: the CA's was lost since, and clients trust it.
+        (false, true) if paths.server_certificate.exists() => {
+            return Err(ServerPkiError::HalfAuthority {
+                present: paths.authority_key,
+                missing: paths.authority_certificate,
+            });
+        }
+        // The certificate is written last, so a key alone is what a crash in between leaves.
+        (false, _) => create_authority(&paths)?,
+        (true, false) => {
+            return Err(ServerPkiError::HalfAuthority {
+                present: paths.authority_certificate,
+                missing: paths.authority_key,
+            });
+        }
+    }
+    if let Some(identity) = usable_server(&paths, names, now) {
+        return Ok(identity);
+    }
+    issue_server(&paths, names, now)
+}
+
+/// Whether [`open_or_create`] would leave everything as it is. A CA that is not complete is for the next start to
+/// complain about.
+pub fn is_current(directory: &Path, names: &ServerNames, now: SystemTime) -> bool {
+    let paths = Paths::new(directory);
+    let is_complete = paths.authority_certificate.exists() && paths.authority_key.exists();
+    !is_complete || usable_server(&paths, names, now).is_some()
+}
+
+/// Whether a server certificate that was made here must be replaced: it is not valid yet, or not for long.
+pub fn is_worn(certificate: &CertificateDer<'_>, now: SystemTime) -> bool {
+    let Some(now) = validity::trusted(now) else { return false };
+    !Validity::of(certificate).is_some_and(|validity| validity.covers(now, SERVER_RENEWAL))
+}
+
+/// Earlier releases gave the CA 20 years from the time that the clock showed. One that does not cover the life of a
+/// server certificate from now on, because the clock was wrong then or 20 years are over, gets a certificate without an
+/// end, with the same key and name. So devices that carry the old one and look at no dates go on trusting the server,
+/// and those that do look can be given the new one. Where this fails, the old one stays.
+fn mend_authority(paths: &Paths, now: SystemTime) {
+    let Some(now) = validity::trusted(now) else { return };
+    let read = || CertificateDer::from_pem_slice(&files::read(&paths.authority_certificate).ok()?).ok();
+    let Some(old) = read() else { return };
+    let Some(validity) = Validity::of(&old).filter(|validity| !validity.covers(now, SERVER_LIFE)) else {
+        return;
+    };
+    let file = paths.authority_certificate.display();
+    let problem = validity.problem(now).unwrap_or_else(|| "ends soon".to_owned());
+    match renew_authority(paths, &old) {
+        Ok(()) => tracing::warn!(
+            target: LOG_TARGET,
+            "the certificate of the private CA {problem}: {file} was made anew with the same key and without an end; give \
+             it to the clients that look at dates"
+        ),
+        Err(error) => tracing::error!(
+            target: LOG_TARGET,
+            error,
+            "the certificate of the private CA {problem}, so clients that look at dates refuse the server; {file} could not \
+             be made anew"
+        ),
+    }
+}
+
+fn renew_authority(paths: &Paths, old: &CertificateDer<'_>) -> Result<(), String> {
+    let (_, parsed) = X509Certificate::from_der(old).map_err(|error| error.to_string())?;
+    let name = parsed.subject().to_string();
+    let common_name = name.strip_prefix("CN=").filter(|name| name.starts_with(AUTHORITY_NAME));
+    let common_name = common_name.ok_or_else(|| format!("{name} was not made by this program"))?;
+    let key_pem = Zeroizing::new(files::read(&paths.authority_key).map_err(|error| error.to_string())?);
+    let key = std::str::from_utf8(&key_pem).map_err(|error| error.to_string())?;
+    let key = KeyPair::from_pem(key).map_err(|error| error.to_string())?;
+    if parsed.public_key().subject_public_key.data.as_ref() != key.public_key_raw() {
+        return Err(format!("{} belongs to another certificate", paths.authority_key.display()));
+    }
+    let mut params = authority_params(common_name);
+    // The library takes the serial number from the key, and two certificates of one issuer must not share theirs.
+    params.serial_number = Some(SerialNumber::from(rand::random::<u64>() >> 1));
+    let certificate = params.self_signed(&key).map_err(|error| error.to_string())?;
+    files::write(&paths.authority_certificate, certificate.pem().as_bytes(), files::PUBLIC)
+        .map_err(|error| error.to_string())
+}
+
+fn create_authority(paths: &Paths) -> Result<(), ServerPkiError> {
+    let issue_error = |error| ServerPkiError::Issue { path: paths.authority_certificate.clone(), error };
+    let key = KeyPair::generate().map_err(issue_error)?;
+    // A few digits of the key tell the CAs of several installations apart in a trust store.
+    let digest = ring::digest::digest(&ring::digest::SHA256, key.public_key_raw());
+    let mark: String = digest.as_ref().iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+    let params = authority_params(&format!("{AUTHORITY_NAME} {mark}"));
+    let certificate = params.self_signed(&key).map_err(issue_error)?;
+
+    let key_pem = Zeroizing::new(key.serialize_pem());
+    files::write(&paths.authority_key, key_pem.as_bytes(), files::SECRET)?;
+    files::write(&paths.authority_certificate, certificate.pem().as_bytes(), files::PUBLIC)
+}
+
+fn authority_params(common_name: &str) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = distinguished_name(common_name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params.not_before = rcgen::date_time_ymd(1970, 1, 1);
+    params.not_after = rcgen::date_time_ymd(9999, 12, 31) + (DAY - Duration::from_secs(1));
+    params
+}
+
+/// The server certificate on disk, unless it is missing, damaged, worn, from another CA, or short of a
+/// name; then a new one is issued.
+fn usable_server(paths: &Paths, names: &ServerNames, now: SystemTime) -> Option<ServerIdentity> {
+    let identity = super::load(&paths.server_certificate, &paths.server_key).ok()?;
+    let authority_pem = files::read(&paths.authority_certificate).ok()?;
+    let authority = CertificateDer::from_pem_slice(&authority_pem).ok()?;
+    let chain = &identity.key().cert;
+    let from_this_authority = chain.last() == Some(&authority);
+    let covered = subject_names(chain.first()?)?;
+    let complete = names.0.iter().all(|name| covered.contains(name));
+    let fresh = !is_worn(chain.first()?, now);
+    (fresh && from_this_authority && complete).then_some(identity)
+}
+
+fn issue_server(
+    paths: &Paths,
+    names: &ServerNames,
+    now: SystemTime,
+) -> Result<ServerIdentity, ServerPkiError> {
+    let issue_error = |error| ServerPkiError::Issue { path: paths.server_certificate.clone(), error };
+    let authority_pem = own_certificate(paths)?;
+    let issuer = load_issuer(paths, &authority_pem)?;
+
+    for name in &names.0 {
+        CertificateParams::new([name.clone()]).map_err(|_| ServerPkiError::ServerName(name.clone()))?;
+    }
+    let mut params = CertificateParams::new(names.0.clone()).map_err(issue_error)?;
+    params.distinguished_name = distinguished_name("Rookery server");
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    params.use_authority_key_identifier_extension = true;
+    set_server_validity(&mut params, now);
+    let key = KeyPair::generate().map_err(issue_error)?;
+    let certificate = params.signed_by(&key, &issuer).map_err(issue_error)?;
+
+    let mut chain_pem = certificate.pem().into_bytes();
+    chain_pem.extend_from_slice(&authority_pem);
+    let key_pem = Zeroizing::new(key.serialize_pem().into_bytes());
+    // A crash between the two writes leaves a pair that does not match, which the next start replaces.
+    files::write(&paths.server_key, &key_pem, files::SECRET)?;
+    files::write(&paths.server_certificate, &chain_pem, files::PUBLIC)?;
+    ServerIdentity::from_pem(chain_pem, key_pem, &paths.server_certificate, &paths.server_key)
+}
+
+/// The certificate of the CA whose key is here, PEM.
+pub(super) fn own_certificate(paths: &Paths) -> Result<Vec<u8>, ServerPkiError> {
+    let text = files::read(&paths.authority_certificate)?;
+    let first = CertificateDer::from_pem_slice(&text)
+        .map_err(|_| ServerPkiError::NoCertificate(paths.authority_certificate.clone()))?;
+    Ok(pem::encode(pem::CERTIFICATE, &first).into_bytes())
+}
+
+/// The CA as an issuer: name from its certificate, key from its file.
+fn load_issuer(paths: &Paths, authority_pem: &[u8]) -> Result<Issuer<'static, KeyPair>, ServerPkiError> {
+    let certificate_path = &paths.authority_certificate;
+    let certificate = CertificateDer::from_pem_slice(authority_pem)
+        .map_err(|_| ServerPkiError::NoCertificate(certificate_path.clone()))?;
+    let not_x509 = || ServerPkiError::NotX509(certificate_path.clone());
+    let (_, parsed) = X509Certificate::from_der(&certificate).map_err(|_| not_x509())?;
+    let common_name = parsed.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
+    let common_name = common_name.ok_or_else(not_x509)?;
+
+    let key_pem = Zeroizing::new(files::read(&paths.authority_key)?);
+    let key_text =
+        std::str::from_utf8(&key_pem).map_err(|_| ServerPkiError::NoKey(paths.authority_key.clone()))?;
+    let key = KeyPair::from_pem(key_text)
+        .map_err(|error| ServerPkiError::Issue { path: paths.authority_key.clone(), error })?;
+    // Also tells a key of another CA from the right one.
+    ServerIdentity::from_pem(
+        authority_pem.to_vec(),
+        key_pem.clone(),
+        certificate_path,
+        &paths.authority_key,
+    )?;
+    Ok(Issuer::new(authority_params(common_name), key))
+}
+
+/// DNS names and IP addresses of a certificate, in the spelling of [`ServerNames`].
+fn subject_names(certificate: &CertificateDer<'_>) -> Option<Vec<String>> {
+    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
+    let extension = parsed.subject_alternative_name().ok()??;
+    let names = extension.value.general_names.iter().filter_map(|name| match name {
+        GeneralName::DNSName(name) => Some((*name).to_owned()),
+        GeneralName::IPAddress(octets) => {
+            let address = match <[u8; 4]>::try_from(*octets) {
+                Ok(v4) => IpAddr::from(v4),
+                Err(_) => IpAddr::from(<[u8; 16]>::try_from(*octets).ok()?),
+            };
+            Some(address.to_string())
+        }
+        _ => None,
+    });
+    Some(names.collect())
+}
+
+fn distinguished_name(common_name: &str) -> DistinguishedName {
+    let mut name = DistinguishedName::new();
+    name.push(DnType::CommonName, common_name);
+    name
+}
+
+/// Valid from a day ago, so that clients whose clock is behind accept it at once.
+fn set_server_validity(params: &mut CertificateParams, now: SystemTime) {
+    let now = validity::trusted(now).unwrap_or_else(validity::earliest);
+    let since_epoch = now.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let epoch = rcgen::date_time_ymd(1970, 1, 1);
+    params.not_before = epoch + since_epoch.saturating_sub(DAY);
+    params.not_after = epoch + since_epoch + SERVER_LIFE;
+}
+
+#[cfg(test)]
+mod tests;

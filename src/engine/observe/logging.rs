@@ -1,0 +1,173 @@
+//! Setting up the log: lines on standard error, as text or JSON; and changing at run time what is logged.
+
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tracing_subscriber::filter::{FilterExt as _, LevelFilter, ParseError, filter_fn};
+use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
+use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{EnvFilter, reload};
+
+use super::SPANS;
+use super::output::{self, Output};
+use crate::input::log_filter;
+
+const LOG_TARGET: &str = "rookery::observe::logging";
+
+/// Here the TLS library complains about each client that connects by an address or by an odd name, which is served
+/// well.
+const SERVER_NAMES: &str = "rustls::msgs::handshake";
+
+/// A panic is written before its thread goes on, if somebody reads: the process may end with it.
+const PANIC_PATIENCE: Duration = Duration::from_millis(100);
+
+/// Puts another filter in force.
+type Reload = Box<dyn Fn(EnvFilter) -> bool + Send + Sync>;
+
+/// The log of this process, once it was started.
+static LOG: OnceLock<InstalledLog> = OnceLock::new();
+
+struct InstalledLog {
+    filter: Mutex<String>,
+    reload: Reload,
+    lines: Output,
+}
+
+/// Why logging cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum LoggingError {
+    /// The filter is not one.
+    #[error("log.filter: {0}")]
+    Filter(#[from] ParseError),
+    /// The system gives no thread for the log.
+    #[error("log: {0}")]
+    Thread(#[from] std::io::Error),
+    /// The variables for the collector of traces make no sense.
+    #[cfg(feature = "otlp")]
+    #[error("OTEL_EXPORTER_OTLP_*: {0}")]
+    Traces(#[from] opentelemetry_otlp::ExporterBuildError),
+}
+
+/// Why a filter was not put in force.
+#[derive(Debug, thiserror::Error)]
+pub enum FilterError {
+    /// It is not a filter.
+    #[error("log filter: {0}")]
+    Invalid(#[from] ParseError),
+    /// It would be taken for the name of a module, and nothing else would be logged.
+    #[error(
+        "log filter: {word:?} is no level: off, error, warn, info, debug and trace are (did you mean {meant}?)"
+    )]
+    NoLevel {
+        /// The word.
+        word: String,
+        /// The level that is nearest.
+        meant: &'static str,
+    },
+    /// Another library has set up the log, or it was never started.
+    #[error("log filter: the log of this process cannot be changed")]
+    NotOurs,
+}
+
+/// Sees to it that what was logged is written before the process ends, see [`finish`].
+#[must_use]
+pub struct UntilTheEnd(());
+
+impl Drop for UntilTheEnd {
+    fn drop(&mut self) {
+        finish();
+    }
+}
+
+/// Starts logging, panics included. `filter` is a directive such as `info` or `info,rookery::api=debug`. Spans go to
+/// the collector of the environment if there is one. Does nothing if logging was started before. Must be called on a
+/// tokio runtime.
+///
+/// # Errors
+/// [`LoggingError`], which says what makes no sense.
+pub fn start(json: bool, filter: &str, has_collector: bool) -> Result<UntilTheEnd, LoggingError> {
+    let (filtering, handle) = reload::Layer::new(EnvFilter::try_new(filter)?);
+    let output = Output::start(std::io::stderr(), |lines| {
+        tracing::warn!(
+            target: LOG_TARGET,
+            lines,
+            "lines of the log were lost: they were not read in time, or could not be written"
+        );
+    })?;
+    let for_lines = output.clone();
+    let is_line = filter_fn(|metadata| !matches!(metadata.target(), SPANS | SERVER_NAMES))
+        .with_max_level_hint(LevelFilter::TRACE);
+    let lines = tracing_subscriber::fmt::layer().with_writer(move || for_lines.clone()).with_ansi(false);
+    let lines = if json { lines.json().boxed() } else { lines.boxed() };
+    let subscriber = tracing_subscriber::registry().with(lines.with_filter(filtering.and(is_line)));
+    #[cfg(feature = "otlp")]
+    let subscriber = subscriber.with(has_collector.then(super::otlp::layer).transpose()?);
+    // A second start in one process (tests) keeps the first subscriber.
+    let started = subscriber.try_init();
+    let started =
+        started.is_ok().then(|| -> Reload { Box::new(move |filter| handle.reload(filter).is_ok()) });
+    if let Some(reload) = started {
+        LOG.get_or_init(|| InstalledLog { filter: Mutex::new(filter.to_owned()), reload, lines: output });
+        // The library's own would wait for whoever reads standard error.
+        std::panic::set_hook(Box::new(log_panic));
+    }
+    #[cfg(not(feature = "otlp"))]
+    if has_collector {
+        tracing::warn!(target: LOG_TARGET, "a collector of traces is named, but this program was built without the feature otlp");
+    }
+    Ok(UntilTheEnd(()))
+}
+
+fn log_panic(panic: &std::panic::PanicHookInfo<'_>) {
+    let thread = std::thread::current();
+    let thread = thread.name().unwrap_or("without a name");
+    let reason = panic.payload_as_str().unwrap_or("of unknown kind");
+    let place = panic.location().map(ToString::to_string);
+    // Only if RUST_BACKTRACE asks for it.
+    let backtrace = Backtrace::capture();
+    let backtrace = (backtrace.status() == BacktraceStatus::Captured).then(|| backtrace.to_string());
+    tracing::error!(target: LOG_TARGET, thread, place, reason, backtrace, "panic");
+    if let Some(log) = LOG.get() {
+        log.lines.finish(PANIC_PATIENCE);
+    }
+}
+
+/// Waits until what was logged is written, for [`output::PATIENCE`] at most: a process ends although nobody reads its
+/// log.
+pub fn finish() {
+    if let Some(log) = LOG.get() {
+        log.lines.finish(output::PATIENCE);
+    }
+}
+
+/// Lines that were not read in time, or that could not be written, since the start.
+pub fn lines_lost() -> u64 {
+    LOG.get().map_or(0, |log| log.lines.lines_lost())
+}
+
+/// Changes what is logged from now on.
+///
+/// # Errors
+/// [`FilterError`]; the filter before stays in force.
+pub fn set_filter(filter: &str) -> Result<(), FilterError> {
+    let understood = log_filter::understand(filter);
+    if let Some((word, meant)) = understood.misspelled {
+        return Err(FilterError::NoLevel { word, meant });
+    }
+    let filter = understood.filter.as_str();
+    let parsed = EnvFilter::try_new(filter)?;
+    let log = LOG.get().ok_or(FilterError::NotOurs)?;
+    let mut current = log.filter.lock();
+    if !(log.reload)(parsed) {
+        return Err(FilterError::NotOurs);
+    }
+    filter.clone_into(&mut current);
+    Ok(())
+}
+
+/// What is logged now.
+pub fn filter() -> String {
+    LOG.get().map(|log| log.filter.lock().clone()).unwrap_or_default()
+}

@@ -1,0 +1,340 @@
+//! Records on disk, bounded, for people to ask for: one line of JSON each.
+//!
+//! A thread of its own writes what it is handed, a few times per second: to wake it for each record would cost a
+//! connect more than all of the record. Where it cannot keep up, or the disk takes no more, records are lost and
+//! counted: nobody waits for a log. Whoever reads has what waits written first, and looks through the files;
+//! there is no index, because questions are rare and the files are few.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, BufWriter, Read as _, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::thread::{self, Thread};
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+const LOG_TARGET: &str = "rookery::observe::record_log";
+
+/// Records that wait for the thread; further ones are lost.
+const WAITING_MAX: usize = 16_384;
+
+/// While there are records, they are gathered for so long and then written together.
+const GATHERED_FOR: Duration = Duration::from_millis(50);
+
+/// Whoever wants to read waits no longer for a writer that the disk keeps waiting.
+const FLUSH_MAX: Duration = Duration::from_secs(1);
+
+/// A file that has grown so far is followed by the next.
+const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
+
+/// So many files are kept: 64 MiB, some 400,000 records.
+const FILES_MAX: usize = 4;
+
+/// Writes the log; clones write the same. Without a directory it keeps nothing.
+#[derive(Debug, Clone)]
+pub struct RecordLog<R> {
+    kept: Option<Kept<R>>,
+    lost: Arc<AtomicU64>,
+}
+
+impl<R> Default for RecordLog<R> {
+    fn default() -> Self {
+        Self { kept: None, lost: Arc::default() }
+    }
+}
+
+/// A log that is kept.
+#[derive(Debug, Clone)]
+struct Kept<R> {
+    sender: SyncSender<WriterInput<R>>,
+    writer: Thread,
+    directory: Arc<Path>,
+    /// Asks the writer to open its file anew.
+    reopens: Arc<AtomicBool>,
+}
+
+/// What the writer is handed.
+#[derive(Debug)]
+enum WriterInput<R> {
+    Record(R),
+    /// Everything before is to be readable; an answer says that it is.
+    Flush(SyncSender<()>),
+}
+
+impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
+    /// Goes on with the log in a directory, which is made if it does not exist, for its owner only. `name` is for people:
+    /// `connection log`.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    pub fn open_named(directory: &Path, name: &'static str) -> io::Result<Self> {
+        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        let lost = Arc::new(AtomicU64::new(0));
+        let (sender, receiver) = sync_channel(WAITING_MAX);
+        let reopens = Arc::new(AtomicBool::new(false));
+        let writer = RecordWriter {
+            name,
+            directory: directory.to_owned(),
+            lost: Arc::clone(&lost),
+            reopens: Arc::clone(&reopens),
+            file: None,
+            unwritten: 0,
+        };
+        let thread = thread::Builder::new().name(name.replace(' ', "-"));
+        let writer = thread.spawn(move || writer.run(&receiver))?.thread().clone();
+        Ok(Self { kept: Some(Kept { sender, writer, directory: directory.into(), reopens }), lost })
+    }
+
+    /// Hands a record to the writer.
+    pub fn write(&self, record: R) {
+        let Some(kept) = &self.kept else { return };
+        if kept.sender.try_send(WriterInput::Record(record)).is_err() {
+            self.lost.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Waits until everything that was handed over before is written, 1 s at most.
+    pub fn flush(&self) {
+        let Some(kept) = &self.kept else { return };
+        let (done, is_done) = sync_channel(1);
+        if kept.sender.try_send(WriterInput::Flush(done)).is_ok() {
+            kept.writer.unpark();
+            // Late or never, there is nothing more to be done.
+            let _ = is_done.recv_timeout(FLUSH_MAX);
+        }
+    }
+
+    /// Lets go of the file that is written, which may have been renamed or removed; what comes next is in one that has
+    /// its name. Does not wait.
+    pub fn reopen(&self) {
+        let Some(kept) = &self.kept else { return };
+        kept.reopens.store(true, Ordering::Relaxed);
+        // Wakes the writer. While its queue is full it is awake.
+        let (done, _) = sync_channel(1);
+        let _ = kept.sender.try_send(WriterInput::Flush(done));
+    }
+
+    /// Records that were not written, since the start.
+    pub fn lost(&self) -> u64 {
+        self.lost.load(Ordering::Relaxed)
+    }
+
+    /// The newest `limit` records that fit, oldest first. Blocks on disk. Only lines that contain `part` are taken apart,
+    /// which takes far longer than to look for it.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    pub fn find(&self, limit: usize, part: &str, fits: impl Fn(&R) -> bool) -> io::Result<Vec<R>> {
+        let Some(Kept { directory, .. }) = &self.kept else { return Ok(Vec::new()) };
+        self.flush();
+        let mut found: Vec<R> = Vec::new();
+        for (_, path) in files(directory)?.into_iter().rev() {
+            let mut text = Vec::new();
+            match File::open(&path) {
+                Ok(mut file) => file.read_to_end(&mut text)?,
+                // Removed for a new one meanwhile.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                Err(error) => return Err(error),
+            };
+            let lines = text.split(|byte| *byte == b'\n').filter_map(|line| std::str::from_utf8(line).ok());
+            // The last line before a crash may be half a record.
+            let records =
+                lines.filter(|line| line.contains(part)).filter_map(|line| serde_json::from_str(line).ok());
+            let mut matching: Vec<R> = records.filter(&fits).collect();
+            matching.append(&mut found);
+            found = matching;
+            if found.len() >= limit {
+                break;
+            }
+        }
+        found.drain(..found.len().saturating_sub(limit));
+        Ok(found)
+    }
+}
+
+/// The files by their serial number, oldest first.
+fn files(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        let serial = path.file_stem().and_then(|stem| stem.to_str()).and_then(|stem| stem.parse().ok());
+        if let (Some(serial), Some("log")) = (serial, path.extension().and_then(|it| it.to_str())) {
+            files.push((serial, path));
+        }
+    }
+    files.sort_unstable();
+    Ok(files)
+}
+
+struct RecordWriter {
+    /// Of the log, for people.
+    name: &'static str,
+    directory: PathBuf,
+    lost: Arc<AtomicU64>,
+    reopens: Arc<AtomicBool>,
+    /// The newest file and how long it is.
+    file: Option<(BufWriter<File>, u64)>,
+    /// Records in the buffer of the file.
+    unwritten: u64,
+}
+
+impl RecordWriter {
+    /// Writes until the last sender is gone.
+    fn run<R: Serialize>(mut self, entries: &Receiver<WriterInput<R>>) {
+        let mut fails = false;
+        while let Ok(first) = entries.recv() {
+            let mut gathered = vec![first];
+            while !gathered.is_empty() {
+                for entry in gathered.drain(..) {
+                    if self.reopens.swap(false, Ordering::Relaxed) {
+                        fails = self.note(Self::flush, fails);
+                        self.file = None;
+                    }
+                    fails = self.note(|writer| writer.take(entry), fails);
+                }
+                fails = self.note(Self::flush, fails);
+                // Nobody wakes a thread that parks by sending to it.
+                thread::park_timeout(GATHERED_FOR);
+                gathered.extend(entries.try_iter().take(WAITING_MAX));
+            }
+        }
+    }
+
+    fn take<R: Serialize>(&mut self, entry: WriterInput<R>) -> io::Result<()> {
+        match entry {
+            WriterInput::Record(record) => self.write(&record),
+            WriterInput::Flush(done) => {
+                let flushed = self.flush();
+                // Whoever asked may have stopped waiting.
+                let _ = done.try_send(());
+                flushed
+            }
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.as_mut().map_or(Ok(()), |(file, _)| file.flush())?;
+        self.unwritten = 0;
+        Ok(())
+    }
+
+    /// Counts what is lost by an error, and says so unless the last time was one, too. Returns whether this is one.
+    fn note(&mut self, write: impl FnOnce(&mut Self) -> io::Result<()>, failed_before: bool) -> bool {
+        let Err(error) = write(self) else { return failed_before && self.file.is_none() };
+        // What a buffer holds that cannot be written is lost with it.
+        self.file = None;
+        self.lost.fetch_add(std::mem::take(&mut self.unwritten), Ordering::Relaxed);
+        if !failed_before {
+            tracing::error!(target: LOG_TARGET, %error, "the {} cannot be written; records are lost", self.name);
+        }
+        true
+    }
+
+    fn write(&mut self, record: &impl Serialize) -> io::Result<()> {
+        self.unwritten += 1;
+        let mut line = serde_json::to_vec(record)?;
+        line.push(b'\n');
+        if self.file.as_ref().is_none_or(|(_, bytes)| *bytes >= FILE_BYTES_MAX) {
+            // Not the record that goes into the next file.
+            if let Some((mut full, _)) = self.file.take() {
+                full.flush()?;
+                self.unwritten = 1;
+            }
+            self.file = Some(self.next_file()?);
+        }
+        let (file, bytes) = self.file.as_mut().expect("it was opened above");
+        *bytes += line.len() as u64;
+        file.write_all(&line)
+    }
+
+    /// The newest file if it has room, or a new one; the oldest make room for it.
+    fn next_file(&self) -> io::Result<(BufWriter<File>, u64)> {
+        let mut files = files(&self.directory)?;
+        let has_room = |path: &PathBuf| fs::metadata(path).map(|file| file.len() < FILE_BYTES_MAX);
+        let newest = match files.last() {
+            Some((_, path)) if has_room(path)? => path.clone(),
+            last => {
+                let serial = last.map_or(1, |(serial, _)| serial + 1);
+                let path = self.directory.join(format!("{serial:010}.log"));
+                files.push((serial, path.clone()));
+                path
+            }
+        };
+        for (_, old) in files.iter().rev().skip(FILES_MAX) {
+            fs::remove_file(old)?;
+        }
+        let file = OpenOptions::new().append(true).create(true).mode(0o600).open(&newest)?;
+        let bytes = file.metadata()?.len();
+        let mut file = BufWriter::new(file);
+        if bytes > 0 {
+            // Ends a line that a crash may have cut off.
+            file.write_all(b"\n")?;
+        }
+        Ok((file, bytes + 1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn open(directory: &Path) -> RecordLog<String> {
+        RecordLog::open_named(directory, "test log").unwrap()
+    }
+
+    fn read(log: &RecordLog<String>) -> Vec<String> {
+        log.find(100, "", |_| true).unwrap()
+    }
+
+    #[test]
+    fn what_the_disk_does_not_take_is_counted_and_the_log_goes_on() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
+        let log = open(&path);
+        // As useless as a full disk.
+        fs::remove_dir(&path).unwrap();
+        log.write("lost".to_owned());
+        log.write("lost, too".to_owned());
+        log.flush();
+        assert_eq!(log.lost(), 2);
+        fs::create_dir(&path).unwrap();
+        log.write("back".to_owned());
+        assert_eq!(read(&log), ["back"]);
+        assert_eq!(log.lost(), 2);
+    }
+
+    #[test]
+    fn after_a_rotation_the_log_goes_on_in_a_file_that_has_its_name() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = open(dir.path());
+        log.write("before".to_owned());
+        assert_eq!(read(&log), ["before"]);
+        let path = files(dir.path()).unwrap().remove(0).1;
+        let rotated = dir.path().join("rotated");
+        fs::rename(&path, &rotated).unwrap();
+        log.reopen();
+        log.write("after".to_owned());
+        assert_eq!(read(&log), ["after"]);
+        assert!(!fs::read_to_string(rotated).unwrap().contains("after"));
+        assert_eq!(log.lost(), 0);
+    }
+
+    #[test]
+    fn the_oldest_files_make_room() {
+        let dir = tempfile::tempdir().unwrap();
+        for serial in 1..=5 {
+            fs::write(dir.path().join(format!("{serial:010}.log")), vec![b'\n'; FILE_BYTES_MAX as usize])
+                .unwrap();
+        }
+        let log = open(dir.path());
+        log.write("x".to_owned());
+        read(&log);
+        let serials: Vec<u64> = files(dir.path()).unwrap().into_iter().map(|(serial, _)| serial).collect();
+        assert_eq!(serials, [3, 4, 5, 6]);
+    }
+}

@@ -1,0 +1,416 @@
+//! The handle through which the rest of the server reads and changes the catalog.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rookery_cluster::{Lease, LeaseState, Proposer, StateReader, now_ns};
+use smol_str::SmolStr;
+use tracing::Instrument as _;
+
+use super::duty;
+use super::error::StoreError;
+use super::replica::{CatalogReplica, state_hash};
+use super::wire;
+use crate::clock;
+use crate::domain::catalog::{
+    Catalog, Change, Command, IdempotencyKey, LastSeen, Mutation, NewToken, Operation, Outcome, SetPermanent,
+    TokenCondition,
+};
+use crate::domain::id::{self, OperationId, TokenId};
+use crate::domain::quota::CatalogLimits;
+use crate::domain::token::{ApiToken, Role, TokenHash, TokenProof};
+use crate::observe::histogram::Histogram;
+use crate::observe::traces;
+
+const LOG_TARGET: &str = "rookery::store::catalog";
+
+/// Most devices in one command of monitoring data; longer lists are split. Keeps commands far below their limit.
+const LAST_SEEN_PER_COMMAND_MAX: usize = 1_000;
+
+/// So long a change waits for a leader, and for this node to be a part of its cluster, if its caller names no time.
+const LEADER_WAIT: Duration = Duration::from_secs(10);
+
+/// A node that has not served for longer than this is cut off, and not between two leaders: nobody waits for it.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(30);
+
+/// After nobody led, a change is proposed again after this time.
+const PROPOSE_AGAIN: Duration = Duration::from_millis(250);
+/// So long a change that needs a newer format waits for it: a few looks of the leader.
+const FORMAT_WAIT: Duration = Duration::from_secs(3);
+/// The first format whose log has changes of single entries.
+const ENTRIES_FORMAT: u32 = 2;
+/// The first format whose log has topic rules.
+const RULES_FORMAT: u32 = 2;
+/// The first format whose log has retained messages of free topics.
+const RETAINED_FORMAT: u32 = 2;
+/// The first format whose log has keys of service accounts.
+const KEYS_FORMAT: u32 = 2;
+/// The first format whose log has roles in folders, and other roles than viewer, editor and administrator.
+const GRANTS_FORMAT: u32 = 2;
+/// The first format whose log has sessions that API tokens have opened.
+const TOKEN_SESSIONS_FORMAT: u32 = 2;
+
+/// Name of the tokens that the server makes for its operator.
+const OPERATOR_TOKEN_NAME: &str = "administrator";
+
+/// A fresh identifier for a resource, password, export, token or operation (U-D1).
+pub fn fresh_id() -> SmolStr {
+    id::generate(&rand::random())
+}
+
+/// Who makes a change.
+#[derive(Debug, Clone)]
+pub struct MutationContext {
+    /// Id of the caller; becomes `created_by` of the operation.
+    pub subject: SmolStr,
+    /// The caller's mark against acting twice (U-P9).
+    pub idempotency_key: Option<IdempotencyKey>,
+}
+
+/// Reads and changes the catalog. Clones are cheap; all see the same state.
+#[derive(Clone)]
+pub struct CatalogHandle {
+    replica: Arc<CatalogReplica>,
+    proposer: Proposer<CatalogReplica>,
+    reader: StateReader,
+    lease: Lease,
+    commit_times: Arc<Histogram>,
+    /// How long a change for people waits for a leader.
+    leader_wait: Duration,
+    /// Held by an update that depends on what is there when it is proposed.
+    updates: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl CatalogHandle {
+    pub(super) fn new(
+        replica: Arc<CatalogReplica>,
+        proposer: Proposer<CatalogReplica>,
+        reader: StateReader,
+        lease: Lease,
+    ) -> Self {
+        Self {
+            replica,
+            proposer,
+            reader,
+            lease,
+            commit_times: Arc::default(),
+            leader_wait: LEADER_WAIT,
+            updates: Arc::default(),
+        }
+    }
+
+    /// A handle whose changes for people wait for a leader until their caller's time is over.
+    #[must_use]
+    pub fn waiting(&self, at_most: Option<Duration>) -> Self {
+        Self { leader_wait: at_most.unwrap_or(LEADER_WAIT), ..self.clone() }
+    }
+
+    pub(super) fn proposer(&self) -> &Proposer<CatalogReplica> {
+        &self.proposer
+    }
+
+    /// Waits until what is read here afterwards holds everything that was acknowledged before this call, by whichever
+    /// node: at most for `patience`, or 5 s.
+    ///
+    /// # Errors
+    /// [`StoreError::NotCurrent`]; then it may be older.
+    pub async fn catch_up(&self, patience: Option<Duration>) -> Result<(), StoreError> {
+        Ok(self.reader.catch_up(patience).await?)
+    }
+
+    /// Reads under the catalog's lock: short, without blocking, and never from within an observer. Long work takes
+    /// [`Self::view`]. What another node has just acknowledged may be missing: see [`Self::catch_up`].
+    pub fn read<T>(&self, read: impl FnOnce(&Catalog) -> T) -> T {
+        self.replica.read(read)
+    }
+
+    /// The state at this moment, as a value of its own. Cheap at any size.
+    pub fn view(&self) -> Catalog {
+        self.read(Catalog::clone)
+    }
+
+    /// The hash of the state and the index of the last command in it. Takes long for a large state.
+    pub fn state_hash(&self) -> (u64, [u8; 32]) {
+        let view = self.view();
+        (view.applied_index(), state_hash(&view))
+    }
+
+    /// How long commands took that [`Self::propose`] proposed and that were applied.
+    pub fn commit_times(&self) -> &Histogram {
+        &self.commit_times
+    }
+
+    /// The bytes of a command for the log, as all members read it.
+    pub(super) fn encode(&self, command: &Command) -> Bytes {
+        wire::encode_command(command, self.proposer.format())
+    }
+
+    /// Proposes a command and waits until it is on disk and applied here.
+    ///
+    /// # Errors
+    /// [`StoreError`]; the command is as good as never proposed, unless the error says that it may have applied.
+    pub async fn propose(&self, command: Command) -> Result<Outcome, StoreError> {
+        self.propose_encoded(self.encode(&command)).await
+    }
+
+    async fn propose_encoded(&self, command: Bytes) -> Result<Outcome, StoreError> {
+        let begun = clock::monotonic();
+        let response = self.proposer.propose(command).instrument(traces::commit()).await?;
+        self.commit_times.record(begun.elapsed());
+        Ok(response?)
+    }
+
+    /// Makes a change on behalf of a caller and returns its operation, which is done (U-P1).
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub async fn mutate(
+        &self,
+        mut change: Change,
+        context: MutationContext,
+    ) -> Result<Arc<Operation>, StoreError> {
+        match &mut change {
+            Change::SetRules(_) => self.until_format("topic rules", RULES_FORMAT).await?,
+            Change::UpdateBroker(input) if input.retained.is_some() => self.until_retained().await?,
+            // Nobody has asked for it: during an upgrade the broker is as the release before would make it.
+            Change::CreateBroker(input) => input.retained &= self.until_retained().await.is_ok(),
+            _ => {}
+        }
+        let is_update =
+            matches!(change, Change::UpdateRegistry(_) | Change::UpdateDevice(_) | Change::UpdateBroker(_));
+        // One after the other, until the log has single entries: each writes whole fields, of what the one before has left.
+        let writes_whole = is_update && self.proposer.format() < ENTRIES_FORMAT;
+        let _alone = if writes_whole { Some(self.updates.lock().await) } else { None };
+        let change = match writes_whole {
+            true => self.read(|catalog| catalog.with_whole_fields(change))?,
+            false => change,
+        };
+        let mutation = Mutation {
+            at: clock::now(),
+            operation_id: OperationId::new(fresh_id()),
+            subject: context.subject,
+            idempotency_key: context.idempotency_key,
+            change,
+        };
+        match self.propose_for_people(&Command::Mutate(mutation)).await? {
+            Outcome::Operation(operation) => Ok(operation),
+            outcome => Err(unexpected(&outcome)),
+        }
+    }
+
+    /// Makes a token, or lets a service account in by its key.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub async fn create_token(&self, token: ApiToken) -> Result<Arc<ApiToken>, StoreError> {
+        if token.public_key().is_some() {
+            self.until_format("keys of service accounts", KEYS_FORMAT).await?;
+        }
+        let is_old = matches!(token.role, Some(Role::Viewer | Role::Editor | Role::Administrator));
+        if !is_old || !token.grants.is_empty() {
+            self.until_format("roles in folders, auditors and writers", GRANTS_FORMAT).await?;
+        }
+        let new = NewToken { token, condition: TokenCondition::Always };
+        token_of(self.propose_for_people(&Command::CreateToken(new)).await?)
+    }
+
+    /// Makes a token or key useless and returns it.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub async fn revoke_token(&self, id: TokenId) -> Result<Arc<ApiToken>, StoreError> {
+        token_of(self.propose_for_people(&Command::RevokeToken { id }).await?)
+    }
+
+    /// Makes the first administrator's token unless there is one already; returns the one that there is. For a secret
+    /// that was generated on the first start.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub async fn ensure_administrator(&self, hash: TokenHash) -> Result<Arc<ApiToken>, StoreError> {
+        self.put_token(operator_token(hash, TokenCondition::NoAdministrator)).await
+    }
+
+    /// Makes an administrator's token for a secret that the operator gives on every start, unless it is known.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub async fn ensure_token_of_file(&self, hash: TokenHash) -> Result<Arc<ApiToken>, StoreError> {
+        if let Some(known) = self.read(|catalog| catalog.token_by_hash(&hash).cloned()) {
+            return Ok(known);
+        }
+        self.put_token(operator_token(hash, TokenCondition::NewSecret)).await
+    }
+
+    /// Repeats a change that the node owes from its start on, such as [`Self::ensure_administrator`], until the cluster has
+    /// stored it. Waits while the node does not serve, for example because it has still to join or nobody leads; then the
+    /// state that `attempt` looks at is that of the cluster. `what` names the change in the log. On a node that ends before
+    /// it ever served this never resolves, so its owner drops it then.
+    ///
+    /// # Errors
+    /// [`StoreError`] that will not pass: the change is against the rules, or the node is shutting down.
+    pub async fn until_stored<T, Attempt>(
+        &self,
+        what: &str,
+        attempt: impl FnMut() -> Attempt,
+    ) -> Result<T, StoreError>
+    where
+        Attempt: Future<Output = Result<T, StoreError>>,
+    {
+        duty::until_stored(self.lease.clone(), what, attempt).await
+    }
+
+    /// Puts the configured limits in force unless they are already.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub async fn ensure_limits(&self, limits: CatalogLimits) -> Result<(), StoreError> {
+        let (needed, written) = (RETAINED_FORMAT, self.proposer.format());
+        let mut writable = limits.clone();
+        if written < needed {
+            writable.retained_topics_per_device_max = CatalogLimits::default().retained_topics_per_device_max;
+        }
+        if self.read(|catalog| *catalog.limits() != writable) {
+            self.propose(Command::SetLimits(writable.clone())).await?;
+        }
+        let what = "limits of retained messages";
+        if writable == limits { Ok(()) } else { Err(StoreError::OldFormat { what, needed, written }) }
+    }
+
+    /// Proposes a message that is to be stored for its topic without waiting. `on_done` is called exactly once: on the thread that
+    /// applies commands, after the message is on disk and observers were told, or at once on the caller's thread if
+    /// it cannot be proposed. It must be short and must not block.
+    pub fn set_permanent_async(
+        &self,
+        message: SetPermanent,
+        on_done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
+    ) {
+        let command = self.encode(&Command::SetPermanent(message));
+        self.proposer.try_submit(command, move |response| {
+            on_done(match response {
+                Ok(Ok(_)) => Ok(()),
+                Ok(Err(rejection)) => Err(rejection.into()),
+                Err(error) => Err(error.into()),
+            });
+        });
+    }
+
+    /// Notes when devices were last heard of, without waiting. Later news repeats what matters, so what cannot be
+    /// stored now is dropped.
+    pub fn last_seen(&self, batch: Vec<LastSeen>) {
+        let mut rest = batch;
+        while !rest.is_empty() {
+            let later = rest.split_off(rest.len().min(LAST_SEEN_PER_COMMAND_MAX));
+            let command = self.encode(&Command::LastSeen(rest));
+            self.proposer.try_submit(command, |response| {
+                if let Err(error) = response {
+                    tracing::debug!(target: LOG_TARGET, %error, "monitoring data is not stored");
+                }
+            });
+            rest = later;
+        }
+    }
+
+    /// Proposes a change that somebody waits for. While a leader is being replaced it waits for the next one.
+    pub(super) async fn propose_for_people(&self, command: &Command) -> Result<Outcome, StoreError> {
+        let begun = clock::monotonic();
+        loop {
+            let left = self.leader_wait.saturating_sub(begun.elapsed());
+            self.until_serves(left).await?;
+            match self.propose_encoded(self.encode(command)).await {
+                Err(StoreError::NoLeader { may_have_applied: false })
+                    if begun.elapsed() < self.leader_wait =>
+                {
+                    tokio::time::sleep(PROPOSE_AGAIN).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// A node that is no part of its cluster now takes no changes from people, though a leader may still be in reach: what
+    /// it answered could be overtaken by what the others do without it. Mostly it is one again in a moment.
+    async fn until_serves(&self, at_most: Duration) -> Result<(), StoreError> {
+        let since_ns = match &*self.lease.state().borrow() {
+            LeaseState::Fenced { since_ns, .. } => *since_ns,
+            LeaseState::Serving { .. } => now_ns(),
+        };
+        let is_cut_off = Duration::from_nanos(now_ns().saturating_sub(since_ns)) > CUT_OFF_AFTER;
+        let at_most = if is_cut_off || self.lease.is_over() { Duration::ZERO } else { at_most };
+        // Polls the lease first, so one that is valid is found whatever the time.
+        let waited = tokio::time::timeout(at_most, self.lease.until_valid()).await;
+        waited.map_err(|_elapsed| {
+            let reason = "this node has lost its cluster".to_owned();
+            StoreError::Unavailable { reason, may_have_applied: false }
+        })
+    }
+
+    /// Whether the log takes what clients of MQTT 5 ask for. Other clients need nothing newer than the first format.
+    pub fn writes_mqtt_5(&self) -> bool {
+        self.proposer.format() >= wire::MQTT_5_FORMAT
+    }
+
+    /// Waits until it does.
+    ///
+    /// # Errors
+    /// [`StoreError::OldFormat`] while nodes of the cluster run a release that cannot read it.
+    pub async fn until_mqtt_5(&self) -> Result<(), StoreError> {
+        self.until_format("clients of MQTT 5", wire::MQTT_5_FORMAT).await
+    }
+
+    /// Waits a moment until the log can have sessions that API tokens open.
+    ///
+    /// # Errors
+    /// [`StoreError::OldFormat`].
+    pub async fn until_token_sessions(&self) -> Result<(), StoreError> {
+        self.until_format("live views of messages", TOKEN_SESSIONS_FORMAT).await
+    }
+
+    async fn until_retained(&self) -> Result<(), StoreError> {
+        self.until_format("retained messages", RETAINED_FORMAT).await
+    }
+
+    /// Refuses what the cluster cannot write yet. A new cluster writes the oldest format for a moment, until its leader
+    /// has looked who is there; that is waited for.
+    async fn until_format(&self, what: &'static str, needed: u32) -> Result<(), StoreError> {
+        let begun = clock::monotonic();
+        while self.proposer.format() < needed {
+            if begun.elapsed() > FORMAT_WAIT {
+                return Err(StoreError::OldFormat { what, needed, written: self.proposer.format() });
+            }
+            tokio::time::sleep(PROPOSE_AGAIN).await;
+        }
+        Ok(())
+    }
+
+    async fn put_token(&self, new: NewToken) -> Result<Arc<ApiToken>, StoreError> {
+        token_of(self.propose(Command::CreateToken(new)).await?)
+    }
+}
+
+fn token_of(outcome: Outcome) -> Result<Arc<ApiToken>, StoreError> {
+    match outcome {
+        Outcome::Token(token) => Ok(token),
+        outcome => Err(unexpected(&outcome)),
+    }
+}
+
+fn operator_token(hash: TokenHash, condition: TokenCondition) -> NewToken {
+    let token = ApiToken {
+        id: TokenId::new(fresh_id()),
+        name: OPERATOR_TOKEN_NAME.into(),
+        role: Some(Role::Administrator),
+        grants: Vec::new(),
+        proof: TokenProof::Secret(hash),
+        created_at: clock::now(),
+        created_by: SmolStr::default(),
+    };
+    NewToken { token, condition }
+}
+
+/// The catalog answers every kind of command with its kind of outcome, so this cannot happen; it is an error rather
+/// than a panic because the change was made.
+pub(super) fn unexpected(outcome: &Outcome) -> StoreError {
+    StoreError::Unavailable { reason: format!("unexpected outcome {outcome:?}"), may_have_applied: true }
+}

@@ -1,0 +1,131 @@
+//! Stored certificate texts that hold more than certificates: releases that write format 1 kept them whole, with a private key
+//! if there was one in the file. What is in the way is taken out once, as soon as the cluster writes format 2: from then on
+//! every node takes in certificates alone.
+//!
+//! The leader looks through the texts outside of the log, and the commands carry the new ones. When all is clean the state says
+//! so, and nobody looks again; a backup from before does not say it, so what is restored from it is cleaned, too.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_cluster::NodeStatus;
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject as _;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::catalog::CatalogHandle;
+use super::duty::Background;
+use super::error::StoreError;
+use crate::domain::catalog::{
+    Catalog, CertificatePlace, CleanCertificates, Command, OperationResponse, Record,
+};
+use crate::domain::credential::Certificate;
+use crate::input::pem;
+use crate::verify::certificate::sha256;
+
+const LOG_TARGET: &str = "rookery::store::certificates";
+
+/// The format that has the command.
+const FORMAT: u32 = 2;
+
+/// How often a node looks whether it is its turn. Nothing waits for it.
+const TICK: Duration = Duration::from_secs(1);
+
+/// Most bytes of text in one command: half of what a command may have. The longest text has a quarter of that.
+const TEXT_BYTES_MAX: usize = 256 * 1024;
+
+/// Has the texts cleaned unless they are known to be clean.
+pub(super) fn see_to_it(catalog: &CatalogHandle, status: watch::Receiver<NodeStatus>) -> Option<Background> {
+    if catalog.read(Catalog::certificates_are_clean) {
+        return None;
+    }
+    let catalog = catalog.clone();
+    Some(Background(tokio::spawn(async move {
+        let mut ticks = interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while !catalog.read(Catalog::certificates_are_clean) {
+            ticks.tick().await;
+            let leads = {
+                let status = status.borrow();
+                status.leader_id == Some(status.node_id)
+            };
+            if leads
+                && catalog.proposer().format() >= FORMAT
+                && let Err(error) = clean(&catalog).await
+            {
+                tracing::debug!(target: LOG_TARGET, %error, "not all certificate texts are cleaned yet");
+            }
+        }
+    })))
+}
+
+async fn clean(catalog: &CatalogHandle) -> Result<(), StoreError> {
+    let view = catalog.view();
+    let (sender, mut commands) = mpsc::channel(1);
+    // Reading all texts of a large fleet takes seconds. It ends early when nobody takes the commands any more.
+    tokio::task::spawn_blocking(move || find(&view, |command| sender.blocking_send(command).is_ok()));
+    let mut cleaned = 0;
+    while let Some(command) = commands.recv().await {
+        cleaned += command.texts.len();
+        catalog.propose(Command::CleanCertificates(command)).await?;
+    }
+    if cleaned > 0 {
+        tracing::info!(
+            target: LOG_TARGET,
+            texts = cleaned,
+            "certificates were stored with more than the certificate, such as a private key: what is no certificate was \
+             removed"
+        );
+    }
+    Ok(())
+}
+
+/// Hands over the commands that clean this state, as long as they are taken.
+fn find(catalog: &Catalog, mut hand_over: impl FnMut(CleanCertificates) -> bool) {
+    let (mut texts, mut bytes) = (Vec::new(), 0);
+    for record in catalog.records() {
+        let (place, text) = match record {
+            Record::Certificate { certificate, .. } => {
+                let (digest, created_at) = (certificate.digest, certificate.created_at);
+                (CertificatePlace::Credential { digest, created_at }, cleaned(&certificate))
+            }
+            Record::Operation(operation) => match &operation.response {
+                OperationResponse::Certificate { certificate, .. } => {
+                    (CertificatePlace::Operation(operation.id.clone()), cleaned(certificate))
+                }
+                _ => continue,
+            },
+            _ => continue,
+        };
+        let Some(text) = text else { continue };
+        if bytes + text.len() > TEXT_BYTES_MAX {
+            bytes = 0;
+            if !hand_over(CleanCertificates { texts: std::mem::take(&mut texts), is_last: false }) {
+                return;
+            }
+        }
+        bytes += text.len();
+        texts.push((place, text));
+    }
+    hand_over(CleanCertificates { texts, is_last: true });
+}
+
+/// The text without what is no certificate; `None` if it has nothing else. The first certificate stays the one that the entity
+/// logs in with.
+fn cleaned(certificate: &Certificate) -> Option<Arc<str>> {
+    let text = &*certificate.certificate_data;
+    match pem::certificates(text) {
+        Ok(found) if sha256(&found.ders[0]) == certificate.digest => match found.text {
+            Cow::Borrowed(_) => None,
+            Cow::Owned(text) => Some(text.into()),
+        },
+        // The TLS library, by which older releases read the text, takes a few forms that nobody writes.
+        _ => {
+            let mut ders = CertificateDer::pem_slice_iter(text.as_bytes()).flatten();
+            let own = ders.find(|der| sha256(der) == certificate.digest);
+            Some(own.map(|der| pem::encode(pem::CERTIFICATE, &der)).unwrap_or_default().into())
+        }
+    }
+}

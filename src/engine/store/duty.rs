@@ -1,0 +1,64 @@
+//! Changes that a node owes the cluster from its start on, and makes when it can: its limits, its operator's token.
+
+use std::future::Future;
+use std::time::Duration;
+
+use rookery_cluster::{Lease, LeaseState};
+use tokio::task::JoinHandle;
+
+use super::error::StoreError;
+
+const LOG_TARGET: &str = "rookery::store::duty";
+
+/// First pause before an attempt is repeated; doubles up to [`PAUSE_MAX`].
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+
+/// Longest pause between two attempts.
+const PAUSE_MAX: Duration = Duration::from_secs(15);
+
+/// A task that ends with its owner.
+pub(super) struct Background(pub(super) JoinHandle<()>);
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Repeats `attempt` until it succeeds: while the node does not serve it waits, after an error that may pass it tries
+/// again. `what` names the change in the log.
+///
+/// # Errors
+/// [`StoreError`] that will not pass: the change is against the rules, or the node is shutting down.
+pub(super) async fn until_stored<T, Attempt>(
+    lease: Lease,
+    what: &str,
+    mut attempt: impl FnMut() -> Attempt,
+) -> Result<T, StoreError>
+where
+    Attempt: Future<Output = Result<T, StoreError>>,
+{
+    let mut state = lease.state();
+    let mut pause = PAUSE_MIN;
+    let mut is_repeated = false;
+    loop {
+        // Then the state is not older than the node's registration, so that a comparison with it means something.
+        let is_gone = state.wait_for(|state| matches!(state, LeaseState::Serving { .. })).await.is_err();
+        if is_gone {
+            return Err(StoreError::Closing);
+        }
+        match attempt().await {
+            Ok(done) => return Ok(done),
+            Err(error @ (StoreError::Rejected(_) | StoreError::TooLarge { .. } | StoreError::Closing)) => {
+                return Err(error);
+            }
+            Err(error) if is_repeated => tracing::debug!(target: LOG_TARGET, %error, what, "not stored yet"),
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, %error, what, "not stored yet, will be tried again")
+            }
+        }
+        is_repeated = true;
+        tokio::time::sleep(pause).await;
+        pause = PAUSE_MAX.min(pause * 2);
+    }
+}

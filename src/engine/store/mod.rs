@@ -1,0 +1,43 @@
+//! The node's memory: the catalog, replicated and on disk.
+//!
+//! [`open`] starts the replication node over a data directory. From then on the state is read through a
+//! [`CatalogHandle`], and changed by proposing commands through it; a change is visible when the call returns.
+//!
+//! Invariants: the storage's wire types stay in [`wire`]; nothing of Raft is visible above this module; it knows
+//! no actor and no socket. Lock order: the catalog's lock before any lock of an [`replica::ApplyObserver`].
+
+pub mod astray;
+pub mod backup;
+pub mod catalog;
+mod certificates;
+mod cluster;
+pub mod departure;
+mod duty;
+pub mod error;
+mod fleet;
+mod limits;
+pub mod open;
+pub mod rejoin;
+pub mod replica;
+pub mod sessions;
+pub mod wire;
+
+pub use catalog::{CatalogHandle, MutationContext, fresh_id};
+pub use cluster::recover;
+pub use error::{OpenError, StoreError};
+pub use open::{STORAGE_DIRECTORY, Store, StoreOptions, open};
+pub use replica::ApplyObserver;
+pub use rookery_cluster::{
+    AskError, Barrier, BoxFuture, ClusterEvent, ClusterMember, EffectGuard, Effects, FileOwner, Formats,
+    Lease, LeaseState, LinkLoad, LinkSource, Links, MemberRole, NoPeers, NodeState, NodeStatus, PeerOptions,
+    PeerService, ReadError, Recovered, Release, now_ns,
+};
+pub use sessions::{ChangedSubscriptions, OpenedSession};
+
+/// What this source writes to the log, to snapshots and to other nodes, and reads. A release that adds a format raises
+/// the second number and writes the new one only where the cluster's format says so (`Proposer::format`); the release
+/// after it may raise the first one. See docs/operations/upgrade.md.
+pub const FORMATS: Formats = Formats::new(1, 2);
+
+#[cfg(test)]
+mod tests;
