@@ -14,6 +14,9 @@ use parking_lot::{Condvar, Mutex};
 /// Bytes of lines that wait for the thread; further lines are lost. While it writes, it holds as much again.
 const WAITING_BYTES_MAX: usize = 1024 * 1024;
 
+/// After a write the thread lets lines gather for so long: to wake it for each costs more than the line.
+const GATHER: Duration = Duration::from_millis(2);
+
 /// Longest wait for a reader, at the end of the process and for what is said only once.
 pub const PATIENCE: Duration = Duration::from_secs(1);
 
@@ -86,6 +89,7 @@ impl Shared {
         loop {
             self.take(&mut lines);
             let written = stream.write_all(&lines).and_then(|()| stream.flush());
+            thread::sleep(GATHER);
             let mut state = self.state.lock();
             if written.is_err() {
                 state.lines_lost += count(&lines);

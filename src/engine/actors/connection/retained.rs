@@ -12,7 +12,7 @@ use crate::actors::shard::link::RetainedTurn;
 use crate::actors::shard::{self, ShardState, flusher};
 use crate::actors::slot::{LocalSlot, OutboxSlot};
 use crate::actors::space_actor::messages::Subscribed;
-use crate::domain::catalog::DueMessage;
+use crate::domain::catalog::{DueMessage, RetainedReader};
 use crate::domain::subscription::SubscriptionOptions;
 use crate::mqtt::packet::subscribe::RetainHandling;
 use crate::mqtt::properties::Properties;
@@ -41,7 +41,7 @@ impl LiveSession {
             (is_wanted && !asked.filter.starts_with('$')).then_some((&asked.filter, options))
         });
         let mut granted = granted.peekable();
-        if granted.peek().is_some() && environment.catalog.read(|it| it.keeps_retained(&self.space.id)) {
+        if granted.peek().is_some() && environment.catalog.read(|it| it.may_have_retained(&self.space.id)) {
             let catalog = environment.catalog.view();
             for (filter, options) in granted {
                 self.retained.add(&catalog, &self.identity.principal, filter, options, message.position);
@@ -63,6 +63,8 @@ impl LiveSession {
         let reader = &self.identity.principal;
         for _ in 0..LOOKS_MAX {
             if self.retained.is_empty() {
+                // Emptied trees keep their roots, which are as large as all the rest of an idle connection.
+                self.retained = RetainedReader::default();
                 return RetainedTurn::Over;
             }
             if let Some(due) = self.retained.look(&catalog, reader, shard.time()) {

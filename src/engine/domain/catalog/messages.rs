@@ -86,6 +86,11 @@ impl Catalog {
         }
     }
 
+    /// Whether a new subscription has to look for retained messages in a space.
+    pub fn may_have_retained(&self, space: &SpaceId) -> bool {
+        self.messages.by_space.contains_key(space) && self.keeps_retained(space)
+    }
+
     /// The stored message of the first topic behind `after` that a valid filter over canonical topics matches.
     pub(super) fn stored_after(
         &self,
