@@ -67,7 +67,8 @@ proptest! {
 
     #[test]
     fn the_election_is_not_waited_for_besides_the_lease(seed in any::<u64>()) {
-        let mut world = World::new(seed, 3, Weather { delay_max: 20 * MS, ..CALM });
+        // The log commits at once: a delay by chance has no bound.
+        let mut world = World::new(seed, 3, Weather { delay_max: 20 * MS, commits: 1000, ..CALM });
         world.run(15_000 * MS);
         let leader = world.elections.last().unwrap().1.1;
         world.processes[leader as usize - 1].crash();
@@ -78,7 +79,7 @@ proptest! {
         prop_assert_eq!(world.evicted.len(), 1);
         let (evicted_at, node_id) = world.evicted[0];
         prop_assert_eq!(node_id, leader);
-        // The margin is a second; the others get 2 s to find the new leader; the rest is for messages and the log.
+        // The margin is a second; the others get 2 s to find the new leader; the rest is for a request that times out.
         let expected = (killed_at + LEASE + 1_000 * MS).max(elected_at + 2_000 * MS);
         prop_assert!(evicted_at < expected + 1_500 * MS, "{} ms late", (evicted_at - expected) / MS);
         prop_assert!((0..3).all(|index| (index as u64 + 1 == leader) != world.has_lease(index)));
