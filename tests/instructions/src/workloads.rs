@@ -45,14 +45,14 @@ pub const WORKLOADS: &[Workload] = &[
     // Full buffers from one publisher to one subscriber of the same thread.
     Workload {
         name: "pair-qos0",
-        messages: 2000,
-        prepare: |world| Box::pin(exchange(world, V3_1_1, QoS::AtMostOnce, 1, 40, 50)),
+        messages: 20_000,
+        prepare: |world| Box::pin(exchange(world, V3_1_1, QoS::AtMostOnce, 1, 400, 50)),
     },
     // The same between clients of MQTT 5, without properties.
     Workload {
         name: "pair-qos0-v5",
-        messages: 2000,
-        prepare: |world| Box::pin(exchange(world, V5, QoS::AtMostOnce, 1, 40, 50)),
+        messages: 20_000,
+        prepare: |world| Box::pin(exchange(world, V5, QoS::AtMostOnce, 1, 400, 50)),
     },
     // From MQTT 5 to 3.1.1: each message is decoded and encoded.
     Workload { name: "pair-qos0-encoded", messages: 2000, prepare: |world| Box::pin(encoded(world)) },
@@ -77,8 +77,8 @@ pub const WORKLOADS: &[Workload] = &[
     // One message to many subscribers.
     Workload {
         name: "fan-out-qos0",
-        messages: 5000,
-        prepare: |world| Box::pin(exchange(world, V3_1_1, QoS::AtMostOnce, 50, 5, 20)),
+        messages: 50_000,
+        prepare: |world| Box::pin(exchange(world, V3_1_1, QoS::AtMostOnce, 50, 50, 20)),
     },
     Workload {
         name: "fan-out-qos1",
