@@ -5,7 +5,7 @@
 //! [`yandex::cloud::iot::devices::v1::Device`]. The crate knows nothing of the server.
 
 mod redact;
-mod unary;
+mod server;
 
 #[allow(missing_docs, clippy::all, clippy::wildcard_imports, clippy::too_many_lines, clippy::large_futures)]
 mod packages {

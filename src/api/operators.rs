@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use rookery_engine::domain::address::CanonicalTopic;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::principal::SpaceId;
@@ -13,7 +13,7 @@ use rookery_engine::store::ClusterMember;
 use rookery_proto::rookery::admin::v1::ClusterEvent;
 use rookery_proto::rookery::node::v1::{Answer, answer, question};
 use tokio::sync::broadcast;
-use tonic::{Code, Status, async_trait};
+use tonic::{Code, Status};
 use zeroize::Zeroizing;
 
 /// The cluster as this node knows it, without asking anybody.
@@ -60,7 +60,6 @@ pub enum MemberChange {
 }
 
 /// The node and, through it, the cluster.
-#[async_trait]
 pub trait Operators: Send + Sync + 'static {
     /// The cluster as this node knows it.
     fn overview(&self) -> Overview;
@@ -72,13 +71,13 @@ pub trait Operators: Send + Sync + 'static {
     ///
     /// # Errors
     /// Why there is no answer.
-    async fn ask(&self, node_id: u64, question: question::Question) -> Result<Answer, String>;
+    fn ask(&self, node_id: u64, question: question::Question) -> BoxFuture<'_, Result<Answer, String>>;
 
     /// Changes the membership, or what holds for all members.
     ///
     /// # Errors
     /// The rule that forbids it, or why it could not be done.
-    async fn change(&self, change: MemberChange) -> Result<(), String>;
+    fn change(&self, change: MemberChange) -> BoxFuture<'_, Result<(), String>>;
 
     /// The subscriptions that a message to `topic` would reach, on all nodes; one entry for each delivered copy.
     fn matches(&self, space: &SpaceId, topic: &CanonicalTopic, catalog: &Catalog) -> Vec<Match>;
@@ -96,7 +95,7 @@ pub trait Operators: Send + Sync + 'static {
     ///
     /// # Errors
     /// Why there is none.
-    async fn backup(&self) -> Result<(u64, std::fs::File), String>;
+    fn backup(&self) -> BoxFuture<'_, Result<(u64, std::fs::File), String>>;
 
     /// The last events, and those to come. Who reads too slowly misses some.
     fn events(&self) -> (Vec<ClusterEvent>, broadcast::Receiver<ClusterEvent>);

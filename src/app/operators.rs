@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use prost::Message as _;
 use rookery_engine::actors::spaces::Spaces;
 use rookery_engine::clock;
@@ -17,7 +18,6 @@ use rookery_engine::store::{self, ClusterMember, Store};
 use rookery_proto::rookery::admin::v1::ClusterEvent;
 use rookery_proto::rookery::node::v1::{Answer, Question, question};
 use tokio::sync::broadcast;
-use tonic::async_trait;
 use zeroize::Zeroizing;
 
 use super::topic_options;
@@ -101,7 +101,6 @@ fn milliseconds(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
 
-#[async_trait]
 impl Operators for ClusterOperators {
     fn overview(&self) -> Overview {
         let status = self.store.status();
@@ -122,10 +121,12 @@ impl Operators for ClusterOperators {
         self.store.derived_key("tokens of service accounts").unwrap_or_else(|| self.own_token_key.clone())
     }
 
-    async fn ask(&self, node_id: u64, question: question::Question) -> Result<Answer, String> {
-        let question = Question { question: Some(question) }.encode_to_vec();
-        let answer = self.store.ask(node_id, question.into()).await.map_err(|error| error.to_string())?;
-        Answer::decode(answer).map_err(|error| format!("the answer cannot be read: {error}"))
+    fn ask(&self, node_id: u64, question: question::Question) -> BoxFuture<'_, Result<Answer, String>> {
+        Box::pin(async move {
+            let question = Question { question: Some(question) }.encode_to_vec();
+            let answer = self.store.ask(node_id, question.into()).await.map_err(|error| error.to_string())?;
+            Answer::decode(answer).map_err(|error| format!("the answer cannot be read: {error}"))
+        })
     }
 
     fn topic_options(&self) -> TopicOptions {
@@ -136,18 +137,20 @@ impl Operators for ClusterOperators {
         self.mqtts_port.get().copied()
     }
 
-    async fn backup(&self) -> Result<(u64, std::fs::File), String> {
-        self.store.backup().await.map_err(|error| error.to_string())
+    fn backup(&self) -> BoxFuture<'_, Result<(u64, std::fs::File), String>> {
+        Box::pin(async move { self.store.backup().await.map_err(|error| error.to_string()) })
     }
 
-    async fn change(&self, change: MemberChange) -> Result<(), String> {
-        let changed = match change {
-            MemberChange::Remove(node_id) => self.store.remove_node(node_id).await,
-            MemberChange::Promote(node_id) => self.store.promote_node(node_id).await,
-            MemberChange::TransferLeadership(node_id) => self.store.transfer_leader(node_id).await,
-            MemberChange::SetLease(lease_ms) => self.store.set_lease(lease_ms).await,
-        };
-        changed.map(|_| ()).map_err(|error| error.to_string())
+    fn change(&self, change: MemberChange) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let changed = match change {
+                MemberChange::Remove(node_id) => self.store.remove_node(node_id).await,
+                MemberChange::Promote(node_id) => self.store.promote_node(node_id).await,
+                MemberChange::TransferLeadership(node_id) => self.store.transfer_leader(node_id).await,
+                MemberChange::SetLease(lease_ms) => self.store.set_lease(lease_ms).await,
+            };
+            changed.map(|_| ()).map_err(|error| error.to_string())
+        })
     }
 
     fn matches(&self, space: &SpaceId, topic: &CanonicalTopic, catalog: &Catalog) -> Vec<Match> {

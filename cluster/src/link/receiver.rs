@@ -45,7 +45,6 @@ impl LinkService {
     }
 }
 
-#[tonic::async_trait]
 impl Link for LinkService {
     type DeliverStream = BoxStream<'static, Result<DeliverResponse, Status>>;
 

@@ -176,7 +176,6 @@ impl Introducer {
     }
 }
 
-#[tonic::async_trait]
 impl Introduction for Introducer {
     async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloResponse>, Status> {
         let (binding, remote) = connection(&request)?;

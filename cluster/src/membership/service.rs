@@ -125,7 +125,6 @@ impl Router {
     }
 }
 
-#[tonic::async_trait]
 impl Membership for Router {
     async fn change(&self, request: Request<ChangeRequest>) -> Result<Response<ChangeResponse>, Status> {
         let from = authenticated(&request)?;

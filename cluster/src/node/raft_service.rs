@@ -98,7 +98,6 @@ fn stopped(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }
 
-#[tonic::async_trait]
 impl raft_server::Raft for RaftService {
     async fn append_entries(
         &self,

@@ -3,6 +3,8 @@
 //! The code lies in the repository, so that who builds the product builds no compiler for `.proto` files first. A test
 //! compares it with the files.
 
+mod servers;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,6 +30,17 @@ const MESSAGES_WITH_SECRETS: [&str; 15] = [
     ".rookery.storage.v1.ApiToken",
     ".rookery.storage.v1.NewPassword",
     ".rookery.storage.v1.Password",
+];
+
+/// The product uses no typed client of these packages.
+const CLIENTS_OF_TESTS: [&str; 7] = [
+    "rookery.admin.v1",
+    "rookery.messages.v1",
+    "yandex.cloud.endpoint",
+    "yandex.cloud.iam.v1",
+    "yandex.cloud.iot.broker.v1",
+    "yandex.cloud.iot.devices.v1",
+    "yandex.cloud.operation",
 ];
 
 fn main() -> anyhow::Result<()> {
@@ -60,36 +73,20 @@ fn generate() -> anyhow::Result<BTreeMap<String, Vec<u8>>> {
     documented.include_imports(true).include_source_info(true).open_files(&protos)?;
     fs::write(directory.path().join("descriptors.bin"), descriptors(&documented)?)?;
 
-    let mut config = tonic_prost_build::Config::new();
-    config.enable_type_names().type_name_domain(["."], "type.googleapis.com");
-    tonic_prost_build::configure()
-        .build_client(true)
-        .build_server(true)
-        .bytes(".")
+    let mut clients = tonic_prost_build::configure().build_server(false);
+    for package in CLIENTS_OF_TESTS {
+        clients = clients.client_mod_attribute(package, "#[cfg(feature = \"clients\")]");
+    }
+    prost_build::Config::new()
+        .enable_type_names()
+        .type_name_domain(["."], "type.googleapis.com")
+        .bytes(["."])
         .skip_debug(MESSAGES_WITH_SECRETS)
+        .service_generator(Box::new(servers::ClientsAndServers { clients: clients.service_generator() }))
         .include_file("packages.rs")
         .out_dir(directory.path())
-        .emit_rerun_if_changed(false)
-        .compile_fds_with_config(documented.file_descriptor_set(), config)?;
-    let mut files = read(directory.path())?;
-    for (_, code) in files.iter_mut().filter(|(name, _)| name.ends_with(".rs")) {
-        *code = share_unary_code(str::from_utf8(code)?)?.into_bytes();
-    }
-    Ok(files)
-}
-
-/// Has the servers use `proto/src/unary.rs`. tonic has no option for that.
-fn share_unary_code(mut code: &str) -> anyhow::Result<String> {
-    let mut changed = String::new();
-    while let Some((method, rest)) = code.split_once("grpc.unary(method, req)") {
-        let (before, between) = method
-            .rsplit_once("tonic_prost::ProstCodec::default()")
-            .context("tonic writes servers in a new way")?;
-        let call = "grpc.unary(crate::unary::EncodedMethod::new(method), req)";
-        changed.extend([before, "crate::unary::BytesCodec", between, call]);
-        code = rest;
-    }
-    Ok(changed + code)
+        .compile_fds(documented.file_descriptor_set())?;
+    read(directory.path())
 }
 
 /// The descriptors with their comments, for those who ask the server what it offers. The places of all other parts of a

@@ -324,284 +324,92 @@ pub mod rule_service_client {
         }
     }
 }
-/// Generated server implementations.
 pub mod rule_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with RuleServiceServer.
-    #[async_trait]
-    pub trait RuleService: std::marker::Send + std::marker::Sync + 'static {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    /// The rules of registries, and what they mean for a device. Reading needs the role VIEWER, changing EDITOR.
+    pub trait RuleService: Send + Sync + 'static {
         /// All rules of a registry.
-        async fn get_rules(
+        fn get_rules(
             &self,
-            request: tonic::Request<super::GetRulesRequest>,
-        ) -> std::result::Result<tonic::Response<super::Rules>, tonic::Status>;
+            request: Request<super::GetRulesRequest>,
+        ) -> impl Future<Output = Result<Response<super::Rules>, Status>> + Send;
         /// Replaces all rules of a registry. ABORTED if they have changed since `revision`. Connected clients keep their
         /// sessions and are held to the new rules at once.
-        async fn set_rules(
+        fn set_rules(
             &self,
-            request: tonic::Request<super::Rules>,
-        ) -> std::result::Result<tonic::Response<super::Rules>, tonic::Status>;
+            request: Request<super::Rules>,
+        ) -> impl Future<Output = Result<Response<super::Rules>, Status>> + Send;
         /// What the rules give a device, or whether it may use one topic.
-        async fn get_rights(
+        fn get_rights(
             &self,
-            request: tonic::Request<super::GetRightsRequest>,
-        ) -> std::result::Result<tonic::Response<super::Rights>, tonic::Status>;
+            request: Request<super::GetRightsRequest>,
+        ) -> impl Future<Output = Result<Response<super::Rights>, Status>> + Send;
     }
-    /// The rules of registries, and what they mean for a device. Reading needs the role VIEWER, changing EDITOR.
-    #[derive(Debug)]
     pub struct RuleServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
+        service: Arc<T>,
+        limits: MessageLimits,
     }
     impl<T> RuleServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
+        pub fn new(service: T) -> Self {
             Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
             self
         }
-        /// Compress responses with the given encoding, if the client supports it.
         #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
             self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for RuleServiceServer<T>
-    where
-        T: RuleService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/rookery.fleet.v1.RuleService/GetRules" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetRulesSvc<T: RuleService>(pub Arc<T>);
-                    impl<
-                        T: RuleService,
-                    > tonic::server::UnaryService<super::GetRulesRequest>
-                    for GetRulesSvc<T> {
-                        type Response = super::Rules;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetRulesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RuleService>::get_rules(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetRulesSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/rookery.fleet.v1.RuleService/SetRules" => {
-                    #[allow(non_camel_case_types)]
-                    struct SetRulesSvc<T: RuleService>(pub Arc<T>);
-                    impl<T: RuleService> tonic::server::UnaryService<super::Rules>
-                    for SetRulesSvc<T> {
-                        type Response = super::Rules;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::Rules>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RuleService>::set_rules(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SetRulesSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/rookery.fleet.v1.RuleService/GetRights" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetRightsSvc<T: RuleService>(pub Arc<T>);
-                    impl<
-                        T: RuleService,
-                    > tonic::server::UnaryService<super::GetRightsRequest>
-                    for GetRightsSvc<T> {
-                        type Response = super::Rights;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetRightsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RuleService>::get_rights(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetRightsSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
         }
     }
     impl<T> Clone for RuleServiceServer<T> {
         fn clone(&self) -> Self {
-            let inner = self.inner.clone();
             Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
+                service: Arc::clone(&self.service),
+                limits: self.limits,
             }
         }
     }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "rookery.fleet.v1.RuleService";
     impl<T> tonic::server::NamedService for RuleServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
+        const NAME: &str = "rookery.fleet.v1.RuleService";
+    }
+    impl<T: RuleService> Service<http::Request<Body>> for RuleServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/rookery.fleet.v1.RuleService/GetRules" => {
+                    call.unary(|it, request| async move { it.get_rules(request).await })
+                }
+                "/rookery.fleet.v1.RuleService/SetRules" => {
+                    call.unary(|it, request| async move { it.set_rules(request).await })
+                }
+                "/rookery.fleet.v1.RuleService/GetRights" => {
+                    call.unary(|it, request| async move { it.get_rights(request).await })
+                }
+                _ => unknown_method(),
+            }
+        }
     }
 }
 /// The options come first, then one object each.
@@ -1161,254 +969,98 @@ pub mod fleet_service_client {
         }
     }
 }
-/// Generated server implementations.
 pub mod fleet_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with FleetServiceServer.
-    #[async_trait]
-    pub trait FleetService: std::marker::Send + std::marker::Sync + 'static {
-        /// Server streaming response type for the Apply method.
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    /// Makes registries, devices and brokers what a fleet file says, and says what they are. Needs the role editor: hashes
+    /// of passwords are in it.
+    pub trait FleetService: Send + Sync + 'static {
         type ApplyStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ApplyResponse, tonic::Status>,
+                Item = Result<super::ApplyResponse, Status>,
             >
-            + std::marker::Send
+            + Send
             + 'static;
         /// Makes each object so, with one entry of the log for each that differs. A device follows its registry. Answers may
         /// come in another order than the objects; up to 256 are under way.
-        async fn apply(
+        fn apply(
             &self,
-            request: tonic::Request<tonic::Streaming<super::ApplyRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::ApplyStream>, tonic::Status>;
-        /// Server streaming response type for the Export method.
+            request: Request<tonic::Streaming<super::ApplyRequest>>,
+        ) -> impl Future<Output = Result<Response<Self::ApplyStream>, Status>> + Send;
         type ExportStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::FleetObject, tonic::Status>,
+                Item = Result<super::FleetObject, Status>,
             >
-            + std::marker::Send
+            + Send
             + 'static;
         /// Every object: each registry, followed by its devices, then the brokers. Applied to an empty server they make the
         /// same fleet.
-        async fn export(
+        fn export(
             &self,
-            request: tonic::Request<super::ExportRequest>,
-        ) -> std::result::Result<tonic::Response<Self::ExportStream>, tonic::Status>;
+            request: Request<super::ExportRequest>,
+        ) -> impl Future<Output = Result<Response<Self::ExportStream>, Status>> + Send;
     }
-    /// Makes registries, devices and brokers what a fleet file says, and says what they are. Needs the role editor: hashes
-    /// of passwords are in it.
-    #[derive(Debug)]
     pub struct FleetServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
+        service: Arc<T>,
+        limits: MessageLimits,
     }
     impl<T> FleetServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
+        pub fn new(service: T) -> Self {
             Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
             self
         }
-        /// Compress responses with the given encoding, if the client supports it.
         #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
             self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for FleetServiceServer<T>
-    where
-        T: FleetService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/rookery.fleet.v1.FleetService/Apply" => {
-                    #[allow(non_camel_case_types)]
-                    struct ApplySvc<T: FleetService>(pub Arc<T>);
-                    impl<
-                        T: FleetService,
-                    > tonic::server::StreamingService<super::ApplyRequest>
-                    for ApplySvc<T> {
-                        type Response = super::ApplyResponse;
-                        type ResponseStream = T::ApplyStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::ApplyRequest>,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as FleetService>::apply(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ApplySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/rookery.fleet.v1.FleetService/Export" => {
-                    #[allow(non_camel_case_types)]
-                    struct ExportSvc<T: FleetService>(pub Arc<T>);
-                    impl<
-                        T: FleetService,
-                    > tonic::server::ServerStreamingService<super::ExportRequest>
-                    for ExportSvc<T> {
-                        type Response = super::FleetObject;
-                        type ResponseStream = T::ExportStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ExportRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as FleetService>::export(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ExportSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
         }
     }
     impl<T> Clone for FleetServiceServer<T> {
         fn clone(&self) -> Self {
-            let inner = self.inner.clone();
             Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
+                service: Arc::clone(&self.service),
+                limits: self.limits,
             }
         }
     }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "rookery.fleet.v1.FleetService";
     impl<T> tonic::server::NamedService for FleetServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
+        const NAME: &str = "rookery.fleet.v1.FleetService";
+    }
+    impl<T: FleetService> Service<http::Request<Body>> for FleetServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/rookery.fleet.v1.FleetService/Apply" => {
+                    call.streaming(|it, request| async move { it.apply(request).await })
+                }
+                "/rookery.fleet.v1.FleetService/Export" => {
+                    call.server_streaming(|it, request| async move {
+                        it.export(request).await
+                    })
+                }
+                _ => unknown_method(),
+            }
+        }
     }
 }
 /// Names the broker.
@@ -1588,233 +1240,87 @@ pub mod retained_service_client {
         }
     }
 }
-/// Generated server implementations.
 pub mod retained_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with RetainedServiceServer.
-    #[async_trait]
-    pub trait RetainedService: std::marker::Send + std::marker::Sync + 'static {
-        /// Whether a broker does.
-        async fn get_retained(
-            &self,
-            request: tonic::Request<super::GetRetainedRequest>,
-        ) -> std::result::Result<tonic::Response<super::Retained>, tonic::Status>;
-        /// Switches it on or off. Off also removes what the broker has kept.
-        async fn set_retained(
-            &self,
-            request: tonic::Request<super::Retained>,
-        ) -> std::result::Result<tonic::Response<super::Retained>, tonic::Status>;
-    }
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
     /// Whether brokers keep retained messages. Reading needs the role VIEWER, changing EDITOR.
-    #[derive(Debug)]
+    pub trait RetainedService: Send + Sync + 'static {
+        /// Whether a broker does.
+        fn get_retained(
+            &self,
+            request: Request<super::GetRetainedRequest>,
+        ) -> impl Future<Output = Result<Response<super::Retained>, Status>> + Send;
+        /// Switches it on or off. Off also removes what the broker has kept.
+        fn set_retained(
+            &self,
+            request: Request<super::Retained>,
+        ) -> impl Future<Output = Result<Response<super::Retained>, Status>> + Send;
+    }
     pub struct RetainedServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
+        service: Arc<T>,
+        limits: MessageLimits,
     }
     impl<T> RetainedServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
+        pub fn new(service: T) -> Self {
             Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
             self
         }
-        /// Compress responses with the given encoding, if the client supports it.
         #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
             self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for RetainedServiceServer<T>
-    where
-        T: RetainedService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/rookery.fleet.v1.RetainedService/GetRetained" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetRetainedSvc<T: RetainedService>(pub Arc<T>);
-                    impl<
-                        T: RetainedService,
-                    > tonic::server::UnaryService<super::GetRetainedRequest>
-                    for GetRetainedSvc<T> {
-                        type Response = super::Retained;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetRetainedRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RetainedService>::get_retained(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetRetainedSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/rookery.fleet.v1.RetainedService/SetRetained" => {
-                    #[allow(non_camel_case_types)]
-                    struct SetRetainedSvc<T: RetainedService>(pub Arc<T>);
-                    impl<T: RetainedService> tonic::server::UnaryService<super::Retained>
-                    for SetRetainedSvc<T> {
-                        type Response = super::Retained;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::Retained>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RetainedService>::set_retained(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SetRetainedSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
         }
     }
     impl<T> Clone for RetainedServiceServer<T> {
         fn clone(&self) -> Self {
-            let inner = self.inner.clone();
             Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
+                service: Arc::clone(&self.service),
+                limits: self.limits,
             }
         }
     }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "rookery.fleet.v1.RetainedService";
     impl<T> tonic::server::NamedService for RetainedServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
+        const NAME: &str = "rookery.fleet.v1.RetainedService";
+    }
+    impl<T: RetainedService> Service<http::Request<Body>> for RetainedServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/rookery.fleet.v1.RetainedService/GetRetained" => {
+                    call.unary(|it, request| async move {
+                        it.get_retained(request).await
+                    })
+                }
+                "/rookery.fleet.v1.RetainedService/SetRetained" => {
+                    call.unary(|it, request| async move {
+                        it.set_retained(request).await
+                    })
+                }
+                _ => unknown_method(),
+            }
+        }
     }
 }
 /// Selects devices and the page. All given conditions must hold.
@@ -2462,346 +1968,113 @@ pub mod status_service_client {
         }
     }
 }
-/// Generated server implementations.
 pub mod status_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with StatusServiceServer.
-    #[async_trait]
-    pub trait StatusService: std::marker::Send + std::marker::Sync + 'static {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    /// For those who look after a fleet. Needs the role VIEWER. Any node answers for all.
+    pub trait StatusService: Send + Sync + 'static {
         /// Devices by name, and whether they are online.
-        async fn list_devices(
+        fn list_devices(
             &self,
-            request: tonic::Request<super::ListDeviceSummariesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListDeviceSummariesResponse>,
-            tonic::Status,
-        >;
+            request: Request<super::ListDeviceSummariesRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListDeviceSummariesResponse>, Status>,
+        > + Send;
         /// Why a device is online or offline, and what shows it.
-        async fn get_device_status(
+        fn get_device_status(
             &self,
-            request: tonic::Request<super::GetDeviceStatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::DeviceStatus>, tonic::Status>;
+            request: Request<super::GetDeviceStatusRequest>,
+        ) -> impl Future<Output = Result<Response<super::DeviceStatus>, Status>> + Send;
         /// Sessions for whose clients most bytes wait, the largest backlog first.
-        async fn list_backlogs(
+        fn list_backlogs(
             &self,
-            request: tonic::Request<super::ListBacklogsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListBacklogsResponse>,
-            tonic::Status,
-        >;
+            request: Request<super::ListBacklogsRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListBacklogsResponse>, Status>,
+        > + Send;
         /// Clients that were refused, the last one first. Each node remembers the last 1000 since it was started; attempts that
         /// differ only in their time are one.
-        async fn list_refused_clients(
+        fn list_refused_clients(
             &self,
-            request: tonic::Request<super::ListRefusedClientsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListRefusedClientsResponse>,
-            tonic::Status,
-        >;
+            request: Request<super::ListRefusedClientsRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListRefusedClientsResponse>, Status>,
+        > + Send;
     }
-    /// For those who look after a fleet. Needs the role VIEWER. Any node answers for all.
-    #[derive(Debug)]
     pub struct StatusServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
+        service: Arc<T>,
+        limits: MessageLimits,
     }
     impl<T> StatusServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
+        pub fn new(service: T) -> Self {
             Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
             self
         }
-        /// Compress responses with the given encoding, if the client supports it.
         #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
             self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for StatusServiceServer<T>
-    where
-        T: StatusService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/rookery.fleet.v1.StatusService/ListDevices" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListDevicesSvc<T: StatusService>(pub Arc<T>);
-                    impl<
-                        T: StatusService,
-                    > tonic::server::UnaryService<super::ListDeviceSummariesRequest>
-                    for ListDevicesSvc<T> {
-                        type Response = super::ListDeviceSummariesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListDeviceSummariesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as StatusService>::list_devices(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListDevicesSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/rookery.fleet.v1.StatusService/GetDeviceStatus" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetDeviceStatusSvc<T: StatusService>(pub Arc<T>);
-                    impl<
-                        T: StatusService,
-                    > tonic::server::UnaryService<super::GetDeviceStatusRequest>
-                    for GetDeviceStatusSvc<T> {
-                        type Response = super::DeviceStatus;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetDeviceStatusRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as StatusService>::get_device_status(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetDeviceStatusSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/rookery.fleet.v1.StatusService/ListBacklogs" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListBacklogsSvc<T: StatusService>(pub Arc<T>);
-                    impl<
-                        T: StatusService,
-                    > tonic::server::UnaryService<super::ListBacklogsRequest>
-                    for ListBacklogsSvc<T> {
-                        type Response = super::ListBacklogsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListBacklogsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as StatusService>::list_backlogs(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListBacklogsSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/rookery.fleet.v1.StatusService/ListRefusedClients" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListRefusedClientsSvc<T: StatusService>(pub Arc<T>);
-                    impl<
-                        T: StatusService,
-                    > tonic::server::UnaryService<super::ListRefusedClientsRequest>
-                    for ListRefusedClientsSvc<T> {
-                        type Response = super::ListRefusedClientsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListRefusedClientsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as StatusService>::list_refused_clients(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListRefusedClientsSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
         }
     }
     impl<T> Clone for StatusServiceServer<T> {
         fn clone(&self) -> Self {
-            let inner = self.inner.clone();
             Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
+                service: Arc::clone(&self.service),
+                limits: self.limits,
             }
         }
     }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "rookery.fleet.v1.StatusService";
     impl<T> tonic::server::NamedService for StatusServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
+        const NAME: &str = "rookery.fleet.v1.StatusService";
+    }
+    impl<T: StatusService> Service<http::Request<Body>> for StatusServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/rookery.fleet.v1.StatusService/ListDevices" => {
+                    call.unary(|it, request| async move {
+                        it.list_devices(request).await
+                    })
+                }
+                "/rookery.fleet.v1.StatusService/GetDeviceStatus" => {
+                    call.unary(|it, request| async move {
+                        it.get_device_status(request).await
+                    })
+                }
+                "/rookery.fleet.v1.StatusService/ListBacklogs" => {
+                    call.unary(|it, request| async move {
+                        it.list_backlogs(request).await
+                    })
+                }
+                "/rookery.fleet.v1.StatusService/ListRefusedClients" => {
+                    call.unary(|it, request| async move {
+                        it.list_refused_clients(request).await
+                    })
+                }
+                _ => unknown_method(),
+            }
+        }
     }
 }

@@ -225,6 +225,7 @@ impl ::prost::Name for DeleteStoredResponse {
     }
 }
 /// Generated client implementations.
+#[cfg(feature = "clients")]
 pub mod message_service_client {
     #![allow(
         unused_variables,
@@ -426,349 +427,117 @@ pub mod message_service_client {
         }
     }
 }
-/// Generated server implementations.
 pub mod message_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with MessageServiceServer.
-    #[async_trait]
-    pub trait MessageService: std::marker::Send + std::marker::Sync + 'static {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    /// Messages of registries and brokers. All methods need the role EDITOR: contents are not for viewers.
+    pub trait MessageService: Send + Sync + 'static {
         /// Publishes on behalf of a registry, device or broker, by the rules of an MQTT publish. Answered when the sessions of
         /// all subscribers have the message, and when it is on disk if it is stored.
-        async fn publish(
+        fn publish(
             &self,
-            request: tonic::Request<super::PublishRequest>,
-        ) -> std::result::Result<tonic::Response<super::PublishResponse>, tonic::Status>;
-        /// Server streaming response type for the Follow method.
+            request: Request<super::PublishRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::PublishResponse>, Status>,
+        > + Send;
         type FollowStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::FollowResponse, tonic::Status>,
+                Item = Result<super::FollowResponse, Status>,
             >
-            + std::marker::Send
+            + Send
             + 'static;
         /// Sends what is published from now on, from all nodes, and first what is stored. The view is a session of the
         /// registry or broker, and in the list of sessions. At most 500 messages a second; the others are counted.
-        async fn follow(
+        fn follow(
             &self,
-            request: tonic::Request<super::FollowRequest>,
-        ) -> std::result::Result<tonic::Response<Self::FollowStream>, tonic::Status>;
+            request: Request<super::FollowRequest>,
+        ) -> impl Future<Output = Result<Response<Self::FollowStream>, Status>> + Send;
         /// The stored messages: the last one of each permanent topic, and the retained ones of free topics.
-        async fn read_stored(
+        fn read_stored(
             &self,
-            request: tonic::Request<super::ReadStoredRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ReadStoredResponse>,
-            tonic::Status,
-        >;
+            request: Request<super::ReadStoredRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ReadStoredResponse>, Status>,
+        > + Send;
         /// Deletes stored messages, up to 1000 in one call. Subscribers get an empty message, as when a client deletes one.
-        async fn delete_stored(
+        fn delete_stored(
             &self,
-            request: tonic::Request<super::DeleteStoredRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DeleteStoredResponse>,
-            tonic::Status,
-        >;
+            request: Request<super::DeleteStoredRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::DeleteStoredResponse>, Status>,
+        > + Send;
     }
-    /// Messages of registries and brokers. All methods need the role EDITOR: contents are not for viewers.
-    #[derive(Debug)]
     pub struct MessageServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
+        service: Arc<T>,
+        limits: MessageLimits,
     }
     impl<T> MessageServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
+        pub fn new(service: T) -> Self {
             Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
             self
         }
-        /// Compress responses with the given encoding, if the client supports it.
         #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
             self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for MessageServiceServer<T>
-    where
-        T: MessageService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/rookery.messages.v1.MessageService/Publish" => {
-                    #[allow(non_camel_case_types)]
-                    struct PublishSvc<T: MessageService>(pub Arc<T>);
-                    impl<
-                        T: MessageService,
-                    > tonic::server::UnaryService<super::PublishRequest>
-                    for PublishSvc<T> {
-                        type Response = super::PublishResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PublishRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as MessageService>::publish(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PublishSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/rookery.messages.v1.MessageService/Follow" => {
-                    #[allow(non_camel_case_types)]
-                    struct FollowSvc<T: MessageService>(pub Arc<T>);
-                    impl<
-                        T: MessageService,
-                    > tonic::server::ServerStreamingService<super::FollowRequest>
-                    for FollowSvc<T> {
-                        type Response = super::FollowResponse;
-                        type ResponseStream = T::FollowStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::FollowRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as MessageService>::follow(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = FollowSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/rookery.messages.v1.MessageService/ReadStored" => {
-                    #[allow(non_camel_case_types)]
-                    struct ReadStoredSvc<T: MessageService>(pub Arc<T>);
-                    impl<
-                        T: MessageService,
-                    > tonic::server::UnaryService<super::ReadStoredRequest>
-                    for ReadStoredSvc<T> {
-                        type Response = super::ReadStoredResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ReadStoredRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as MessageService>::read_stored(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ReadStoredSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/rookery.messages.v1.MessageService/DeleteStored" => {
-                    #[allow(non_camel_case_types)]
-                    struct DeleteStoredSvc<T: MessageService>(pub Arc<T>);
-                    impl<
-                        T: MessageService,
-                    > tonic::server::UnaryService<super::DeleteStoredRequest>
-                    for DeleteStoredSvc<T> {
-                        type Response = super::DeleteStoredResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DeleteStoredRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as MessageService>::delete_stored(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DeleteStoredSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
         }
     }
     impl<T> Clone for MessageServiceServer<T> {
         fn clone(&self) -> Self {
-            let inner = self.inner.clone();
             Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
+                service: Arc::clone(&self.service),
+                limits: self.limits,
             }
         }
     }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "rookery.messages.v1.MessageService";
     impl<T> tonic::server::NamedService for MessageServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
+        const NAME: &str = "rookery.messages.v1.MessageService";
+    }
+    impl<T: MessageService> Service<http::Request<Body>> for MessageServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/rookery.messages.v1.MessageService/Publish" => {
+                    call.unary(|it, request| async move { it.publish(request).await })
+                }
+                "/rookery.messages.v1.MessageService/Follow" => {
+                    call.server_streaming(|it, request| async move {
+                        it.follow(request).await
+                    })
+                }
+                "/rookery.messages.v1.MessageService/ReadStored" => {
+                    call.unary(|it, request| async move {
+                        it.read_stored(request).await
+                    })
+                }
+                "/rookery.messages.v1.MessageService/DeleteStored" => {
+                    call.unary(|it, request| async move {
+                        it.delete_stored(request).await
+                    })
+                }
+                _ => unknown_method(),
+            }
+        }
     }
 }

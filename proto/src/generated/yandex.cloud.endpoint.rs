@@ -75,6 +75,7 @@ impl ::prost::Name for ListApiEndpointsResponse {
     }
 }
 /// Generated client implementations.
+#[cfg(feature = "clients")]
 pub mod api_endpoint_service_client {
     #![allow(
         unused_variables,
@@ -219,237 +220,85 @@ pub mod api_endpoint_service_client {
         }
     }
 }
-/// Generated server implementations.
 pub mod api_endpoint_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with ApiEndpointServiceServer.
-    #[async_trait]
-    pub trait ApiEndpointService: std::marker::Send + std::marker::Sync + 'static {
-        /// Returns the address of one service.
-        async fn get(
-            &self,
-            request: tonic::Request<super::GetApiEndpointRequest>,
-        ) -> std::result::Result<tonic::Response<super::ApiEndpoint>, tonic::Status>;
-        /// Returns the addresses of all services, on one page.
-        async fn list(
-            &self,
-            request: tonic::Request<super::ListApiEndpointsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListApiEndpointsResponse>,
-            tonic::Status,
-        >;
-    }
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
     /// Says where the services are. Needs no token.
-    #[derive(Debug)]
+    pub trait ApiEndpointService: Send + Sync + 'static {
+        /// Returns the address of one service.
+        fn get(
+            &self,
+            request: Request<super::GetApiEndpointRequest>,
+        ) -> impl Future<Output = Result<Response<super::ApiEndpoint>, Status>> + Send;
+        /// Returns the addresses of all services, on one page.
+        fn list(
+            &self,
+            request: Request<super::ListApiEndpointsRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListApiEndpointsResponse>, Status>,
+        > + Send;
+    }
     pub struct ApiEndpointServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
+        service: Arc<T>,
+        limits: MessageLimits,
     }
     impl<T> ApiEndpointServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
+        pub fn new(service: T) -> Self {
             Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
             self
         }
-        /// Compress responses with the given encoding, if the client supports it.
         #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
             self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for ApiEndpointServiceServer<T>
-    where
-        T: ApiEndpointService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/yandex.cloud.endpoint.ApiEndpointService/Get" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetSvc<T: ApiEndpointService>(pub Arc<T>);
-                    impl<
-                        T: ApiEndpointService,
-                    > tonic::server::UnaryService<super::GetApiEndpointRequest>
-                    for GetSvc<T> {
-                        type Response = super::ApiEndpoint;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetApiEndpointRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as ApiEndpointService>::get(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.endpoint.ApiEndpointService/List" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListSvc<T: ApiEndpointService>(pub Arc<T>);
-                    impl<
-                        T: ApiEndpointService,
-                    > tonic::server::UnaryService<super::ListApiEndpointsRequest>
-                    for ListSvc<T> {
-                        type Response = super::ListApiEndpointsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListApiEndpointsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as ApiEndpointService>::list(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
         }
     }
     impl<T> Clone for ApiEndpointServiceServer<T> {
         fn clone(&self) -> Self {
-            let inner = self.inner.clone();
             Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
+                service: Arc::clone(&self.service),
+                limits: self.limits,
             }
         }
     }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "yandex.cloud.endpoint.ApiEndpointService";
     impl<T> tonic::server::NamedService for ApiEndpointServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
+        const NAME: &str = "yandex.cloud.endpoint.ApiEndpointService";
+    }
+    impl<T: ApiEndpointService> Service<http::Request<Body>>
+    for ApiEndpointServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/yandex.cloud.endpoint.ApiEndpointService/Get" => {
+                    call.unary(|it, request| async move { it.get(request).await })
+                }
+                "/yandex.cloud.endpoint.ApiEndpointService/List" => {
+                    call.unary(|it, request| async move { it.list(request).await })
+                }
+                _ => unknown_method(),
+            }
+        }
     }
 }

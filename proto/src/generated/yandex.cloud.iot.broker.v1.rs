@@ -196,6 +196,7 @@ impl ::prost::Name for PublishBrokerDataResponse {
     }
 }
 /// Generated client implementations.
+#[cfg(feature = "clients")]
 pub mod broker_data_service_client {
     #![allow(
         unused_variables,
@@ -319,188 +320,78 @@ pub mod broker_data_service_client {
         }
     }
 }
-/// Generated server implementations.
 pub mod broker_data_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with BrokerDataServiceServer.
-    #[async_trait]
-    pub trait BrokerDataService: std::marker::Send + std::marker::Sync + 'static {
-        /// Publishes with QoS 1 semantics: answered once the message is accepted.
-        async fn publish(
-            &self,
-            request: tonic::Request<super::PublishBrokerDataRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PublishBrokerDataResponse>,
-            tonic::Status,
-        >;
-    }
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
     /// Messages to the clients of brokers.
-    #[derive(Debug)]
+    pub trait BrokerDataService: Send + Sync + 'static {
+        /// Publishes with QoS 1 semantics: answered once the message is accepted.
+        fn publish(
+            &self,
+            request: Request<super::PublishBrokerDataRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::PublishBrokerDataResponse>, Status>,
+        > + Send;
+    }
     pub struct BrokerDataServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
+        service: Arc<T>,
+        limits: MessageLimits,
     }
     impl<T> BrokerDataServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
+        pub fn new(service: T) -> Self {
             Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
             self
         }
-        /// Compress responses with the given encoding, if the client supports it.
         #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
             self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for BrokerDataServiceServer<T>
-    where
-        T: BrokerDataService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/yandex.cloud.iot.broker.v1.BrokerDataService/Publish" => {
-                    #[allow(non_camel_case_types)]
-                    struct PublishSvc<T: BrokerDataService>(pub Arc<T>);
-                    impl<
-                        T: BrokerDataService,
-                    > tonic::server::UnaryService<super::PublishBrokerDataRequest>
-                    for PublishSvc<T> {
-                        type Response = super::PublishBrokerDataResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PublishBrokerDataRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BrokerDataService>::publish(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PublishSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
         }
     }
     impl<T> Clone for BrokerDataServiceServer<T> {
         fn clone(&self) -> Self {
-            let inner = self.inner.clone();
             Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
+                service: Arc::clone(&self.service),
+                limits: self.limits,
             }
         }
     }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "yandex.cloud.iot.broker.v1.BrokerDataService";
     impl<T> tonic::server::NamedService for BrokerDataServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
+        const NAME: &str = "yandex.cloud.iot.broker.v1.BrokerDataService";
+    }
+    impl<T: BrokerDataService> Service<http::Request<Body>>
+    for BrokerDataServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/yandex.cloud.iot.broker.v1.BrokerDataService/Publish" => {
+                    call.unary(|it, request| async move { it.publish(request).await })
+                }
+                _ => unknown_method(),
+            }
+        }
     }
 }
 /// Names the broker to read.
@@ -984,6 +875,7 @@ impl ::prost::Name for ListBrokerOperationsResponse {
     }
 }
 /// Generated client implementations.
+#[cfg(feature = "clients")]
 pub mod broker_service_client {
     #![allow(
         unused_variables,
@@ -1419,771 +1311,219 @@ pub mod broker_service_client {
         }
     }
 }
-/// Generated server implementations.
 pub mod broker_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with BrokerServiceServer.
-    #[async_trait]
-    pub trait BrokerService: std::marker::Send + std::marker::Sync + 'static {
-        /// Returns one broker.
-        async fn get(
-            &self,
-            request: tonic::Request<super::GetBrokerRequest>,
-        ) -> std::result::Result<tonic::Response<super::Broker>, tonic::Status>;
-        /// Lists by creation time, then id.
-        async fn list(
-            &self,
-            request: tonic::Request<super::ListBrokersRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListBrokersResponse>,
-            tonic::Status,
-        >;
-        /// Creates a broker.
-        async fn create(
-            &self,
-            request: tonic::Request<super::CreateBrokerRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Changes the fields named by the mask.
-        async fn update(
-            &self,
-            request: tonic::Request<super::UpdateBrokerRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Deletes a broker.
-        async fn delete(
-            &self,
-            request: tonic::Request<super::DeleteBrokerRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Lists certificates.
-        async fn list_certificates(
-            &self,
-            request: tonic::Request<super::ListBrokerCertificatesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListBrokerCertificatesResponse>,
-            tonic::Status,
-        >;
-        /// Registers a certificate; it must be new to the whole server.
-        async fn add_certificate(
-            &self,
-            request: tonic::Request<super::AddBrokerCertificateRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Removes a certificate and ends the sessions it opened.
-        async fn delete_certificate(
-            &self,
-            request: tonic::Request<super::DeleteBrokerCertificateRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Lists passwords, without the secrets.
-        async fn list_passwords(
-            &self,
-            request: tonic::Request<super::ListBrokerPasswordsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListBrokerPasswordsResponse>,
-            tonic::Status,
-        >;
-        /// Adds a password.
-        async fn add_password(
-            &self,
-            request: tonic::Request<super::AddBrokerPasswordRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Removes a password and ends the sessions it opened.
-        async fn delete_password(
-            &self,
-            request: tonic::Request<super::DeleteBrokerPasswordRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Lists the operations of one broker; they are kept for at least 30 days.
-        async fn list_operations(
-            &self,
-            request: tonic::Request<super::ListBrokerOperationsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListBrokerOperationsResponse>,
-            tonic::Status,
-        >;
-    }
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
     /// Brokers and their credentials.
-    #[derive(Debug)]
+    pub trait BrokerService: Send + Sync + 'static {
+        /// Returns one broker.
+        fn get(
+            &self,
+            request: Request<super::GetBrokerRequest>,
+        ) -> impl Future<Output = Result<Response<super::Broker>, Status>> + Send;
+        /// Lists by creation time, then id.
+        fn list(
+            &self,
+            request: Request<super::ListBrokersRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListBrokersResponse>, Status>,
+        > + Send;
+        /// Creates a broker.
+        fn create(
+            &self,
+            request: Request<super::CreateBrokerRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Changes the fields named by the mask.
+        fn update(
+            &self,
+            request: Request<super::UpdateBrokerRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Deletes a broker.
+        fn delete(
+            &self,
+            request: Request<super::DeleteBrokerRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Lists certificates.
+        fn list_certificates(
+            &self,
+            request: Request<super::ListBrokerCertificatesRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListBrokerCertificatesResponse>, Status>,
+        > + Send;
+        /// Registers a certificate; it must be new to the whole server.
+        fn add_certificate(
+            &self,
+            request: Request<super::AddBrokerCertificateRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Removes a certificate and ends the sessions it opened.
+        fn delete_certificate(
+            &self,
+            request: Request<super::DeleteBrokerCertificateRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Lists passwords, without the secrets.
+        fn list_passwords(
+            &self,
+            request: Request<super::ListBrokerPasswordsRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListBrokerPasswordsResponse>, Status>,
+        > + Send;
+        /// Adds a password.
+        fn add_password(
+            &self,
+            request: Request<super::AddBrokerPasswordRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Removes a password and ends the sessions it opened.
+        fn delete_password(
+            &self,
+            request: Request<super::DeleteBrokerPasswordRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Lists the operations of one broker; they are kept for at least 30 days.
+        fn list_operations(
+            &self,
+            request: Request<super::ListBrokerOperationsRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListBrokerOperationsResponse>, Status>,
+        > + Send;
+    }
     pub struct BrokerServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
+        service: Arc<T>,
+        limits: MessageLimits,
     }
     impl<T> BrokerServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
+        pub fn new(service: T) -> Self {
             Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
             self
         }
-        /// Compress responses with the given encoding, if the client supports it.
         #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
             self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for BrokerServiceServer<T>
-    where
-        T: BrokerService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/yandex.cloud.iot.broker.v1.BrokerService/Get" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetSvc<T: BrokerService>(pub Arc<T>);
-                    impl<
-                        T: BrokerService,
-                    > tonic::server::UnaryService<super::GetBrokerRequest>
-                    for GetSvc<T> {
-                        type Response = super::Broker;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetBrokerRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BrokerService>::get(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.broker.v1.BrokerService/List" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListSvc<T: BrokerService>(pub Arc<T>);
-                    impl<
-                        T: BrokerService,
-                    > tonic::server::UnaryService<super::ListBrokersRequest>
-                    for ListSvc<T> {
-                        type Response = super::ListBrokersResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListBrokersRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BrokerService>::list(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.broker.v1.BrokerService/Create" => {
-                    #[allow(non_camel_case_types)]
-                    struct CreateSvc<T: BrokerService>(pub Arc<T>);
-                    impl<
-                        T: BrokerService,
-                    > tonic::server::UnaryService<super::CreateBrokerRequest>
-                    for CreateSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CreateBrokerRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BrokerService>::create(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CreateSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.broker.v1.BrokerService/Update" => {
-                    #[allow(non_camel_case_types)]
-                    struct UpdateSvc<T: BrokerService>(pub Arc<T>);
-                    impl<
-                        T: BrokerService,
-                    > tonic::server::UnaryService<super::UpdateBrokerRequest>
-                    for UpdateSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::UpdateBrokerRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BrokerService>::update(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = UpdateSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.broker.v1.BrokerService/Delete" => {
-                    #[allow(non_camel_case_types)]
-                    struct DeleteSvc<T: BrokerService>(pub Arc<T>);
-                    impl<
-                        T: BrokerService,
-                    > tonic::server::UnaryService<super::DeleteBrokerRequest>
-                    for DeleteSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DeleteBrokerRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BrokerService>::delete(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DeleteSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.broker.v1.BrokerService/ListCertificates" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListCertificatesSvc<T: BrokerService>(pub Arc<T>);
-                    impl<
-                        T: BrokerService,
-                    > tonic::server::UnaryService<super::ListBrokerCertificatesRequest>
-                    for ListCertificatesSvc<T> {
-                        type Response = super::ListBrokerCertificatesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListBrokerCertificatesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BrokerService>::list_certificates(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListCertificatesSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.broker.v1.BrokerService/AddCertificate" => {
-                    #[allow(non_camel_case_types)]
-                    struct AddCertificateSvc<T: BrokerService>(pub Arc<T>);
-                    impl<
-                        T: BrokerService,
-                    > tonic::server::UnaryService<super::AddBrokerCertificateRequest>
-                    for AddCertificateSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AddBrokerCertificateRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BrokerService>::add_certificate(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AddCertificateSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.broker.v1.BrokerService/DeleteCertificate" => {
-                    #[allow(non_camel_case_types)]
-                    struct DeleteCertificateSvc<T: BrokerService>(pub Arc<T>);
-                    impl<
-                        T: BrokerService,
-                    > tonic::server::UnaryService<super::DeleteBrokerCertificateRequest>
-                    for DeleteCertificateSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                super::DeleteBrokerCertificateRequest,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BrokerService>::delete_certificate(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DeleteCertificateSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.broker.v1.BrokerService/ListPasswords" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListPasswordsSvc<T: BrokerService>(pub Arc<T>);
-                    impl<
-                        T: BrokerService,
-                    > tonic::server::UnaryService<super::ListBrokerPasswordsRequest>
-                    for ListPasswordsSvc<T> {
-                        type Response = super::ListBrokerPasswordsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListBrokerPasswordsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BrokerService>::list_passwords(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListPasswordsSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.broker.v1.BrokerService/AddPassword" => {
-                    #[allow(non_camel_case_types)]
-                    struct AddPasswordSvc<T: BrokerService>(pub Arc<T>);
-                    impl<
-                        T: BrokerService,
-                    > tonic::server::UnaryService<super::AddBrokerPasswordRequest>
-                    for AddPasswordSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AddBrokerPasswordRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BrokerService>::add_password(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AddPasswordSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.broker.v1.BrokerService/DeletePassword" => {
-                    #[allow(non_camel_case_types)]
-                    struct DeletePasswordSvc<T: BrokerService>(pub Arc<T>);
-                    impl<
-                        T: BrokerService,
-                    > tonic::server::UnaryService<super::DeleteBrokerPasswordRequest>
-                    for DeletePasswordSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DeleteBrokerPasswordRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BrokerService>::delete_password(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DeletePasswordSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.broker.v1.BrokerService/ListOperations" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListOperationsSvc<T: BrokerService>(pub Arc<T>);
-                    impl<
-                        T: BrokerService,
-                    > tonic::server::UnaryService<super::ListBrokerOperationsRequest>
-                    for ListOperationsSvc<T> {
-                        type Response = super::ListBrokerOperationsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListBrokerOperationsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as BrokerService>::list_operations(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListOperationsSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
         }
     }
     impl<T> Clone for BrokerServiceServer<T> {
         fn clone(&self) -> Self {
-            let inner = self.inner.clone();
             Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
+                service: Arc::clone(&self.service),
+                limits: self.limits,
             }
         }
     }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "yandex.cloud.iot.broker.v1.BrokerService";
     impl<T> tonic::server::NamedService for BrokerServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
+        const NAME: &str = "yandex.cloud.iot.broker.v1.BrokerService";
+    }
+    impl<T: BrokerService> Service<http::Request<Body>> for BrokerServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/yandex.cloud.iot.broker.v1.BrokerService/Get" => {
+                    call.unary(|it, request| async move { it.get(request).await })
+                }
+                "/yandex.cloud.iot.broker.v1.BrokerService/List" => {
+                    call.unary(|it, request| async move { it.list(request).await })
+                }
+                "/yandex.cloud.iot.broker.v1.BrokerService/Create" => {
+                    call.unary(|it, request| async move { it.create(request).await })
+                }
+                "/yandex.cloud.iot.broker.v1.BrokerService/Update" => {
+                    call.unary(|it, request| async move { it.update(request).await })
+                }
+                "/yandex.cloud.iot.broker.v1.BrokerService/Delete" => {
+                    call.unary(|it, request| async move { it.delete(request).await })
+                }
+                "/yandex.cloud.iot.broker.v1.BrokerService/ListCertificates" => {
+                    call.unary(|it, request| async move {
+                        it.list_certificates(request).await
+                    })
+                }
+                "/yandex.cloud.iot.broker.v1.BrokerService/AddCertificate" => {
+                    call.unary(|it, request| async move {
+                        it.add_certificate(request).await
+                    })
+                }
+                "/yandex.cloud.iot.broker.v1.BrokerService/DeleteCertificate" => {
+                    call.unary(|it, request| async move {
+                        it.delete_certificate(request).await
+                    })
+                }
+                "/yandex.cloud.iot.broker.v1.BrokerService/ListPasswords" => {
+                    call.unary(|it, request| async move {
+                        it.list_passwords(request).await
+                    })
+                }
+                "/yandex.cloud.iot.broker.v1.BrokerService/AddPassword" => {
+                    call.unary(|it, request| async move {
+                        it.add_password(request).await
+                    })
+                }
+                "/yandex.cloud.iot.broker.v1.BrokerService/DeletePassword" => {
+                    call.unary(|it, request| async move {
+                        it.delete_password(request).await
+                    })
+                }
+                "/yandex.cloud.iot.broker.v1.BrokerService/ListOperations" => {
+                    call.unary(|it, request| async move {
+                        it.list_operations(request).await
+                    })
+                }
+                _ => unknown_method(),
+            }
+        }
     }
 }

@@ -226,6 +226,7 @@ impl ::prost::Name for PublishDeviceDataResponse {
     }
 }
 /// Generated client implementations.
+#[cfg(feature = "clients")]
 pub mod device_data_service_client {
     #![allow(
         unused_variables,
@@ -349,188 +350,78 @@ pub mod device_data_service_client {
         }
     }
 }
-/// Generated server implementations.
 pub mod device_data_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with DeviceDataServiceServer.
-    #[async_trait]
-    pub trait DeviceDataService: std::marker::Send + std::marker::Sync + 'static {
-        /// Publishes with QoS 1 semantics: answered once the message is accepted.
-        async fn publish(
-            &self,
-            request: tonic::Request<super::PublishDeviceDataRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PublishDeviceDataResponse>,
-            tonic::Status,
-        >;
-    }
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
     /// Messages on behalf of devices.
-    #[derive(Debug)]
+    pub trait DeviceDataService: Send + Sync + 'static {
+        /// Publishes with QoS 1 semantics: answered once the message is accepted.
+        fn publish(
+            &self,
+            request: Request<super::PublishDeviceDataRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::PublishDeviceDataResponse>, Status>,
+        > + Send;
+    }
     pub struct DeviceDataServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
+        service: Arc<T>,
+        limits: MessageLimits,
     }
     impl<T> DeviceDataServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
+        pub fn new(service: T) -> Self {
             Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
             self
         }
-        /// Compress responses with the given encoding, if the client supports it.
         #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
             self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for DeviceDataServiceServer<T>
-    where
-        T: DeviceDataService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/yandex.cloud.iot.devices.v1.DeviceDataService/Publish" => {
-                    #[allow(non_camel_case_types)]
-                    struct PublishSvc<T: DeviceDataService>(pub Arc<T>);
-                    impl<
-                        T: DeviceDataService,
-                    > tonic::server::UnaryService<super::PublishDeviceDataRequest>
-                    for PublishSvc<T> {
-                        type Response = super::PublishDeviceDataResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PublishDeviceDataRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as DeviceDataService>::publish(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PublishSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
         }
     }
     impl<T> Clone for DeviceDataServiceServer<T> {
         fn clone(&self) -> Self {
-            let inner = self.inner.clone();
             Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
+                service: Arc::clone(&self.service),
+                limits: self.limits,
             }
         }
     }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "yandex.cloud.iot.devices.v1.DeviceDataService";
     impl<T> tonic::server::NamedService for DeviceDataServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
+        const NAME: &str = "yandex.cloud.iot.devices.v1.DeviceDataService";
+    }
+    impl<T: DeviceDataService> Service<http::Request<Body>>
+    for DeviceDataServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/yandex.cloud.iot.devices.v1.DeviceDataService/Publish" => {
+                    call.unary(|it, request| async move { it.publish(request).await })
+                }
+                _ => unknown_method(),
+            }
+        }
     }
 }
 /// Names the device to read.
@@ -1060,6 +951,7 @@ impl ::prost::Name for ListDeviceOperationsResponse {
     }
 }
 /// Generated client implementations.
+#[cfg(feature = "clients")]
 pub mod device_service_client {
     #![allow(
         unused_variables,
@@ -1531,822 +1423,230 @@ pub mod device_service_client {
         }
     }
 }
-/// Generated server implementations.
 pub mod device_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with DeviceServiceServer.
-    #[async_trait]
-    pub trait DeviceService: std::marker::Send + std::marker::Sync + 'static {
-        /// Returns one device.
-        async fn get(
-            &self,
-            request: tonic::Request<super::GetDeviceRequest>,
-        ) -> std::result::Result<tonic::Response<super::Device>, tonic::Status>;
-        /// Returns the device with exactly this name.
-        async fn get_by_name(
-            &self,
-            request: tonic::Request<super::GetByNameDeviceRequest>,
-        ) -> std::result::Result<tonic::Response<super::Device>, tonic::Status>;
-        /// Lists by creation time, then id.
-        async fn list(
-            &self,
-            request: tonic::Request<super::ListDevicesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListDevicesResponse>,
-            tonic::Status,
-        >;
-        /// Creates a device.
-        async fn create(
-            &self,
-            request: tonic::Request<super::CreateDeviceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Changes the fields named by the mask.
-        async fn update(
-            &self,
-            request: tonic::Request<super::UpdateDeviceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Deletes a device.
-        async fn delete(
-            &self,
-            request: tonic::Request<super::DeleteDeviceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Lists certificates.
-        async fn list_certificates(
-            &self,
-            request: tonic::Request<super::ListDeviceCertificatesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListDeviceCertificatesResponse>,
-            tonic::Status,
-        >;
-        /// Registers a certificate; it must be new to the whole server.
-        async fn add_certificate(
-            &self,
-            request: tonic::Request<super::AddDeviceCertificateRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Removes a certificate and ends the sessions it opened.
-        async fn delete_certificate(
-            &self,
-            request: tonic::Request<super::DeleteDeviceCertificateRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Lists passwords, without the secrets.
-        async fn list_passwords(
-            &self,
-            request: tonic::Request<super::ListDevicePasswordsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListDevicePasswordsResponse>,
-            tonic::Status,
-        >;
-        /// Adds a password.
-        async fn add_password(
-            &self,
-            request: tonic::Request<super::AddDevicePasswordRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Removes a password and ends the sessions it opened.
-        async fn delete_password(
-            &self,
-            request: tonic::Request<super::DeleteDevicePasswordRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Lists the operations of one device; they are kept for at least 30 days.
-        async fn list_operations(
-            &self,
-            request: tonic::Request<super::ListDeviceOperationsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListDeviceOperationsResponse>,
-            tonic::Status,
-        >;
-    }
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
     /// Devices and their credentials.
-    #[derive(Debug)]
+    pub trait DeviceService: Send + Sync + 'static {
+        /// Returns one device.
+        fn get(
+            &self,
+            request: Request<super::GetDeviceRequest>,
+        ) -> impl Future<Output = Result<Response<super::Device>, Status>> + Send;
+        /// Returns the device with exactly this name.
+        fn get_by_name(
+            &self,
+            request: Request<super::GetByNameDeviceRequest>,
+        ) -> impl Future<Output = Result<Response<super::Device>, Status>> + Send;
+        /// Lists by creation time, then id.
+        fn list(
+            &self,
+            request: Request<super::ListDevicesRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListDevicesResponse>, Status>,
+        > + Send;
+        /// Creates a device.
+        fn create(
+            &self,
+            request: Request<super::CreateDeviceRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Changes the fields named by the mask.
+        fn update(
+            &self,
+            request: Request<super::UpdateDeviceRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Deletes a device.
+        fn delete(
+            &self,
+            request: Request<super::DeleteDeviceRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Lists certificates.
+        fn list_certificates(
+            &self,
+            request: Request<super::ListDeviceCertificatesRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListDeviceCertificatesResponse>, Status>,
+        > + Send;
+        /// Registers a certificate; it must be new to the whole server.
+        fn add_certificate(
+            &self,
+            request: Request<super::AddDeviceCertificateRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Removes a certificate and ends the sessions it opened.
+        fn delete_certificate(
+            &self,
+            request: Request<super::DeleteDeviceCertificateRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Lists passwords, without the secrets.
+        fn list_passwords(
+            &self,
+            request: Request<super::ListDevicePasswordsRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListDevicePasswordsResponse>, Status>,
+        > + Send;
+        /// Adds a password.
+        fn add_password(
+            &self,
+            request: Request<super::AddDevicePasswordRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Removes a password and ends the sessions it opened.
+        fn delete_password(
+            &self,
+            request: Request<super::DeleteDevicePasswordRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Lists the operations of one device; they are kept for at least 30 days.
+        fn list_operations(
+            &self,
+            request: Request<super::ListDeviceOperationsRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListDeviceOperationsResponse>, Status>,
+        > + Send;
+    }
     pub struct DeviceServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
+        service: Arc<T>,
+        limits: MessageLimits,
     }
     impl<T> DeviceServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
+        pub fn new(service: T) -> Self {
             Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
             self
         }
-        /// Compress responses with the given encoding, if the client supports it.
         #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
             self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for DeviceServiceServer<T>
-    where
-        T: DeviceService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/yandex.cloud.iot.devices.v1.DeviceService/Get" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetSvc<T: DeviceService>(pub Arc<T>);
-                    impl<
-                        T: DeviceService,
-                    > tonic::server::UnaryService<super::GetDeviceRequest>
-                    for GetSvc<T> {
-                        type Response = super::Device;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetDeviceRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as DeviceService>::get(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.DeviceService/GetByName" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetByNameSvc<T: DeviceService>(pub Arc<T>);
-                    impl<
-                        T: DeviceService,
-                    > tonic::server::UnaryService<super::GetByNameDeviceRequest>
-                    for GetByNameSvc<T> {
-                        type Response = super::Device;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetByNameDeviceRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as DeviceService>::get_by_name(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetByNameSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.DeviceService/List" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListSvc<T: DeviceService>(pub Arc<T>);
-                    impl<
-                        T: DeviceService,
-                    > tonic::server::UnaryService<super::ListDevicesRequest>
-                    for ListSvc<T> {
-                        type Response = super::ListDevicesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListDevicesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as DeviceService>::list(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.DeviceService/Create" => {
-                    #[allow(non_camel_case_types)]
-                    struct CreateSvc<T: DeviceService>(pub Arc<T>);
-                    impl<
-                        T: DeviceService,
-                    > tonic::server::UnaryService<super::CreateDeviceRequest>
-                    for CreateSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CreateDeviceRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as DeviceService>::create(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CreateSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.DeviceService/Update" => {
-                    #[allow(non_camel_case_types)]
-                    struct UpdateSvc<T: DeviceService>(pub Arc<T>);
-                    impl<
-                        T: DeviceService,
-                    > tonic::server::UnaryService<super::UpdateDeviceRequest>
-                    for UpdateSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::UpdateDeviceRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as DeviceService>::update(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = UpdateSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.DeviceService/Delete" => {
-                    #[allow(non_camel_case_types)]
-                    struct DeleteSvc<T: DeviceService>(pub Arc<T>);
-                    impl<
-                        T: DeviceService,
-                    > tonic::server::UnaryService<super::DeleteDeviceRequest>
-                    for DeleteSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DeleteDeviceRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as DeviceService>::delete(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DeleteSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.DeviceService/ListCertificates" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListCertificatesSvc<T: DeviceService>(pub Arc<T>);
-                    impl<
-                        T: DeviceService,
-                    > tonic::server::UnaryService<super::ListDeviceCertificatesRequest>
-                    for ListCertificatesSvc<T> {
-                        type Response = super::ListDeviceCertificatesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListDeviceCertificatesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as DeviceService>::list_certificates(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListCertificatesSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.DeviceService/AddCertificate" => {
-                    #[allow(non_camel_case_types)]
-                    struct AddCertificateSvc<T: DeviceService>(pub Arc<T>);
-                    impl<
-                        T: DeviceService,
-                    > tonic::server::UnaryService<super::AddDeviceCertificateRequest>
-                    for AddCertificateSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AddDeviceCertificateRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as DeviceService>::add_certificate(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AddCertificateSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.DeviceService/DeleteCertificate" => {
-                    #[allow(non_camel_case_types)]
-                    struct DeleteCertificateSvc<T: DeviceService>(pub Arc<T>);
-                    impl<
-                        T: DeviceService,
-                    > tonic::server::UnaryService<super::DeleteDeviceCertificateRequest>
-                    for DeleteCertificateSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                super::DeleteDeviceCertificateRequest,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as DeviceService>::delete_certificate(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DeleteCertificateSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.DeviceService/ListPasswords" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListPasswordsSvc<T: DeviceService>(pub Arc<T>);
-                    impl<
-                        T: DeviceService,
-                    > tonic::server::UnaryService<super::ListDevicePasswordsRequest>
-                    for ListPasswordsSvc<T> {
-                        type Response = super::ListDevicePasswordsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListDevicePasswordsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as DeviceService>::list_passwords(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListPasswordsSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.DeviceService/AddPassword" => {
-                    #[allow(non_camel_case_types)]
-                    struct AddPasswordSvc<T: DeviceService>(pub Arc<T>);
-                    impl<
-                        T: DeviceService,
-                    > tonic::server::UnaryService<super::AddDevicePasswordRequest>
-                    for AddPasswordSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AddDevicePasswordRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as DeviceService>::add_password(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AddPasswordSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.DeviceService/DeletePassword" => {
-                    #[allow(non_camel_case_types)]
-                    struct DeletePasswordSvc<T: DeviceService>(pub Arc<T>);
-                    impl<
-                        T: DeviceService,
-                    > tonic::server::UnaryService<super::DeleteDevicePasswordRequest>
-                    for DeletePasswordSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DeleteDevicePasswordRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as DeviceService>::delete_password(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DeletePasswordSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.DeviceService/ListOperations" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListOperationsSvc<T: DeviceService>(pub Arc<T>);
-                    impl<
-                        T: DeviceService,
-                    > tonic::server::UnaryService<super::ListDeviceOperationsRequest>
-                    for ListOperationsSvc<T> {
-                        type Response = super::ListDeviceOperationsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListDeviceOperationsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as DeviceService>::list_operations(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListOperationsSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
         }
     }
     impl<T> Clone for DeviceServiceServer<T> {
         fn clone(&self) -> Self {
-            let inner = self.inner.clone();
             Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
+                service: Arc::clone(&self.service),
+                limits: self.limits,
             }
         }
     }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "yandex.cloud.iot.devices.v1.DeviceService";
     impl<T> tonic::server::NamedService for DeviceServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
+        const NAME: &str = "yandex.cloud.iot.devices.v1.DeviceService";
+    }
+    impl<T: DeviceService> Service<http::Request<Body>> for DeviceServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/yandex.cloud.iot.devices.v1.DeviceService/Get" => {
+                    call.unary(|it, request| async move { it.get(request).await })
+                }
+                "/yandex.cloud.iot.devices.v1.DeviceService/GetByName" => {
+                    call.unary(|it, request| async move {
+                        it.get_by_name(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.DeviceService/List" => {
+                    call.unary(|it, request| async move { it.list(request).await })
+                }
+                "/yandex.cloud.iot.devices.v1.DeviceService/Create" => {
+                    call.unary(|it, request| async move { it.create(request).await })
+                }
+                "/yandex.cloud.iot.devices.v1.DeviceService/Update" => {
+                    call.unary(|it, request| async move { it.update(request).await })
+                }
+                "/yandex.cloud.iot.devices.v1.DeviceService/Delete" => {
+                    call.unary(|it, request| async move { it.delete(request).await })
+                }
+                "/yandex.cloud.iot.devices.v1.DeviceService/ListCertificates" => {
+                    call.unary(|it, request| async move {
+                        it.list_certificates(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.DeviceService/AddCertificate" => {
+                    call.unary(|it, request| async move {
+                        it.add_certificate(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.DeviceService/DeleteCertificate" => {
+                    call.unary(|it, request| async move {
+                        it.delete_certificate(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.DeviceService/ListPasswords" => {
+                    call.unary(|it, request| async move {
+                        it.list_passwords(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.DeviceService/AddPassword" => {
+                    call.unary(|it, request| async move {
+                        it.add_password(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.DeviceService/DeletePassword" => {
+                    call.unary(|it, request| async move {
+                        it.delete_password(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.DeviceService/ListOperations" => {
+                    call.unary(|it, request| async move {
+                        it.list_operations(request).await
+                    })
+                }
+                _ => unknown_method(),
+            }
+        }
     }
 }
 /// One alias of one device.
@@ -2606,6 +1906,7 @@ impl ::prost::Name for PublishRegistryDataResponse {
     }
 }
 /// Generated client implementations.
+#[cfg(feature = "clients")]
 pub mod registry_data_service_client {
     #![allow(
         unused_variables,
@@ -2729,188 +2030,78 @@ pub mod registry_data_service_client {
         }
     }
 }
-/// Generated server implementations.
 pub mod registry_data_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with RegistryDataServiceServer.
-    #[async_trait]
-    pub trait RegistryDataService: std::marker::Send + std::marker::Sync + 'static {
-        /// Publishes with QoS 1 semantics: answered once the message is accepted.
-        async fn publish(
-            &self,
-            request: tonic::Request<super::PublishRegistryDataRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PublishRegistryDataResponse>,
-            tonic::Status,
-        >;
-    }
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
     /// Messages on behalf of registries.
-    #[derive(Debug)]
+    pub trait RegistryDataService: Send + Sync + 'static {
+        /// Publishes with QoS 1 semantics: answered once the message is accepted.
+        fn publish(
+            &self,
+            request: Request<super::PublishRegistryDataRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::PublishRegistryDataResponse>, Status>,
+        > + Send;
+    }
     pub struct RegistryDataServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
+        service: Arc<T>,
+        limits: MessageLimits,
     }
     impl<T> RegistryDataServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
+        pub fn new(service: T) -> Self {
             Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
             self
         }
-        /// Compress responses with the given encoding, if the client supports it.
         #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
             self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for RegistryDataServiceServer<T>
-    where
-        T: RegistryDataService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/yandex.cloud.iot.devices.v1.RegistryDataService/Publish" => {
-                    #[allow(non_camel_case_types)]
-                    struct PublishSvc<T: RegistryDataService>(pub Arc<T>);
-                    impl<
-                        T: RegistryDataService,
-                    > tonic::server::UnaryService<super::PublishRegistryDataRequest>
-                    for PublishSvc<T> {
-                        type Response = super::PublishRegistryDataResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PublishRegistryDataRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryDataService>::publish(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PublishSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
         }
     }
     impl<T> Clone for RegistryDataServiceServer<T> {
         fn clone(&self) -> Self {
-            let inner = self.inner.clone();
             Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
+                service: Arc::clone(&self.service),
+                limits: self.limits,
             }
         }
     }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "yandex.cloud.iot.devices.v1.RegistryDataService";
     impl<T> tonic::server::NamedService for RegistryDataServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
+        const NAME: &str = "yandex.cloud.iot.devices.v1.RegistryDataService";
+    }
+    impl<T: RegistryDataService> Service<http::Request<Body>>
+    for RegistryDataServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/yandex.cloud.iot.devices.v1.RegistryDataService/Publish" => {
+                    call.unary(|it, request| async move { it.publish(request).await })
+                }
+                _ => unknown_method(),
+            }
+        }
     }
 }
 /// Names the registry to read.
@@ -3641,6 +2832,7 @@ impl ::prost::Name for EnableRegistryMetadata {
     }
 }
 /// Generated client implementations.
+#[cfg(feature = "clients")]
 pub mod registry_service_client {
     #![allow(
         unused_variables,
@@ -4295,1162 +3487,309 @@ pub mod registry_service_client {
         }
     }
 }
-/// Generated server implementations.
 pub mod registry_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with RegistryServiceServer.
-    #[async_trait]
-    pub trait RegistryService: std::marker::Send + std::marker::Sync + 'static {
-        /// Returns one registry.
-        async fn get(
-            &self,
-            request: tonic::Request<super::GetRegistryRequest>,
-        ) -> std::result::Result<tonic::Response<super::Registry>, tonic::Status>;
-        /// Returns the registry with exactly this name.
-        async fn get_by_name(
-            &self,
-            request: tonic::Request<super::GetByNameRegistryRequest>,
-        ) -> std::result::Result<tonic::Response<super::Registry>, tonic::Status>;
-        /// Lists by creation time, then id.
-        async fn list(
-            &self,
-            request: tonic::Request<super::ListRegistriesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListRegistriesResponse>,
-            tonic::Status,
-        >;
-        /// Creates a registry.
-        async fn create(
-            &self,
-            request: tonic::Request<super::CreateRegistryRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Changes the fields named by the mask.
-        async fn update(
-            &self,
-            request: tonic::Request<super::UpdateRegistryRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Deletes a registry that has no devices.
-        async fn delete(
-            &self,
-            request: tonic::Request<super::DeleteRegistryRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Lists certificates.
-        async fn list_certificates(
-            &self,
-            request: tonic::Request<super::ListRegistryCertificatesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListRegistryCertificatesResponse>,
-            tonic::Status,
-        >;
-        /// Registers a certificate; it must be new to the whole server.
-        async fn add_certificate(
-            &self,
-            request: tonic::Request<super::AddRegistryCertificateRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Removes a certificate and ends the sessions it opened.
-        async fn delete_certificate(
-            &self,
-            request: tonic::Request<super::DeleteRegistryCertificateRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Lists passwords, without the secrets.
-        async fn list_passwords(
-            &self,
-            request: tonic::Request<super::ListRegistryPasswordsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListRegistryPasswordsResponse>,
-            tonic::Status,
-        >;
-        /// Adds a password.
-        async fn add_password(
-            &self,
-            request: tonic::Request<super::AddRegistryPasswordRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Removes a password and ends the sessions it opened.
-        async fn delete_password(
-            &self,
-            request: tonic::Request<super::DeleteRegistryPasswordRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Lists the aliases of all devices of a registry.
-        async fn list_device_topic_aliases(
-            &self,
-            request: tonic::Request<super::ListDeviceTopicAliasesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListDeviceTopicAliasesResponse>,
-            tonic::Status,
-        >;
-        /// Lists the operations of one registry; they are kept for at least 30 days.
-        async fn list_operations(
-            &self,
-            request: tonic::Request<super::ListRegistryOperationsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListRegistryOperationsResponse>,
-            tonic::Status,
-        >;
-        /// Lists the exports of a registry.
-        async fn list_data_stream_exports(
-            &self,
-            request: tonic::Request<super::ListDataStreamExportsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListDataStreamExportsResponse>,
-            tonic::Status,
-        >;
-        /// Adds the export; a registry has at most one.
-        async fn add_data_stream_export(
-            &self,
-            request: tonic::Request<super::AddDataStreamExportRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Removes an export.
-        async fn delete_data_stream_export(
-            &self,
-            request: tonic::Request<super::DeleteDataStreamExportRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Refuses new connections of the registry and its devices and ends the present ones.
-        async fn disable(
-            &self,
-            request: tonic::Request<super::DisableRegistryRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-        /// Takes a disable back.
-        async fn enable(
-            &self,
-            request: tonic::Request<super::EnableRegistryRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::super::super::super::operation::Operation>,
-            tonic::Status,
-        >;
-    }
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
     /// Registries, their credentials and exports.
-    #[derive(Debug)]
+    pub trait RegistryService: Send + Sync + 'static {
+        /// Returns one registry.
+        fn get(
+            &self,
+            request: Request<super::GetRegistryRequest>,
+        ) -> impl Future<Output = Result<Response<super::Registry>, Status>> + Send;
+        /// Returns the registry with exactly this name.
+        fn get_by_name(
+            &self,
+            request: Request<super::GetByNameRegistryRequest>,
+        ) -> impl Future<Output = Result<Response<super::Registry>, Status>> + Send;
+        /// Lists by creation time, then id.
+        fn list(
+            &self,
+            request: Request<super::ListRegistriesRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListRegistriesResponse>, Status>,
+        > + Send;
+        /// Creates a registry.
+        fn create(
+            &self,
+            request: Request<super::CreateRegistryRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Changes the fields named by the mask.
+        fn update(
+            &self,
+            request: Request<super::UpdateRegistryRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Deletes a registry that has no devices.
+        fn delete(
+            &self,
+            request: Request<super::DeleteRegistryRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Lists certificates.
+        fn list_certificates(
+            &self,
+            request: Request<super::ListRegistryCertificatesRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListRegistryCertificatesResponse>, Status>,
+        > + Send;
+        /// Registers a certificate; it must be new to the whole server.
+        fn add_certificate(
+            &self,
+            request: Request<super::AddRegistryCertificateRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Removes a certificate and ends the sessions it opened.
+        fn delete_certificate(
+            &self,
+            request: Request<super::DeleteRegistryCertificateRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Lists passwords, without the secrets.
+        fn list_passwords(
+            &self,
+            request: Request<super::ListRegistryPasswordsRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListRegistryPasswordsResponse>, Status>,
+        > + Send;
+        /// Adds a password.
+        fn add_password(
+            &self,
+            request: Request<super::AddRegistryPasswordRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Removes a password and ends the sessions it opened.
+        fn delete_password(
+            &self,
+            request: Request<super::DeleteRegistryPasswordRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Lists the aliases of all devices of a registry.
+        fn list_device_topic_aliases(
+            &self,
+            request: Request<super::ListDeviceTopicAliasesRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListDeviceTopicAliasesResponse>, Status>,
+        > + Send;
+        /// Lists the operations of one registry; they are kept for at least 30 days.
+        fn list_operations(
+            &self,
+            request: Request<super::ListRegistryOperationsRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListRegistryOperationsResponse>, Status>,
+        > + Send;
+        /// Lists the exports of a registry.
+        fn list_data_stream_exports(
+            &self,
+            request: Request<super::ListDataStreamExportsRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListDataStreamExportsResponse>, Status>,
+        > + Send;
+        /// Adds the export; a registry has at most one.
+        fn add_data_stream_export(
+            &self,
+            request: Request<super::AddDataStreamExportRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Removes an export.
+        fn delete_data_stream_export(
+            &self,
+            request: Request<super::DeleteDataStreamExportRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Refuses new connections of the registry and its devices and ends the present ones.
+        fn disable(
+            &self,
+            request: Request<super::DisableRegistryRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+        /// Takes a disable back.
+        fn enable(
+            &self,
+            request: Request<super::EnableRegistryRequest>,
+        ) -> impl Future<
+            Output = Result<
+                Response<super::super::super::super::operation::Operation>,
+                Status,
+            >,
+        > + Send;
+    }
     pub struct RegistryServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
+        service: Arc<T>,
+        limits: MessageLimits,
     }
     impl<T> RegistryServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
+        pub fn new(service: T) -> Self {
             Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
             self
         }
-        /// Compress responses with the given encoding, if the client supports it.
         #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
             self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for RegistryServiceServer<T>
-    where
-        T: RegistryService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/yandex.cloud.iot.devices.v1.RegistryService/Get" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<super::GetRegistryRequest>
-                    for GetSvc<T> {
-                        type Response = super::Registry;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetRegistryRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::get(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.RegistryService/GetByName" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetByNameSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<super::GetByNameRegistryRequest>
-                    for GetByNameSvc<T> {
-                        type Response = super::Registry;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetByNameRegistryRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::get_by_name(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetByNameSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.RegistryService/List" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<super::ListRegistriesRequest>
-                    for ListSvc<T> {
-                        type Response = super::ListRegistriesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListRegistriesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::list(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.RegistryService/Create" => {
-                    #[allow(non_camel_case_types)]
-                    struct CreateSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<super::CreateRegistryRequest>
-                    for CreateSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CreateRegistryRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::create(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CreateSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.RegistryService/Update" => {
-                    #[allow(non_camel_case_types)]
-                    struct UpdateSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<super::UpdateRegistryRequest>
-                    for UpdateSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::UpdateRegistryRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::update(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = UpdateSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.RegistryService/Delete" => {
-                    #[allow(non_camel_case_types)]
-                    struct DeleteSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<super::DeleteRegistryRequest>
-                    for DeleteSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DeleteRegistryRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::delete(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DeleteSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.RegistryService/ListCertificates" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListCertificatesSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<super::ListRegistryCertificatesRequest>
-                    for ListCertificatesSvc<T> {
-                        type Response = super::ListRegistryCertificatesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                super::ListRegistryCertificatesRequest,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::list_certificates(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListCertificatesSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.RegistryService/AddCertificate" => {
-                    #[allow(non_camel_case_types)]
-                    struct AddCertificateSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<super::AddRegistryCertificateRequest>
-                    for AddCertificateSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AddRegistryCertificateRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::add_certificate(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AddCertificateSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.RegistryService/DeleteCertificate" => {
-                    #[allow(non_camel_case_types)]
-                    struct DeleteCertificateSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<
-                        super::DeleteRegistryCertificateRequest,
-                    > for DeleteCertificateSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                super::DeleteRegistryCertificateRequest,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::delete_certificate(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DeleteCertificateSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.RegistryService/ListPasswords" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListPasswordsSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<super::ListRegistryPasswordsRequest>
-                    for ListPasswordsSvc<T> {
-                        type Response = super::ListRegistryPasswordsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListRegistryPasswordsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::list_passwords(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListPasswordsSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.RegistryService/AddPassword" => {
-                    #[allow(non_camel_case_types)]
-                    struct AddPasswordSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<super::AddRegistryPasswordRequest>
-                    for AddPasswordSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AddRegistryPasswordRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::add_password(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AddPasswordSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.RegistryService/DeletePassword" => {
-                    #[allow(non_camel_case_types)]
-                    struct DeletePasswordSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<super::DeleteRegistryPasswordRequest>
-                    for DeletePasswordSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DeleteRegistryPasswordRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::delete_password(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DeletePasswordSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.RegistryService/ListDeviceTopicAliases" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListDeviceTopicAliasesSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<super::ListDeviceTopicAliasesRequest>
-                    for ListDeviceTopicAliasesSvc<T> {
-                        type Response = super::ListDeviceTopicAliasesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListDeviceTopicAliasesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::list_device_topic_aliases(
-                                        &inner,
-                                        request,
-                                    )
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListDeviceTopicAliasesSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.RegistryService/ListOperations" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListOperationsSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<super::ListRegistryOperationsRequest>
-                    for ListOperationsSvc<T> {
-                        type Response = super::ListRegistryOperationsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListRegistryOperationsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::list_operations(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListOperationsSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.RegistryService/ListDataStreamExports" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListDataStreamExportsSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<super::ListDataStreamExportsRequest>
-                    for ListDataStreamExportsSvc<T> {
-                        type Response = super::ListDataStreamExportsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListDataStreamExportsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::list_data_stream_exports(
-                                        &inner,
-                                        request,
-                                    )
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListDataStreamExportsSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.RegistryService/AddDataStreamExport" => {
-                    #[allow(non_camel_case_types)]
-                    struct AddDataStreamExportSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<super::AddDataStreamExportRequest>
-                    for AddDataStreamExportSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AddDataStreamExportRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::add_data_stream_export(
-                                        &inner,
-                                        request,
-                                    )
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AddDataStreamExportSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.RegistryService/DeleteDataStreamExport" => {
-                    #[allow(non_camel_case_types)]
-                    struct DeleteDataStreamExportSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<super::DeleteDataStreamExportRequest>
-                    for DeleteDataStreamExportSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DeleteDataStreamExportRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::delete_data_stream_export(
-                                        &inner,
-                                        request,
-                                    )
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DeleteDataStreamExportSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.RegistryService/Disable" => {
-                    #[allow(non_camel_case_types)]
-                    struct DisableSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<super::DisableRegistryRequest>
-                    for DisableSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DisableRegistryRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::disable(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DisableSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/yandex.cloud.iot.devices.v1.RegistryService/Enable" => {
-                    #[allow(non_camel_case_types)]
-                    struct EnableSvc<T: RegistryService>(pub Arc<T>);
-                    impl<
-                        T: RegistryService,
-                    > tonic::server::UnaryService<super::EnableRegistryRequest>
-                    for EnableSvc<T> {
-                        type Response = super::super::super::super::operation::Operation;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::EnableRegistryRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as RegistryService>::enable(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = EnableSvc(inner);
-                        let codec = crate::unary::BytesCodec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::EncodedMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
         }
     }
     impl<T> Clone for RegistryServiceServer<T> {
         fn clone(&self) -> Self {
-            let inner = self.inner.clone();
             Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
+                service: Arc::clone(&self.service),
+                limits: self.limits,
             }
         }
     }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "yandex.cloud.iot.devices.v1.RegistryService";
     impl<T> tonic::server::NamedService for RegistryServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
+        const NAME: &str = "yandex.cloud.iot.devices.v1.RegistryService";
+    }
+    impl<T: RegistryService> Service<http::Request<Body>> for RegistryServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/yandex.cloud.iot.devices.v1.RegistryService/Get" => {
+                    call.unary(|it, request| async move { it.get(request).await })
+                }
+                "/yandex.cloud.iot.devices.v1.RegistryService/GetByName" => {
+                    call.unary(|it, request| async move {
+                        it.get_by_name(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.RegistryService/List" => {
+                    call.unary(|it, request| async move { it.list(request).await })
+                }
+                "/yandex.cloud.iot.devices.v1.RegistryService/Create" => {
+                    call.unary(|it, request| async move { it.create(request).await })
+                }
+                "/yandex.cloud.iot.devices.v1.RegistryService/Update" => {
+                    call.unary(|it, request| async move { it.update(request).await })
+                }
+                "/yandex.cloud.iot.devices.v1.RegistryService/Delete" => {
+                    call.unary(|it, request| async move { it.delete(request).await })
+                }
+                "/yandex.cloud.iot.devices.v1.RegistryService/ListCertificates" => {
+                    call.unary(|it, request| async move {
+                        it.list_certificates(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.RegistryService/AddCertificate" => {
+                    call.unary(|it, request| async move {
+                        it.add_certificate(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.RegistryService/DeleteCertificate" => {
+                    call.unary(|it, request| async move {
+                        it.delete_certificate(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.RegistryService/ListPasswords" => {
+                    call.unary(|it, request| async move {
+                        it.list_passwords(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.RegistryService/AddPassword" => {
+                    call.unary(|it, request| async move {
+                        it.add_password(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.RegistryService/DeletePassword" => {
+                    call.unary(|it, request| async move {
+                        it.delete_password(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.RegistryService/ListDeviceTopicAliases" => {
+                    call.unary(|it, request| async move {
+                        it.list_device_topic_aliases(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.RegistryService/ListOperations" => {
+                    call.unary(|it, request| async move {
+                        it.list_operations(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.RegistryService/ListDataStreamExports" => {
+                    call.unary(|it, request| async move {
+                        it.list_data_stream_exports(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.RegistryService/AddDataStreamExport" => {
+                    call.unary(|it, request| async move {
+                        it.add_data_stream_export(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.RegistryService/DeleteDataStreamExport" => {
+                    call.unary(|it, request| async move {
+                        it.delete_data_stream_export(request).await
+                    })
+                }
+                "/yandex.cloud.iot.devices.v1.RegistryService/Disable" => {
+                    call.unary(|it, request| async move { it.disable(request).await })
+                }
+                "/yandex.cloud.iot.devices.v1.RegistryService/Enable" => {
+                    call.unary(|it, request| async move { it.enable(request).await })
+                }
+                _ => unknown_method(),
+            }
+        }
     }
 }

@@ -18,7 +18,6 @@ impl AccessApi {
     }
 }
 
-#[tonic::async_trait]
 impl AccessService for AccessApi {
     async fn get_caller(
         &self,

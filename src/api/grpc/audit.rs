@@ -24,7 +24,6 @@ impl AuditApi {
     }
 }
 
-#[tonic::async_trait]
 impl AuditService for AuditApi {
     async fn list(
         &self,

@@ -26,7 +26,6 @@ impl BackupApi {
     }
 }
 
-#[tonic::async_trait]
 impl BackupService for BackupApi {
     type CreateStream = Pin<Box<dyn Stream<Item = Result<pb::BackupChunk, Status>> + Send>>;
 

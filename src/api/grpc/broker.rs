@@ -39,7 +39,6 @@ fn owner(broker_id: &str) -> Owner {
     Owner::Broker(BrokerId::new(broker_id))
 }
 
-#[tonic::async_trait]
 impl BrokerService for BrokerApi {
     async fn get(&self, request: Request<pb::GetBrokerRequest>) -> Result<Response<pb::Broker>, Status> {
         let (_, request) = accept(request)?;

@@ -22,7 +22,6 @@ impl BrokerDataApi {
     }
 }
 
-#[tonic::async_trait]
 impl BrokerDataService for BrokerDataApi {
     /// Publishes on behalf of the broker (U-P6).
     async fn publish(

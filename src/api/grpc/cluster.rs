@@ -61,7 +61,6 @@ fn unreachable_node(known: pb::NodeStatus, reason: &str) -> pb::NodeStatus {
     pb::NodeStatus { state: "unreachable".to_owned(), reason: reason.to_owned(), ..known }
 }
 
-#[tonic::async_trait]
 impl ClusterService for ClusterApi {
     type WatchEventsStream = Pin<Box<dyn Stream<Item = Result<pb::ClusterEvent, Status>> + Send>>;
 

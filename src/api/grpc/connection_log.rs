@@ -22,7 +22,6 @@ impl ConnectionLogApi {
     }
 }
 
-#[tonic::async_trait]
 impl ConnectionLogService for ConnectionLogApi {
     async fn list(
         &self,

@@ -50,7 +50,6 @@ fn shown(catalog: &Catalog, entry: &Device, view: pb::DeviceView) -> pb::Device 
     shown
 }
 
-#[tonic::async_trait]
 impl DeviceService for DeviceApi {
     async fn get(&self, request: Request<pb::GetDeviceRequest>) -> Result<Response<pb::Device>, Status> {
         let (_, request) = accept(request)?;

@@ -22,7 +22,6 @@ impl DeviceDataApi {
     }
 }
 
-#[tonic::async_trait]
 impl DeviceDataService for DeviceDataApi {
     /// Publishes on behalf of the device (U-P6).
     async fn publish(

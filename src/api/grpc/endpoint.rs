@@ -21,7 +21,6 @@ fn address<T>(request: &Request<T>) -> Result<String, Status> {
     Ok(host.0.clone())
 }
 
-#[tonic::async_trait]
 impl ApiEndpointService for EndpointApi {
     async fn get(
         &self,

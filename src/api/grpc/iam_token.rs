@@ -59,7 +59,6 @@ impl IamTokenApi {
     }
 }
 
-#[tonic::async_trait]
 impl IamTokenService for IamTokenApi {
     async fn create(
         &self,

@@ -105,7 +105,6 @@ fn stored_filter(space: SpaceId, topics: &str, holder: &str) -> Result<StoredQue
     Ok(StoredQuery { space, topics: SmolStr::new(topics), holder: SmolStr::new(holder) })
 }
 
-#[tonic::async_trait]
 impl MessageService for MessageApi {
     type FollowStream = Pin<Box<dyn Stream<Item = Result<pb::FollowResponse, Status>> + Send>>;
 

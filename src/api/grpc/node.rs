@@ -30,7 +30,6 @@ fn mismatch() -> Status {
     Status::internal("the node gave an answer that does not belong to the question")
 }
 
-#[tonic::async_trait]
 impl NodeService for NodeApi {
     async fn get_status(
         &self,

@@ -30,7 +30,6 @@ impl OperationApi {
     }
 }
 
-#[tonic::async_trait]
 impl OperationService for OperationApi {
     async fn get(
         &self,

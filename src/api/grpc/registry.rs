@@ -44,7 +44,6 @@ fn owner(registry_id: &str) -> Owner {
     Owner::Registry(RegistryId::new(registry_id))
 }
 
-#[tonic::async_trait]
 impl RegistryService for RegistryApi {
     async fn get(&self, request: Request<pb::GetRegistryRequest>) -> Result<Response<pb::Registry>, Status> {
         let (_, request) = accept(request)?;

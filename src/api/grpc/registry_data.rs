@@ -22,7 +22,6 @@ impl RegistryDataApi {
     }
 }
 
-#[tonic::async_trait]
 impl RegistryDataService for RegistryDataApi {
     /// Publishes on behalf of the registry (U-P6).
     async fn publish(

@@ -20,7 +20,6 @@ impl RetainedApi {
     }
 }
 
-#[tonic::async_trait]
 impl RetainedService for RetainedApi {
     async fn get_retained(
         &self,

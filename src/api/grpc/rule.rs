@@ -29,7 +29,6 @@ impl RuleApi {
     }
 }
 
-#[tonic::async_trait]
 impl RuleService for RuleApi {
     async fn get_rules(&self, request: Request<pb::GetRulesRequest>) -> Result<Response<pb::Rules>, Status> {
         let (_, request) = accept(request)?;

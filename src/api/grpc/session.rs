@@ -52,7 +52,6 @@ pub(super) fn message(session: &Session, overview: &Overview, catalog: &Catalog)
     }
 }
 
-#[tonic::async_trait]
 impl SessionService for SessionApi {
     async fn list(
         &self,

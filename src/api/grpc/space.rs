@@ -80,7 +80,6 @@ fn refused(refusal: &PublishRefusal) -> Status {
     }
 }
 
-#[tonic::async_trait]
 impl SpaceService for SpaceApi {
     async fn list(
         &self,

@@ -47,7 +47,6 @@ fn about<T>(token: &ApiToken, answer: T) -> Response<T> {
     response
 }
 
-#[tonic::async_trait]
 impl TokenService for TokenApi {
     async fn create(
         &self,

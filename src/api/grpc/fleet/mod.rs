@@ -35,7 +35,6 @@ impl FleetApi {
     }
 }
 
-#[tonic::async_trait]
 impl FleetService for FleetApi {
     type ApplyStream = Answers<pb::ApplyResponse>;
     type ExportStream = Answers<pb::FleetObject>;

@@ -55,7 +55,6 @@ impl StatusApi {
     }
 }
 
-#[tonic::async_trait]
 impl StatusService for StatusApi {
     async fn list_devices(
         &self,

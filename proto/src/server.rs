@@ -1,0 +1,242 @@
+//! What the generated servers share: one function for each kind of method, which hands a call to tonic.
+//!
+//! tonic's framing, limits and bodies are generic over the messages, and would be compiled again for each of a hundred
+//! unary methods. So for these tonic carries bytes, and only decoding and encoding know the types.
+
+use std::convert::Infallible;
+use std::future::ready;
+use std::sync::Arc;
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use prost::Message;
+use tonic::body::Body;
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codegen::tokio_stream::Stream;
+use tonic::codegen::{BoxFuture, http};
+use tonic::server::{Grpc, UnaryService};
+use tonic::{Request, Response, Status, Streaming};
+use tonic_prost::ProstCodec;
+use tower::service_fn;
+
+pub type HttpAnswer = BoxFuture<http::Response<Body>, Infallible>;
+
+type EncodedAnswer = BoxFuture<Response<Bytes>, Status>;
+
+/// In bytes. `None`: tonic's default.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct MessageLimits {
+    pub decoding: Option<usize>,
+    pub encoding: Option<usize>,
+}
+
+impl MessageLimits {
+    fn with<C: Codec>(self, codec: C) -> Grpc<C> {
+        Grpc::new(codec).apply_max_message_size_config(self.decoding, self.encoding)
+    }
+}
+
+/// A call that has reached its service.
+pub struct ServiceCall<Service> {
+    pub service: Arc<Service>,
+    pub limits: MessageLimits,
+    pub request: http::Request<Body>,
+}
+
+impl<Service: Send + Sync + 'static> ServiceCall<Service> {
+    pub fn unary<Input, Output, Answer>(
+        self,
+        method: fn(Arc<Service>, Request<Input>) -> Answer,
+    ) -> HttpAnswer
+    where
+        Input: Message + Default + 'static,
+        Output: Message,
+        Answer: Future<Output = Result<Response<Output>, Status>> + Send + 'static,
+    {
+        let Self { service, limits, request } = self;
+        let encoded = move |request: Request<Bytes>| -> EncodedAnswer {
+            let (metadata, extensions, bytes) = request.into_parts();
+            let answer = match Input::decode(bytes) {
+                Ok(input) => method(Arc::clone(&service), Request::from_parts(metadata, extensions, input)),
+                Err(error) => return unreadable(&error),
+            };
+            Box::pin(async move { Ok(answer.await?.map(|output| output.encode_to_vec().into())) })
+        };
+        unary_of_bytes(limits, request, EncodedMethod(Box::new(encoded)))
+    }
+
+    pub fn server_streaming<Input, Output, Outputs, Answer>(
+        self,
+        method: fn(Arc<Service>, Request<Input>) -> Answer,
+    ) -> HttpAnswer
+    where
+        Input: Message + Default + 'static,
+        Output: Message + 'static,
+        Outputs: Stream<Item = Result<Output, Status>> + Send + 'static,
+        Answer: Future<Output = Result<Response<Outputs>, Status>> + Send + 'static,
+    {
+        let Self { service, limits, request } = self;
+        let method = service_fn(move |request| method(Arc::clone(&service), request));
+        Box::pin(
+            async move { Ok(limits.with(ProstCodec::default()).server_streaming(method, request).await) },
+        )
+    }
+
+    pub fn client_streaming<Input, Output, Answer>(
+        self,
+        method: fn(Arc<Service>, Request<Streaming<Input>>) -> Answer,
+    ) -> HttpAnswer
+    where
+        Input: Message + Default + 'static,
+        Output: Message + 'static,
+        Answer: Future<Output = Result<Response<Output>, Status>> + Send + 'static,
+    {
+        let Self { service, limits, request } = self;
+        let method = service_fn(move |request| method(Arc::clone(&service), request));
+        Box::pin(
+            async move { Ok(limits.with(ProstCodec::default()).client_streaming(method, request).await) },
+        )
+    }
+
+    pub fn streaming<Input, Output, Outputs, Answer>(
+        self,
+        method: fn(Arc<Service>, Request<Streaming<Input>>) -> Answer,
+    ) -> HttpAnswer
+    where
+        Input: Message + Default + 'static,
+        Output: Message + 'static,
+        Outputs: Stream<Item = Result<Output, Status>> + Send + 'static,
+        Answer: Future<Output = Result<Response<Outputs>, Status>> + Send + 'static,
+    {
+        let Self { service, limits, request } = self;
+        let method = service_fn(move |request| method(Arc::clone(&service), request));
+        Box::pin(async move { Ok(limits.with(ProstCodec::default()).streaming(method, request).await) })
+    }
+}
+
+pub fn unknown_method() -> HttpAnswer {
+    Box::pin(ready(Ok(Status::unimplemented("").into_http())))
+}
+
+/// A method that takes and gives encoded messages.
+struct EncodedMethod(Box<dyn Fn(Request<Bytes>) -> EncodedAnswer + Send>);
+
+impl UnaryService<Bytes> for EncodedMethod {
+    type Response = Bytes;
+    type Future = EncodedAnswer;
+
+    fn call(&mut self, request: Request<Bytes>) -> EncodedAnswer {
+        (self.0)(request)
+    }
+}
+
+fn unary_of_bytes(limits: MessageLimits, request: http::Request<Body>, method: EncodedMethod) -> HttpAnswer {
+    Box::pin(async move { Ok(limits.with(BytesCodec).unary(method, request).await) })
+}
+
+/// INTERNAL, as gRPC prescribes.
+fn unreadable(error: &prost::DecodeError) -> EncodedAnswer {
+    Box::pin(ready(Err(Status::internal(error.to_string()))))
+}
+
+/// Leaves messages as they are on the wire.
+struct BytesCodec;
+
+impl Codec for BytesCodec {
+    type Encode = Bytes;
+    type Decode = Bytes;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for BytesCodec {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn encode(&mut self, message: Bytes, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.put_slice(&message);
+        Ok(())
+    }
+}
+
+impl Decoder for BytesCodec {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use tonic::Code;
+    use tonic::codegen::http::uri::PathAndQuery;
+
+    use super::*;
+    use crate::yandex::cloud::operation::operation_service_server::{
+        OperationService, OperationServiceServer,
+    };
+    use crate::yandex::cloud::operation::{CancelOperationRequest, GetOperationRequest, Operation};
+
+    /// Answers with the id and the metadata of the request.
+    struct Echo;
+
+    impl OperationService for Echo {
+        async fn get(&self, request: Request<GetOperationRequest>) -> Result<Response<Operation>, Status> {
+            let (metadata, extensions, asked) = request.into_parts();
+            let operation = Operation { id: asked.operation_id, ..Operation::default() };
+            Ok(Response::from_parts(metadata, operation, extensions))
+        }
+
+        async fn cancel(&self, _: Request<CancelOperationRequest>) -> Result<Response<Operation>, Status> {
+            Err(Status::aborted("too late"))
+        }
+    }
+
+    const ID: &[u8] = b"\x0a\x03abc";
+
+    fn call(
+        server: OperationServiceServer<Echo>,
+        method: &str,
+        bytes: &'static [u8],
+    ) -> Result<Response<Bytes>, Status> {
+        let mut request = Request::new(Bytes::from_static(bytes));
+        request.metadata_mut().insert("key", 7.into());
+        let path: PathAndQuery =
+            format!("/yandex.cloud.operation.OperationService/{method}").parse().unwrap();
+        tonic::client::Grpc::new(server)
+            .unary(request, path, BytesCodec)
+            .now_or_never()
+            .expect("nothing waits")
+    }
+
+    #[test]
+    fn messages_and_metadata_pass_both_ways() {
+        let answer = call(OperationServiceServer::new(Echo), "Get", ID).unwrap();
+        assert_eq!(answer.get_ref().as_ref(), ID);
+        assert_eq!(answer.metadata().get("key").unwrap(), "7");
+    }
+
+    #[test]
+    fn each_failure_has_its_status() {
+        let server = || OperationServiceServer::new(Echo);
+        for (server, method, bytes, code) in [
+            (server(), "Cancel", ID, Code::Aborted),
+            (server(), "Other", ID, Code::Unimplemented),
+            (server(), "Get", &ID[..4], Code::Internal),
+            (server().max_decoding_message_size(4), "Get", ID, Code::OutOfRange),
+            (server().max_encoding_message_size(4), "Get", ID, Code::OutOfRange),
+        ] {
+            assert_eq!(call(server, method, bytes).unwrap_err().code(), code);
+        }
+    }
+}
