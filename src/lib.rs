@@ -7,6 +7,10 @@
 
 mod config;
 mod console;
+mod diagnosis;
+mod pki;
+
+mod logging;
 
 mod api;
 mod ops;

@@ -7,10 +7,10 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use crate::logging;
+use crate::logging::output::{PATIENCE, say};
 use anyhow::Context as _;
 use rookery_engine::domain::plain_text;
-use rookery_engine::observe;
-use rookery_engine::observe::output::{PATIENCE, say};
 use rookery_engine::store::{FileOwner, Release, STORAGE_DIRECTORY};
 
 use crate::app::{self, HangUps, Signals};
@@ -71,7 +71,7 @@ fn complain(text: &str, code: ExitCode) -> ExitCode {
 
 /// Runs a node until it is told to stop.
 async fn serve(config: &Config, release: &Release) -> anyhow::Result<()> {
-    let _log = observe::logging::start(
+    let _log = logging::start(
         config.log.format == LogFormat::Json,
         &config.log.filter,
         config::collector_is_named(),
@@ -107,7 +107,7 @@ async fn serve(config: &Config, release: &Release) -> anyhow::Result<()> {
     hand_over(&config.node.data_dir);
     // This thread carries the connection to the collector.
     #[cfg(feature = "otlp")]
-    tokio::task::spawn_blocking(observe::otlp::shutdown).await.context("the last traces")?;
+    tokio::task::spawn_blocking(rookery_engine::observe::otlp::shutdown).await.context("the last traces")?;
     Ok(())
 }
 

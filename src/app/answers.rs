@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::logging;
 use bytes::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -18,7 +19,6 @@ use rookery_engine::actors::slot::OutboxSlot;
 use rookery_engine::clock;
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::observe::audit_log::AuditLog;
-use rookery_engine::observe::logging;
 use rookery_engine::store::{MemberRole, Release, Store};
 use rookery_proto::rookery::admin::v1::{
     DrainNodeResponse, LinkDetails, NodeDetails, NodeStatus, SessionQueues, ShedNodeResponse, StateHash,

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::pki::{self, ServerIdentity, ServerNames, Validity, joint, validity};
 use rookery_engine::clock;
-use rookery_engine::net::pki::{self, ServerIdentity, ServerNames, Validity, joint, validity};
 use rookery_engine::net::tls::ServerTls;
 use rookery_engine::observe::metrics::Sample;
 use sha2::{Digest, Sha256};
@@ -192,7 +192,7 @@ impl CertificateWatch {
     fn replace(&mut self) -> Result<(), String> {
         let identity = first_start::server_identity(&self.config).map_err(|error| error.to_string())?;
         for listener in &self.listeners {
-            listener.replace_identity(&identity).map_err(|error| error.to_string())?;
+            listener.replace_key(&identity.key()).map_err(|error| error.to_string())?;
         }
         self.standing.note(&identity);
         self.identity = identity;
@@ -232,7 +232,7 @@ mod tests {
     use std::os::unix::fs::symlink;
     use std::path::Path;
 
-    use rookery_engine::net::pki::ServerNames;
+    use crate::pki::ServerNames;
     use rookery_engine::net::tls::TlsSettings;
 
     use super::*;
@@ -250,7 +250,7 @@ mod tests {
     fn watch(flags: Flags) -> CertificateWatch {
         let config = load(&Sources { flags, ..Sources::default() }).unwrap();
         let identity = first_start::server_identity(&config).unwrap();
-        let tls = Arc::new(ServerTls::new(TlsSettings::default(), &identity).unwrap());
+        let tls = Arc::new(ServerTls::new(TlsSettings::default(), &identity.key()).unwrap());
         let standing = Arc::new(CertificateStanding::default());
         standing.note(&identity);
         CertificateWatch::new(&config, &identity, vec![tls], standing)

@@ -105,8 +105,8 @@ pub async fn open(
         application_protocols: Vec::new(),
         ..api_tls_settings.clone()
     };
-    let tls = Arc::new(ServerTls::new(tls_settings, &identity)?);
-    let api_tls = Arc::new(ServerTls::new(api_tls_settings, &identity)?);
+    let tls = Arc::new(ServerTls::new(tls_settings, &identity.key())?);
+    let api_tls = Arc::new(ServerTls::new(api_tls_settings, &identity.key())?);
     let standing = Arc::clone(parts.certificate);
     standing.note(&identity);
     let listeners = vec![Arc::clone(&tls), Arc::clone(&api_tls)];

@@ -6,6 +6,7 @@ use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use crate::pki::{self, ServerIdentity, ServerNames, ServerPkiError, joint, names};
 use futures::FutureExt as _;
 use rookery_engine::actors::own_node::OwnNode;
 use rookery_engine::clock;
@@ -13,7 +14,6 @@ use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::token::TokenHash;
 use rookery_engine::input;
 use rookery_engine::input::host::hosts;
-use rookery_engine::net::pki::{self, ServerIdentity, ServerNames, ServerPkiError, joint, names};
 use rookery_engine::store::{
     CatalogHandle, Lease, STORAGE_DIRECTORY, StoreError, departure, fresh_id, rejoin,
 };

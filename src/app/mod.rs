@@ -31,6 +31,7 @@ mod trust;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use crate::pki::ServerPkiError;
 use actix_rt::Arbiter;
 use answers::{NodeAnswers, Standings};
 use certificates::CertificateStanding;
@@ -50,7 +51,6 @@ use rookery_engine::actors::space_actor::SubscriptionSettings;
 use rookery_engine::actors::{activity, fence};
 use rookery_engine::domain::resolve::TopicOptions;
 use rookery_engine::domain::window::WindowLimits;
-use rookery_engine::net::pki::ServerPkiError;
 use rookery_engine::net::tls::TlsSetupError;
 use rookery_engine::observe::audit_log::AuditLog;
 use rookery_engine::observe::connection_log::ConnectionLog;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::logging;
 use rookery_engine::actors::environment::Environment;
 use rookery_engine::actors::forward::ForwardingCounters;
 use rookery_engine::actors::shard::counters::CounterTotals;
@@ -12,7 +13,6 @@ use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::net::listener::ListenerCounters;
 use rookery_engine::net::websocket::WebSockets;
 use rookery_engine::observe::histogram::{Distribution, Histogram};
-use rookery_engine::observe::logging;
 use rookery_engine::observe::metrics::{Family, Metrics, Sample, SampleValue};
 use rookery_engine::store::NodeStatus;
 use rookery_engine::verify::password::PasswordVerifier;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use crate::logging;
 use futures::FutureExt as _;
 use rookery_engine::actors::close::CloseReason;
 use rookery_engine::actors::environment::Environment;
 use rookery_engine::actors::shard::Control;
 use rookery_engine::clock;
-use rookery_engine::observe::logging;
 use rookery_engine::store::Store;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::timeout_at;

@@ -12,8 +12,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::pki::{self, ServerIdentity, Validity};
 use rookery_engine::clock;
-use rookery_engine::net::pki::{self, ServerIdentity, Validity};
 use rookery_engine::store::astray;
 use rustix::process::{Resource, getrlimit};
 

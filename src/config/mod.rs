@@ -4,6 +4,7 @@
 //! Every problem names its key, its value and the rule, and all of them are reported together. No other module reads
 //! the environment.
 
+mod environment;
 mod listen;
 mod raw;
 mod settings;
@@ -175,13 +176,11 @@ pub const NODE_NAME_BYTES_MAX: usize = 63;
 /// # Errors
 /// [`Problems`], all at once.
 pub fn load(sources: &Sources) -> Result<Config, Problems> {
-    let (raw, mut problems) = raw::read(sources);
+    let variables = if sources.environment { environment::variables() } else { Vec::new() };
+    let (raw, mut problems) = raw::read(sources, &variables);
     match validate::validate(&raw) {
         Ok(mut config) if problems.is_empty() => {
-            if sources.environment {
-                let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-                config.notes.extend(names.filter_map(|name| raw::unread_variable(&name)));
-            }
+            config.notes.extend(variables.iter().filter_map(|(name, _)| environment::unread_variable(name)));
             return Ok(config);
         }
         Ok(_) => {}

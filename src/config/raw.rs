@@ -1,31 +1,14 @@
 //! Reading the sources into one tree of plain values.
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
-use figment::Figment;
-use figment::providers::{Env, Format, Serialized};
-use figment::value::{Dict, Value};
 use rookery_engine::input;
-use serde::de::DeserializeOwned;
+use serde::Deserialize as _;
+use serde_json::{Value, json};
 
-use super::Problem;
 use super::settings::{Raw, Texts};
-
-/// How the variables of the environment begin.
-const PREFIX: &str = "ROOKERY_";
-
-/// In place of figment's own, which brings a whole editor for TOML into the build.
-struct Toml;
-
-impl Format for Toml {
-    type Error = toml::de::Error;
-
-    const NAME: &'static str = "TOML";
-
-    fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, Self::Error> {
-        toml::from_str(text)
-    }
-}
+use super::{Problem, environment};
 
 /// Where the configuration comes from.
 #[derive(Debug, Clone, Default)]
@@ -73,92 +56,72 @@ pub struct Flags {
     pub join_secret_file: Option<String>,
 }
 
+/// What the source that counts says of one key.
+struct GivenValue {
+    /// What it may mean. The first that has the type of the key is taken.
+    readings: Vec<Value>,
+    source: String,
+}
+
+/// By section and key.
+type GivenValues = BTreeMap<(String, String), GivenValue>;
+
+const FILE: &str = "the configuration file";
+
 /// Reads all sources. The problems are those of keys and types; the tree is without the keys that have one, so that
 /// the rules can be applied to the others.
-pub fn read(sources: &Sources) -> (Raw, Vec<Problem>) {
-    let mut problems = Vec::new();
-    let mut figment = Figment::from(Serialized::defaults(Raw::default()));
+pub fn read(sources: &Sources, variables: &[(String, String)]) -> (Raw, Vec<Problem>) {
+    let (mut given, mut problems) = (GivenValues::new(), Vec::new());
     if let Some(file) = &sources.file {
-        match input::file::text(file) {
-            Ok(text) => figment = figment.merge(Toml::string(&text)),
-            Err(error) => problems.push(Problem {
-                key: "--config".into(),
-                value: file.display().to_string(),
-                rule: format!("must name a file that can be read: {error}"),
-            }),
+        read_file(file, &mut given, &mut problems);
+    }
+    for (name, text) in variables {
+        if let Some(key) = environment::key(name) {
+            let source = format!("the environment variable {name}");
+            given.insert(key, GivenValue { readings: environment::readings(text), source });
         }
     }
-    if sources.environment {
-        // Variables without a section, such as ROOKERY_ENDPOINT, belong to the client commands.
-        figment = figment.merge(Env::prefixed(PREFIX).filter(|key| key.as_str().contains("__")).split("__"));
+    // Each key is tried alone, so that all mistakes are found and not only the first.
+    let mut tree = json!({});
+    for ((section, key), GivenValue { readings, source }) in &given {
+        let check = |value: &Value| Raw::deserialize(&json!({ section: { key: value } }));
+        if let Some(value) = readings.iter().find(|value| check(value).is_ok()) {
+            tree[section][key] = value.clone();
+        } else if let Some(Err(error)) = readings.first().map(check) {
+            problems.push(problem(&format!("{section}.{key}"), source, &error));
+        }
     }
-    let mut raw = typed(&figment).unwrap_or_else(|error| {
-        let (raw, more) = all_problems(&figment, &error);
-        problems.extend(more);
-        raw
-    });
+    let mut raw = Raw::deserialize(&tree).expect("each key was checked");
     apply_flags(&mut raw, &sources.flags);
     (raw, problems)
 }
 
-/// By way of plain values: `Figment::extract` would compile the reading of each section several times.
-fn typed(figment: &Figment) -> Result<Raw, Box<figment::Error>> {
-    Ok(Value::from(figment.extract::<Dict>()?).deserialize()?)
-}
-
-/// Everything that is wrong with the values, not only the first thing: each key is tried alone. The tree has the keys
-/// that are right.
-fn all_problems(figment: &Figment, first: &figment::Error) -> (Raw, Vec<Problem>) {
-    let Ok(sections) = figment.extract::<Dict>() else {
-        return (Raw::default(), vec![problem(figment, None, first)]);
+fn read_file(file: &Path, given: &mut GivenValues, problems: &mut Vec<Problem>) {
+    let sections: Value = match input::file::text(file).map(|text| toml::from_str(&text)) {
+        Ok(Ok(sections)) => sections,
+        Ok(Err(error)) => return problems.push(problem("configuration", FILE, &error)),
+        Err(error) => {
+            return problems.push(Problem {
+                key: "--config".into(),
+                value: file.display().to_string(),
+                rule: format!("must name a file that can be read: {error}"),
+            });
+        }
     };
-    let mut problems = Vec::new();
-    let mut right = Figment::from(Serialized::defaults(Raw::default()));
-    for (section, value) in sections {
-        let keys = match &value {
-            Value::Dict(_, keys) => keys.clone(),
-            other => Dict::from([(String::new(), other.clone())]),
-        };
-        for (key, value) in keys {
-            let path = [section.as_str(), key.as_str()].join(".");
-            let path = path.trim_end_matches('.');
-            let alone = Figment::from(Serialized::defaults(Raw::default())).merge((path, value.clone()));
-            match typed(&alone) {
-                Ok(_) => right = right.merge((path, value)),
-                Err(error) => problems.push(problem(figment, Some(path), &error)),
+    for (section, content) in sections.as_object().into_iter().flatten() {
+        if let Some(keys) = content.as_object().filter(|keys| !keys.is_empty()) {
+            for (key, value) in keys {
+                let value = GivenValue { readings: vec![value.clone()], source: FILE.into() };
+                given.insert((section.clone(), key.clone()), value);
             }
+        } else if let Err(error) = Raw::deserialize(&json!({ section: content })) {
+            problems.push(problem(section, FILE, &error));
         }
     }
-    if problems.is_empty() {
-        problems.push(problem(figment, None, first));
-    }
-    (typed(&right).unwrap_or_default(), problems)
 }
 
-/// What to say about a variable that would be one of the configuration if it had one underscore more.
-pub fn unread_variable(name: &str) -> Option<String> {
-    let written = name.strip_prefix(PREFIX)?.to_ascii_lowercase();
-    let sections = Figment::from(Serialized::defaults(Raw::default())).extract::<Dict>().ok()?;
-    sections.iter().find_map(|(section, keys)| {
-        let key = written.strip_prefix(section.as_str())?.strip_prefix('_')?;
-        let meant = format!("{PREFIX}{section}__{key}").to_ascii_uppercase();
-        let is_key = keys.as_dict()?.contains_key(key);
-        is_key.then(|| format!("{name} is not read: {meant} is, with two underscores behind the section"))
-    })
-}
-
-fn problem(figment: &Figment, path: Option<&str>, error: &figment::Error) -> Problem {
-    let key = match path {
-        Some(path) => path.into(),
-        None if error.path.is_empty() => "configuration".into(),
-        None => error.path.join("."),
-    };
-    let metadata = path.and_then(|path| figment.find_metadata(path)).or(error.metadata.as_ref());
-    let source = metadata.map_or("the configuration".into(), |metadata| match &*metadata.name {
-        "TOML source string" => "the configuration file".to_owned(),
-        name => name.to_owned(),
-    });
-    Problem { key, value: format!("in {source}"), rule: error.kind.to_string() }
+fn problem(key: &str, source: &str, error: &dyn std::error::Error) -> Problem {
+    Problem { key: key.into(), value: format!("in {source}"), rule: error.to_string() }
 }
 
 fn apply_flags(raw: &mut Raw, flags: &Flags) {

@@ -52,6 +52,21 @@ fn flags_win_over_the_file() {
 }
 
 #[test]
+fn variables_win_over_the_file_and_take_the_type_of_their_key() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let file = directory.path().join("rookery.toml");
+    std::fs::write(&file, "[node]\ndrain_rate = \"wrong\"\ngrace_period_s = 3\n")
+        .expect("the file is written");
+    let variables = ["NODE__DRAIN_RATE", "NODE__NAME", "CLUSTER__VOTE"]
+        .map(|key| (format!("ROOKERY_{key}"), "007".to_owned()));
+    let (raw, problems) = raw::read(&Sources { file: Some(file), ..Sources::default() }, &variables);
+    assert_eq!((raw.node.drain_rate, raw.node.name.as_deref(), raw.node.grace_period_s), (7, Some("007"), 3));
+    let [problem] = &problems[..] else { panic!("{problems:?}") };
+    assert_eq!(problem.key, "cluster.vote");
+    assert_eq!(problem.value, "in the environment variable ROOKERY_CLUSTER__VOTE");
+}
+
+#[test]
 fn unknown_keys_and_wrong_types_are_mistakes() {
     let unknown = with_file("[listen]\nmqttz = \"off\"\n").expect_err("unknown key");
     assert!(unknown.to_string().contains("mqttz"), "{unknown}");
@@ -60,6 +75,9 @@ fn unknown_keys_and_wrong_types_are_mistakes() {
     let several = with_file("[limits]\nsubscriptions_max = \"many\"\nwrong = 1\n[nonsense]\na = 1\n")
         .expect_err("three");
     assert_eq!(several.0.len(), 3, "{several}");
+    for text in ["[nonsense]", "name = 1", "node = 1", "[node"] {
+        assert_eq!(with_file(text).expect_err(text).0.len(), 1, "{text}");
+    }
     let filter = with_file("[log]\nfilter = \"a=b=c\"\n").expect_err("no filter");
     assert!(filter.to_string().contains("log.filter"), "{filter}");
     let small =
@@ -94,11 +112,14 @@ fn what_was_probably_meant_otherwise_is_said_and_stops_nothing() {
     let config = with_file("[log]\nfilter = \"inof,rookery::api=warning\"\n").expect("it has run until now");
     assert_eq!(config.log.filter, "info,rookery::api=warn");
     assert!(config.notes[0].contains("inof"), "{:?}", config.notes);
-    let note = raw::unread_variable("ROOKERY_NODE_NAME").expect("one underscore is missing");
+    let note = environment::unread_variable("ROOKERY_NODE_NAME").expect("one underscore is missing");
     assert!(note.contains("ROOKERY_NODE__NAME"), "{note}");
-    assert!(raw::unread_variable("ROOKERY_SECURITY_TLS_CERT").is_some(), "a key without a default, too");
+    assert!(
+        environment::unread_variable("ROOKERY_SECURITY_TLS_CERT").is_some(),
+        "a key without a default, too"
+    );
     for other in ["ROOKERY_DATA_DIR", "ROOKERY_NODE__NAME", "ROOKERY_PORT", "ROOKERY_TLS_NAME", "PATH"] {
-        assert_eq!(raw::unread_variable(other), None, "{other}");
+        assert_eq!(environment::unread_variable(other), None, "{other}");
     }
 }
 

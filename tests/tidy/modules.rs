@@ -10,8 +10,8 @@ use crate::tokens::Path;
 const RANKS: [(usize, &[&str]); 9] = [
     (0, &["console", "mqtt"]),
     (1, &["domain", "input"]),
-    (2, &["config", "clock", "observe", "verify"]),
-    (3, &["store"]),
+    (2, &["config", "clock", "diagnosis", "observe", "pki", "verify"]),
+    (3, &["logging", "store"]),
     (4, &["actors"]),
     (5, &["net", "api", "ops"]),
     (6, &["app", "cli"]),
@@ -20,7 +20,7 @@ const RANKS: [(usize, &[&str]); 9] = [
 ];
 
 /// Modules that are pure: values in, values out.
-const PURE: [&str; 2] = ["mqtt", "domain"];
+const PURE: [&str; 3] = ["mqtt", "domain", "diagnosis"];
 
 /// What a pure module must not name, in test code neither.
 const IMPURE: &[&str] = &[
@@ -72,8 +72,8 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("actix_rt", &["actors", "app", "run", "instructions"]),
     ("anyhow", &["demo", "run", "harness", "instructions", "load", "proto", "suites"]),
     ("axum", &["api", "app", "ops"]),
-    ("figment", &["config"]),
-    ("rcgen", &["net", "cli", "demo", "harness", "load", "suites", "cluster"]),
+    ("toml", &["config"]),
+    ("rcgen", &["pki", "cli", "demo", "harness", "load", "suites", "cluster"]),
     ("rookery", &["main", "releases"]),
     ("rookery_cluster", &["store", "api", "cluster", "instructions"]),
     ("rookery_harness", &["suites"]),

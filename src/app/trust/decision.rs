@@ -1,8 +1,8 @@
 //! Which CA a node has that came into its cluster with one of its own. Pure.
 
+use crate::pki::joint::{self, JointAuthority};
 use bytes::Bytes;
 use prost::Message as _;
-use rookery_engine::net::pki::joint::{self, JointAuthority};
 use rookery_engine::store::AskError;
 use rookery_proto::rookery::node::v1::{Answer, Trust, answer};
 use zeroize::Zeroizing;

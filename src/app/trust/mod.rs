@@ -16,14 +16,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::pki::ServerPkiError;
+use crate::pki::joint;
 use futures::future::join_all;
 use prost::Message as _;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::token::Role;
 use rookery_engine::input;
-use rookery_engine::net::pki::ServerPkiError;
-use rookery_engine::net::pki::joint;
 use rookery_engine::store::Store;
 use rookery_proto::rookery::node::v1::{AskTrust, Question, Trust, question};
 use tokio::sync::Notify;

@@ -38,7 +38,6 @@ pub mod token;
 pub mod catalog;
 
 pub mod connection_event;
-pub mod diagnosis;
 pub mod missing_rule;
 
 pub mod window;

@@ -6,7 +6,7 @@
 //! and [`transcript`] help it with what small clients need and the TLS library does not offer, [`client_certificate`]
 //! checks that the peer holds its key, [`transport`] carries the finished stream to the thread that will serve it,
 //! [`websocket`] unwraps what browsers send, [`records`] cuts what is sent, [`handover`] gives all that to an actor,
-//! [`refusal`] says why a client did not get in, and [`pki`] makes or loads the server's own certificate.
+//! and [`refusal`] says why a client did not get in.
 //!
 //! Invariants of absence: nothing here parses a byte of MQTT beyond the first, looks anything up in the catalog,
 //! or decides that a certificate is good or bad.
@@ -16,7 +16,6 @@ pub mod client_hello;
 pub mod handover;
 pub mod listener;
 pub mod pending;
-pub mod pki;
 pub mod proxy_header;
 pub mod records;
 pub mod refusal;

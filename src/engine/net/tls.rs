@@ -30,6 +30,7 @@ use parking_lot::RwLock;
 use rustls::crypto::ring::ALL_CIPHER_SUITES;
 use rustls::pki_types::CertificateDer;
 use rustls::server::{Acceptor, NoServerSessionStorage};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CipherSuite, ServerConfig, SupportedCipherSuite};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
@@ -38,7 +39,6 @@ use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 
 use super::client_certificate::AnyClientCertificate;
 use super::client_hello::Opening;
-use super::pki::ServerIdentity;
 use super::{proxy_header, transcript};
 
 /// Bytes of a TLS record around its payload; rustls counts them in its fragment size.
@@ -182,14 +182,14 @@ enum Choice {
 
 impl ServerTls {
     /// Builds the TLS side around the server's certificate and key.
-    pub fn new(settings: TlsSettings, identity: &ServerIdentity) -> Result<Self, TlsSetupError> {
-        let configurations = RwLock::new(Arc::new(Configurations::new(&settings, identity)?));
+    pub fn new(settings: TlsSettings, key: &Arc<CertifiedKey>) -> Result<Self, TlsSetupError> {
+        let configurations = RwLock::new(Arc::new(Configurations::new(&settings, key)?));
         Ok(Self { settings, configurations })
     }
 
     /// Uses another certificate and key for handshakes from now on; on error the old one stays.
-    pub fn replace_identity(&self, identity: &ServerIdentity) -> Result<(), TlsSetupError> {
-        let configurations = Arc::new(Configurations::new(&self.settings, identity)?);
+    pub fn replace_key(&self, key: &Arc<CertifiedKey>) -> Result<(), TlsSetupError> {
+        let configurations = Arc::new(Configurations::new(&self.settings, key)?);
         *self.configurations.write() = configurations;
         Ok(())
     }
@@ -201,7 +201,7 @@ impl ServerTls {
 }
 
 impl Configurations {
-    fn new(settings: &TlsSettings, identity: &ServerIdentity) -> Result<Self, TlsSetupError> {
+    fn new(settings: &TlsSettings, key: &Arc<CertifiedKey>) -> Result<Self, TlsSetupError> {
         let ticketer = match settings.session_tickets {
             true => Some(rustls::crypto::ring::Ticketer::new()?),
             false => None,
@@ -221,8 +221,7 @@ impl Configurations {
                 Choice::OfBrowser => builder.with_no_client_auth(),
                 _ => builder.with_client_cert_verifier(Arc::<AnyClientCertificate>::clone(verifier)),
             };
-            let mut config =
-                builder.with_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(identity.key())));
+            let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(key))));
             config.alpn_protocols.clone_from(&settings.application_protocols);
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = usize::from(ticketer.is_some());

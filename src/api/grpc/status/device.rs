@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use crate::diagnosis::words::{self, Language};
+use crate::diagnosis::{DeviceFacts, Finding, Happening, Permission, Resemblance, diagnose};
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, Device, Owner, RegistryStatus};
 use rookery_engine::domain::connection_event::{ConnectionEvent, End};
-use rookery_engine::domain::diagnosis::words::{self, Language};
-use rookery_engine::domain::diagnosis::{DeviceFacts, Finding, Happening, Permission, Resemblance, diagnose};
 use rookery_engine::domain::missing_rule::missing_rule;
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::resolve;

@@ -5,12 +5,12 @@ mod device;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use crate::diagnosis::words::{self, Language};
 use parking_lot::Mutex;
 use rookery_engine::domain::catalog::{
     Catalog, Device, DeviceDirectory, DevicePosition, DeviceSearch, PageRequest,
 };
 use rookery_engine::domain::connection_event::{ConnectionEvent, Refusal};
-use rookery_engine::domain::diagnosis::words::{self, Language};
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::verify::certificate;
 use rookery_proto::rookery::fleet::v1::list_device_summaries_request::{Order, Presence};

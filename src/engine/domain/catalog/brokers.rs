@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use smol_str::SmolStr;
-
 use super::command::{CreateBroker, UpdateBroker};
 use super::entity::{Broker, Owner, Resource, SpaceAttributes};
 use super::event::Event;
@@ -56,8 +54,11 @@ impl Catalog {
             &broker.attributes.name,
             id,
         );
-        let entry = (broker.attributes.folder_id.clone(), broker.attributes.created_at, SmolStr::new(id));
-        self.index.brokers_by_folder.insert(entry);
+        self.index.brokers_by_folder.insert(
+            broker.attributes.folder_id.as_str(),
+            broker.attributes.created_at,
+            broker.id.as_str(),
+        );
         self.brokers.insert(broker.id.clone(), Arc::clone(broker));
     }
 
@@ -67,12 +68,11 @@ impl Catalog {
             NameScope::FolderBrokers(broker.attributes.folder_id.clone()),
             &broker.attributes.name,
         );
-        let entry = (
-            broker.attributes.folder_id.clone(),
+        self.index.brokers_by_folder.remove(
+            broker.attributes.folder_id.as_str(),
             broker.attributes.created_at,
-            SmolStr::new(broker.id.as_str()),
+            broker.id.as_str(),
         );
-        self.index.brokers_by_folder.remove(&entry);
         self.brokers.remove(&broker.id);
     }
 

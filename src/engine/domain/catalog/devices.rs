@@ -55,7 +55,7 @@ impl Catalog {
         let id = SmolStr::new(device.id.as_str());
         self.index.add_name(NameScope::RegistryDevices(registry_id.clone()), &device.name, &id);
         self.replace_aliases(registry_id, &device.id, &TopicAliases::new(), &device.topic_aliases);
-        self.index.devices_by_registry.insert((registry_id.clone(), device.created_at, id));
+        self.index.devices_by_registry.insert(registry_id.as_str(), device.created_at, &id);
         *self.index.device_counts.entry(registry_id.clone()).or_insert(0) += 1;
         self.devices.insert(device.id.clone(), Arc::clone(device));
     }
@@ -65,8 +65,7 @@ impl Catalog {
         let registry_id = &device.registry_id;
         self.replace_aliases(registry_id, &device.id, &device.topic_aliases, &TopicAliases::new());
         self.index.remove_name(NameScope::RegistryDevices(registry_id.clone()), &device.name);
-        let entry = (registry_id.clone(), device.created_at, SmolStr::new(device.id.as_str()));
-        self.index.devices_by_registry.remove(&entry);
+        self.index.devices_by_registry.remove(registry_id.as_str(), device.created_at, device.id.as_str());
         match self.index.device_counts.get(registry_id).copied() {
             Some(count) if count > 1 => self.index.device_counts.insert(registry_id.clone(), count - 1),
             _ => self.index.device_counts.remove(registry_id),

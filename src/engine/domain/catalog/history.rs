@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
+use super::listing::ALL;
 use super::operation::{IdempotencyKey, IdempotencyRecord, Operation, OperationMetadata, OperationResponse};
 use super::state::Catalog;
 use crate::domain::id::OperationId;
@@ -54,19 +55,21 @@ impl Catalog {
 
     /// Puts an operation that is not there into the table and its indices.
     pub(super) fn insert_operation(&mut self, operation: &Arc<Operation>) {
-        let entity = SmolStr::new(operation.metadata.listed_under().id());
-        let id = SmolStr::new(operation.id.as_str());
-        self.index.operations_by_entity.insert((entity, operation.created_at, id));
-        self.index.operations_by_time.insert((operation.created_at, operation.id.clone()));
+        let (at, id) = (operation.created_at, operation.id.as_str());
+        self.index.operations_by_entity.insert(operation.metadata.listed_under().id(), at, id);
+        self.index.operations_by_time.insert(ALL, at, id);
         self.operations.insert(operation.id.clone(), Arc::clone(operation));
     }
 
     fn remove_operation(&mut self, id: &OperationId) {
         let Some(operation) = self.operations.remove(id) else { return };
-        let entity = SmolStr::new(operation.metadata.listed_under().id());
-        let entry = (entity, operation.created_at, SmolStr::new(id.as_str()));
-        self.index.operations_by_entity.remove(&entry);
-        self.index.operations_by_time.remove(&(operation.created_at, id.clone()));
+        let (at, id) = (operation.created_at, id.as_str());
+        self.index.operations_by_entity.remove(operation.metadata.listed_under().id(), at, id);
+        self.index.operations_by_time.remove(ALL, at, id);
+    }
+
+    fn oldest_operation(&self) -> Option<(Timestamp, OperationId)> {
+        self.index.operations_by_time.of(ALL).next().map(|(at, id)| (at, OperationId::new(id)))
     }
 
     pub(super) fn insert_key(&mut self, record: Arc<IdempotencyRecord>) {
@@ -84,7 +87,7 @@ impl Catalog {
     /// Removes what is older than its retention at `now`, a bounded number at a time.
     fn forget_expired(&mut self, now: Timestamp) {
         for _ in 0..FORGOTTEN_PER_MUTATION_MAX {
-            match self.index.operations_by_time.get_min().cloned() {
+            match self.oldest_operation() {
                 Some((at, id)) if is_expired(at, self.limits.operation_retention_s, now) => {
                     self.remove_operation(&id);
                 }
@@ -104,15 +107,11 @@ impl Catalog {
     /// Before one more comes in, so that it stays whatever the time on it: after a step back of the clock it is the
     /// oldest, and clients read the operation that they have just been answered with.
     fn make_room_for_operation(&mut self, entity: &str) {
-        let entity = SmolStr::new(entity);
-        let first = (entity.clone(), Timestamp::default(), SmolStr::default());
         // Counted instead of remembered: nearly all entities are devices with one operation.
-        let held =
-            || self.index.operations_by_entity.range(first.clone()..).take_while(|held| held.0 == entity);
+        let held = || self.index.operations_by_entity.of(entity);
         let kept = self.limits.operations_per_resource_max.max(1) - 1;
         let surplus = usize::try_from((held().count() as u64).saturating_sub(kept)).unwrap_or(usize::MAX);
-        let oldest =
-            held().take(surplus.min(FORGOTTEN_PER_MUTATION_MAX)).map(|(_, _, id)| OperationId::new(id));
+        let oldest = held().take(surplus.min(FORGOTTEN_PER_MUTATION_MAX)).map(|(_, id)| OperationId::new(id));
         for oldest in oldest.collect::<Vec<_>>() {
             self.remove_operation(&oldest);
         }
@@ -120,7 +119,7 @@ impl Catalog {
             if (self.operations.len() as u64) < self.limits.operations_max.max(1) {
                 break;
             }
-            let Some((_, oldest)) = self.index.operations_by_time.get_min().cloned() else { break };
+            let Some((_, oldest)) = self.oldest_operation() else { break };
             self.remove_operation(&oldest);
         }
     }

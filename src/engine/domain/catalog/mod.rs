@@ -23,6 +23,7 @@ mod device_search;
 mod devices;
 mod entries;
 mod history;
+mod listing;
 mod messages;
 mod monitoring;
 mod put;

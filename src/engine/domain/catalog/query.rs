@@ -9,10 +9,11 @@ use smol_str::SmolStr;
 
 use super::aliases::AliasMatch;
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryStatus, Resource};
+use super::listing::{ALL, Listing};
 use super::operation::Operation;
 use super::page::{Page, PageRequest, PageToken};
 use super::rejection::Rejection;
-use super::state::{Catalog, Listing, NameScope, not_found};
+use super::state::{Catalog, NameScope, not_found};
 use crate::domain::credential::{Certificate, CertificateDigest, Fingerprint, Password};
 use crate::domain::id::{DeviceId, FolderId, OperationId, RegistryId, TokenId};
 use crate::domain::log_options::LogOptions;
@@ -158,33 +159,25 @@ impl Catalog {
 
     /// The registries of a folder, by creation time then id.
     pub fn registries_of_folder(&self, folder: &FolderId, page: &PageRequest) -> Page<Arc<Registry>> {
-        list(&self.index.registries_by_folder, folder, page, |id| self.registry(id))
+        list(&self.index.registries_by_folder, folder.as_str(), page, |id| self.registry(id))
     }
 
     /// The brokers of a folder, by creation time then id.
     pub fn brokers_of_folder(&self, folder: &FolderId, page: &PageRequest) -> Page<Arc<Broker>> {
-        list(&self.index.brokers_by_folder, folder, page, |id| self.broker(id))
+        list(&self.index.brokers_by_folder, folder.as_str(), page, |id| self.broker(id))
     }
 
     /// The devices of a registry, by creation time then id.
     pub fn devices_of_registry(&self, registry: &RegistryId, page: &PageRequest) -> Page<Arc<Device>> {
-        list(&self.index.devices_by_registry, registry, page, |id| self.device(id))
+        list(&self.index.devices_by_registry, registry.as_str(), page, |id| self.device(id))
     }
 
     /// The devices of all registries of a folder, by creation time then id.
     pub fn devices_of_folder(&self, folder: &FolderId, page: &PageRequest) -> Page<Arc<Device>> {
         // There are many devices, so they have no index by folder: the lists of its registries are merged.
-        let first = (folder.clone(), Timestamp::default(), SmolStr::default());
-        let registries =
-            self.index.registries_by_folder.range(first..).take_while(|entry| entry.0 == *folder);
-        let mut lists: Vec<_> = registries
-            .map(|(_, _, registry)| {
-                let registry = RegistryId::new(registry);
-                let from = page_start(&registry, page);
-                let entries = self.index.devices_by_registry.range((from, Bound::Unbounded));
-                entries.take_while(move |entry| entry.0 == registry).map(|(_, at, id)| (*at, id))
-            })
-            .collect();
+        let registries = self.index.registries_by_folder.of(folder.as_str());
+        let mut lists: Vec<_> =
+            registries.map(|(_, registry)| self.index.devices_by_registry.page(registry, page)).collect();
         let heads = lists.iter_mut().enumerate();
         let mut heads: BinaryHeap<_> =
             heads.filter_map(|(place, list)| Some(Reverse((list.next()?, place)))).collect();
@@ -198,32 +191,22 @@ impl Catalog {
 
     /// The operations of a registry, device or broker, oldest first; also after its deletion.
     pub fn operations_of(&self, owner: &Owner, page: &PageRequest) -> Page<Arc<Operation>> {
-        let entity = SmolStr::new(owner.id());
-        list(&self.index.operations_by_entity, &entity, page, |id| self.operations.get(id))
+        list(&self.index.operations_by_entity, owner.id(), page, |id| self.operations.get(id))
     }
 
     /// All tokens, by creation time then id.
     pub fn tokens(&self, page: &PageRequest) -> Page<Arc<ApiToken>> {
-        let after = page.after.as_ref().map(|token| (token.created_at, token.id.clone()));
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let positions = self.index.tokens_by_time.range((from, Bound::Unbounded));
-        let tokens = positions.filter_map(|(at, id)| Some((*at, id, self.tokens.get(id.as_str())?)));
-        collect_page(tokens, page.size)
+        list(&self.index.tokens_by_time, ALL, page, |id| self.tokens.get(id))
     }
 
     /// The aliases of the devices of a registry: by creation time and id of the device, then by alias.
     pub fn aliases_page(&self, registry: &RegistryId, page: &PageRequest) -> Page<AliasMatch<'_>> {
-        let (from, skip) = match &page.after {
-            None => ((registry.clone(), Timestamp::default(), SmolStr::default()), 0),
-            Some(token) => {
-                ((registry.clone(), token.created_at, token.id.clone()), usize::from(token.ordinal) + 1)
-            }
-        };
-        let first_id = from.2.clone();
-        let devices = self.index.devices_by_registry.range(from..).take_while(|entry| entry.0 == *registry);
-        let devices = devices.filter_map(|(_, _, id)| self.device(id));
-        let mut aliases = devices.flat_map(|device| {
-            let done = if device.id.as_str() == first_id { skip } else { 0 };
+        let after = page.after.as_ref();
+        let start = after.map_or(Bound::Unbounded, |token| Bound::Included((token.created_at, &token.id)));
+        let devices = self.index.devices_by_registry.starting(registry.as_str(), start);
+        let mut aliases = devices.filter_map(|(_, id)| self.device(id)).flat_map(|device| {
+            let begun = after.filter(|token| token.id == device.id.as_str());
+            let done = begun.map_or(0, |token| usize::from(token.ordinal) + 1);
             let aliases = device.topic_aliases.iter().enumerate().skip(done);
             aliases.map(move |(ordinal, (alias, target))| {
                 (device, ordinal, AliasMatch { alias, target, device: &device.id })
@@ -345,28 +328,13 @@ pub(super) fn owner_of(principal: &Principal) -> Owner {
 }
 
 /// One page of the resources of `container`, after the token's position.
-fn list<'a, Container: Ord + Clone, T: 'a>(
-    listing: &'a Listing<Container>,
-    container: &Container,
+fn list<'a, T: 'a>(
+    listing: &'a Listing,
+    container: &str,
     page: &PageRequest,
     get: impl Fn(&'a str) -> Option<&'a Arc<T>>,
 ) -> Page<Arc<T>> {
-    let positions = listing
-        .range((page_start(container, page), Bound::Unbounded))
-        .take_while(|entry| entry.0 == *container);
-    let resources = positions.filter_map(|(_, at, id)| Some((*at, id, get(id)?)));
-    collect_page(resources, page.size)
-}
-
-/// Where a page of a container begins.
-fn page_start<Container: Clone>(
-    container: &Container,
-    page: &PageRequest,
-) -> Bound<(Container, Timestamp, SmolStr)> {
-    match &page.after {
-        None => Bound::Included((container.clone(), Timestamp::default(), SmolStr::default())),
-        Some(token) => Bound::Excluded((container.clone(), token.created_at, token.id.clone())),
-    }
+    collect_page(listing.page(container, page).filter_map(|(at, id)| Some((at, id, get(id)?))), page.size)
 }
 
 fn collect_page<'a, T: 'a>(

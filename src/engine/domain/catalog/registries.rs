@@ -59,8 +59,11 @@ impl Catalog {
         let id = registry.id.as_str();
         let scope = NameScope::FolderRegistries(registry.attributes.folder_id.clone());
         self.index.add_name(scope, &registry.attributes.name, id);
-        let entry = (registry.attributes.folder_id.clone(), registry.attributes.created_at, SmolStr::new(id));
-        self.index.registries_by_folder.insert(entry);
+        self.index.registries_by_folder.insert(
+            registry.attributes.folder_id.as_str(),
+            registry.attributes.created_at,
+            registry.id.as_str(),
+        );
         self.registries.insert(registry.id.clone(), Arc::clone(registry));
     }
 
@@ -70,12 +73,11 @@ impl Catalog {
             NameScope::FolderRegistries(registry.attributes.folder_id.clone()),
             &registry.attributes.name,
         );
-        let entry = (
-            registry.attributes.folder_id.clone(),
+        self.index.registries_by_folder.remove(
+            registry.attributes.folder_id.as_str(),
             registry.attributes.created_at,
-            SmolStr::new(registry.id.as_str()),
+            registry.id.as_str(),
         );
-        self.index.registries_by_folder.remove(&entry);
         self.registries.remove(&registry.id);
     }
 

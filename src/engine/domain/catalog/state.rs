@@ -9,6 +9,7 @@ use imbl::{OrdMap, OrdSet};
 use smol_str::SmolStr;
 
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource};
+use super::listing::Listing;
 use super::messages::Messages;
 use super::operation::{IdempotencyKey, IdempotencyRecord, Operation};
 use super::rejection::Rejection;
@@ -51,12 +52,6 @@ pub(super) struct Credentials {
     pub(super) passwords: Vec<Arc<Password>>,
 }
 
-/// Position of a resource in a listing: by creation time, then id (U-P3).
-pub(super) type Position = (Timestamp, SmolStr);
-
-/// Resources of one kind in one container, in listing order.
-pub(super) type Listing<Container> = OrdSet<(Container, Timestamp, SmolStr)>;
-
 /// Where a name must be unique, and for what kind of resource.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum NameScope {
@@ -84,15 +79,15 @@ pub(super) struct Indices {
     pub(super) names: OrdMap<(NameScope, SmolStr), SmolStr>,
     /// Per registry: alias to device. No alias is a prefix of another in the same registry.
     pub(super) aliases: OrdMap<RegistryId, OrdMap<SmolStr, DeviceId>>,
-    pub(super) registries_by_folder: Listing<FolderId>,
-    pub(super) brokers_by_folder: Listing<FolderId>,
-    pub(super) devices_by_registry: Listing<RegistryId>,
+    pub(super) registries_by_folder: Listing,
+    pub(super) brokers_by_folder: Listing,
+    pub(super) devices_by_registry: Listing,
     pub(super) device_counts: OrdMap<RegistryId, u64>,
     pub(super) export_of_registry: OrdMap<RegistryId, ExportId>,
-    pub(super) operations_by_entity: Listing<SmolStr>,
-    pub(super) operations_by_time: OrdSet<(Timestamp, OperationId)>,
+    pub(super) operations_by_entity: Listing,
+    pub(super) operations_by_time: Listing,
     pub(super) idempotency_by_time: OrdSet<(Timestamp, SmolStr, IdempotencyKey)>,
-    pub(super) tokens_by_time: OrdSet<Position>,
+    pub(super) tokens_by_time: Listing,
     pub(super) tokens_by_hash: OrdMap<TokenHash, TokenId>,
 }
 

@@ -7,6 +7,7 @@ use smol_str::SmolStr;
 use super::command::{NewToken, TokenCondition};
 use super::entity::Resource;
 use super::event::Event;
+use super::listing::ALL;
 use super::registries::check_count;
 use super::rejection::{Limit, Rejection};
 use super::state::{Catalog, not_found};
@@ -41,7 +42,7 @@ impl Catalog {
         if let Some(hash) = token.hash() {
             self.index.tokens_by_hash.insert(*hash, token.id.clone());
         }
-        self.index.tokens_by_time.insert((token.created_at, SmolStr::new(token.id.as_str())));
+        self.index.tokens_by_time.insert(ALL, token.created_at, token.id.as_str());
         self.tokens.insert(token.id.clone(), Arc::clone(token));
     }
 
@@ -59,7 +60,7 @@ impl Catalog {
         if let Some(hash) = token.hash() {
             self.index.tokens_by_hash.remove(hash);
         }
-        self.index.tokens_by_time.remove(&(token.created_at, SmolStr::new(id.as_str())));
+        self.index.tokens_by_time.remove(ALL, token.created_at, id.as_str());
         self.end_sessions_of_token(id, events);
         Ok(token)
     }

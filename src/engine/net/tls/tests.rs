@@ -6,14 +6,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::Ordering;
-use std::time::SystemTime;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 
 use super::*;
 use crate::net::listener::{Accepted, ConnectionLimit, Listener, ListenerCounters, ListenerSettings};
-use crate::net::pki;
 
 mod small_clients;
 
@@ -27,14 +25,33 @@ struct Echo {
     _runtime: tokio::runtime::Runtime,
 }
 
+/// A certificate for `localhost`, and the authority that clients trust, which is also written to `server-ca.pem`.
+fn chain(
+    directory: &Path,
+    extensions: Vec<rcgen::CustomExtension>,
+) -> (Arc<CertifiedKey>, CertificateDer<'static>) {
+    let authority_key = rcgen::KeyPair::generate().unwrap();
+    let mut params = rcgen::CertificateParams::default();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    params.distinguished_name.push(rcgen::DnType::CommonName, "authority");
+    let authority = params.self_signed(&authority_key).unwrap();
+    std::fs::write(directory.join("server-ca.pem"), authority.pem()).unwrap();
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut leaf = rcgen::CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
+    leaf.custom_extensions = extensions;
+    let leaf = leaf.signed_by(&key, &rcgen::Issuer::new(params, authority_key)).unwrap();
+    let chain = vec![leaf.der().clone(), authority.der().clone()];
+    let key = CertifiedKey::from_der(chain, key.into(), &rustls::crypto::ring::default_provider());
+    (Arc::new(key.unwrap()), authority.der().clone())
+}
+
 fn echo(settings: TlsSettings) -> Echo {
     let directory = tempfile::tempdir().unwrap();
-    let names = pki::ServerNames::new(&[]);
-    let identity = pki::open_or_create(&directory.path().join("pki"), &names, SystemTime::now()).unwrap();
+    let (identity, _) = chain(directory.path(), Vec::new());
     echo_as(&identity, settings, directory)
 }
 
-fn echo_as(identity: &ServerIdentity, settings: TlsSettings, directory: tempfile::TempDir) -> Echo {
+fn echo_as(identity: &Arc<CertifiedKey>, settings: TlsSettings, directory: tempfile::TempDir) -> Echo {
     let tls = Arc::new(ServerTls::new(settings, identity).unwrap());
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
 
@@ -78,7 +95,7 @@ impl Echo {
     fn client(&self, arguments: &[&str]) -> Child {
         Command::new("openssl")
             .args(["s_client", "-quiet", "-verify_return_error", "-cipher", "DEFAULT:@SECLEVEL=0"])
-            .args(["-CAfile", self.path("pki/ca.pem").to_str().unwrap()])
+            .args(["-CAfile", self.path("server-ca.pem").to_str().unwrap()])
             .args(["-connect", &self.address.to_string()])
             .args(arguments)
             .stdin(Stdio::piped())
@@ -322,7 +339,7 @@ fn a22_a_certificate_without_its_key_fails_the_handshake() {
         self_signed(&directory, name, recipe);
     }
     let mut roots = rustls::RootCertStore::empty();
-    roots.add(der(&echo.path("pki/ca.pem"))).unwrap();
+    roots.add(der(&echo.path("server-ca.pem"))).unwrap();
     for family in ["ec", "rsa"] {
         let stolen = der(&directory.join(format!("victim-{family}.pem")));
         let key = directory.join(format!("thief-{family}.key"));

@@ -14,21 +14,10 @@ const APPLICATION_DATA: u8 = 23;
 const ENCRYPTION_BYTES_MAX: usize = 24;
 
 /// A certificate whose chain is larger than a small record, and the authority that clients trust.
-fn large_chain(directory: &Path) -> (ServerIdentity, CertificateDer<'static>) {
-    let authority_key = rcgen::KeyPair::generate().unwrap();
-    let mut params = rcgen::CertificateParams::default();
-    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-    let authority = params.self_signed(&authority_key).unwrap();
-    let key = rcgen::KeyPair::generate().unwrap();
-    let mut leaf = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+fn large_chain(directory: &Path) -> (Arc<CertifiedKey>, CertificateDer<'static>) {
     // An OCTET STRING of a private extension.
     let content = [&[0x04, 0x82, 0x13, 0x88][..], &[7; 5000]].concat();
-    leaf.custom_extensions = vec![rcgen::CustomExtension::from_oid_content(&[1, 3, 6, 1, 4, 1, 1], content)];
-    let leaf = leaf.signed_by(&key, &rcgen::Issuer::new(params, authority_key)).unwrap();
-    let (chain, key_file) = (directory.join("chain.pem"), directory.join("chain.key"));
-    std::fs::write(&chain, leaf.pem() + &authority.pem()).unwrap();
-    std::fs::write(&key_file, key.serialize_pem()).unwrap();
-    (pki::load(&chain, &key_file).unwrap(), authority.der().clone())
+    chain(directory, vec![rcgen::CustomExtension::from_oid_content(&[1, 3, 6, 1, 4, 1, 1], content)])
 }
 
 /// Has `data` echoed over TLS 1.2 and returns all records of the server, header included.

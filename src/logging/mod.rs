@@ -1,5 +1,7 @@
 //! Setting up the log: lines on standard error, as text or JSON; and changing at run time what is logged.
 
+pub mod output;
+
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -10,10 +12,11 @@ use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, reload};
 
-use super::SPANS;
-use super::output::{self, Output};
-use crate::input::log_filter;
+use self::output::Output;
+use rookery_engine::input::log_filter;
+use rookery_engine::observe::SPANS;
 
+/// The name by which the filters of operators know this module.
 const LOG_TARGET: &str = "rookery::observe::logging";
 
 /// Here the TLS library complains about each client that connects by an address or by an odd name, which is served
@@ -47,7 +50,7 @@ pub enum LoggingError {
     /// The variables for the collector of traces make no sense.
     #[cfg(feature = "otlp")]
     #[error("OTEL_EXPORTER_OTLP_*: {0}")]
-    Traces(#[from] opentelemetry_otlp::ExporterBuildError),
+    Traces(#[from] rookery_engine::observe::otlp::ExporterBuildError),
 }
 
 /// Why a filter was not put in force.
@@ -103,7 +106,7 @@ pub fn start(json: bool, filter: &str, has_collector: bool) -> Result<UntilTheEn
     let lines = if json { lines.json().boxed() } else { lines.boxed() };
     let subscriber = tracing_subscriber::registry().with(lines.with_filter(filtering.and(is_line)));
     #[cfg(feature = "otlp")]
-    let subscriber = subscriber.with(has_collector.then(super::otlp::layer).transpose()?);
+    let subscriber = subscriber.with(has_collector.then(rookery_engine::observe::otlp::layer).transpose()?);
     // A second start in one process (tests) keeps the first subscriber.
     let started = subscriber.try_init();
     let started =

@@ -28,7 +28,7 @@ fn first_start_makes_a_ca_and_a_server_certificate_and_restarts_keep_them() {
         assert!(covered.contains(&name.to_owned()), "{name} is not in {covered:?}");
     }
     let again = open_or_create(&pki, &names(&["mqtt.example.org"]), at(600)).unwrap();
-    assert_eq!(first.certificate_pem(), again.certificate_pem());
+    assert_eq!(first.key().cert, again.key().cert);
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn a_first_start_with_a_wrong_clock_leaves_nothing_useless() {
         assert_eq!(ca, fs::read(directory.path().join("ca.pem")).unwrap(), "clients that have it keep it");
         // The next start begins in 1970 again, until the clock is set.
         let again = open_or_create(directory.path(), &names(&[]), UNIX_EPOCH).unwrap();
-        assert_eq!(later.certificate_pem(), again.certificate_pem());
+        assert_eq!(later.key().cert, again.key().cert);
     }
 }
 
@@ -105,7 +105,7 @@ fn a_new_name_leads_to_a_new_certificate() {
     let directory = tempfile::tempdir().unwrap();
     let first = open_or_create(directory.path(), &names(&[]), at(0)).unwrap();
     let second = open_or_create(directory.path(), &names(&["iot.example.org"]), at(1)).unwrap();
-    assert_ne!(first.certificate_pem(), second.certificate_pem());
+    assert_ne!(first.key().cert, second.key().cert);
 }
 
 #[test]

@@ -9,17 +9,14 @@ use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use x509_parser::prelude::{FromDer, X509Certificate};
-use zeroize::Zeroizing;
 
 use super::ServerPkiError;
-use crate::input::file;
+use rookery_engine::input::file;
 
 /// The server's certificate chain and key. `Debug` shows no key.
 #[derive(Clone)]
 pub struct ServerIdentity {
     key: Arc<CertifiedKey>,
-    certificate_pem: Vec<u8>,
-    key_pem: Zeroizing<Vec<u8>>,
     not_after: SystemTime,
 }
 
@@ -29,16 +26,6 @@ impl ServerIdentity {
         Arc::clone(&self.key)
     }
 
-    /// The certificate chain as PEM, leaf first.
-    pub fn certificate_pem(&self) -> &[u8] {
-        &self.certificate_pem
-    }
-
-    /// The private key as PEM: a secret.
-    pub fn key_pem(&self) -> &[u8] {
-        &self.key_pem
-    }
-
     /// When the leaf certificate expires; worth a metric and a warning.
     pub fn not_after(&self) -> SystemTime {
         self.not_after
@@ -46,18 +33,18 @@ impl ServerIdentity {
 
     /// The pair from PEM texts; the paths are for error messages only.
     pub(super) fn from_pem(
-        certificate_pem: Vec<u8>,
-        key_pem: Zeroizing<Vec<u8>>,
+        certificate_pem: &[u8],
+        key_pem: &[u8],
         certificate_path: &Path,
         key_path: &Path,
     ) -> Result<Self, ServerPkiError> {
-        let chain = CertificateDer::pem_slice_iter(&certificate_pem)
+        let chain = CertificateDer::pem_slice_iter(certificate_pem)
             .collect::<Result<Vec<_>, _>>()
             .map_err(|error| pem_error(certificate_path, &error))?;
         let leaf = chain.first().ok_or_else(|| ServerPkiError::NoCertificate(certificate_path.to_owned()))?;
         let not_after =
             not_after(leaf).ok_or_else(|| ServerPkiError::NotX509(certificate_path.to_owned()))?;
-        let private_key = match PrivateKeyDer::from_pem_slice(&key_pem) {
+        let private_key = match PrivateKeyDer::from_pem_slice(key_pem) {
             Ok(key) => key,
             Err(pem::Error::NoItemsFound) => return Err(ServerPkiError::NoKey(key_path.to_owned())),
             Err(error) => return Err(pem_error(key_path, &error)),
@@ -70,7 +57,7 @@ impl ServerIdentity {
                 error,
             }
         })?;
-        Ok(Self { key: Arc::new(key), certificate_pem, key_pem, not_after })
+        Ok(Self { key: Arc::new(key), not_after })
     }
 }
 
@@ -92,8 +79,7 @@ pub fn load(certificate: &Path, key: &Path) -> Result<ServerIdentity, ServerPkiE
     };
     let certificate_pem = file::chain(certificate).map_err(reading(certificate))?.into_bytes();
     let key_pem = file::private_key(key).map_err(reading(key))?;
-    let key_pem = Zeroizing::new(key_pem.as_bytes().to_vec());
-    ServerIdentity::from_pem(certificate_pem, key_pem, certificate, key)
+    ServerIdentity::from_pem(&certificate_pem, key_pem.as_bytes(), certificate, key)
 }
 
 /// The end of validity of a certificate, or `None` if it is not X.509.

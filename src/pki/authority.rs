@@ -20,8 +20,9 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 use zeroize::Zeroizing;
 
 use super::{ServerIdentity, ServerNames, ServerPkiError, Validity, files, validity};
-use crate::input::pem;
+use rookery_engine::input::pem;
 
+/// The name by which the filters of operators know this module.
 const LOG_TARGET: &str = "rookery::net::pki::authority";
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -215,7 +216,7 @@ fn issue_server(
     // A crash between the two writes leaves a pair that does not match, which the next start replaces.
     files::write(&paths.server_key, &key_pem, files::SECRET)?;
     files::write(&paths.server_certificate, &chain_pem, files::PUBLIC)?;
-    ServerIdentity::from_pem(chain_pem, key_pem, &paths.server_certificate, &paths.server_key)
+    ServerIdentity::from_pem(&chain_pem, &key_pem, &paths.server_certificate, &paths.server_key)
 }
 
 /// The certificate of the CA whose key is here, PEM.
@@ -242,12 +243,7 @@ fn load_issuer(paths: &Paths, authority_pem: &[u8]) -> Result<Issuer<'static, Ke
     let key = KeyPair::from_pem(key_text)
         .map_err(|error| ServerPkiError::Issue { path: paths.authority_key.clone(), error })?;
     // Also tells a key of another CA from the right one.
-    ServerIdentity::from_pem(
-        authority_pem.to_vec(),
-        key_pem.clone(),
-        certificate_path,
-        &paths.authority_key,
-    )?;
+    ServerIdentity::from_pem(authority_pem, &key_pem, certificate_path, &paths.authority_key)?;
     Ok(Issuer::new(authority_params(common_name), key))
 }
 

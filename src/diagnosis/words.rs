@@ -1,8 +1,8 @@
 //! What people are told of a finding, in their language.
 
 use super::{Finding, english, russian};
-use crate::domain::connection_event::Refusal;
-use crate::domain::timestamp::Timestamp;
+use rookery_engine::domain::connection_event::Refusal;
+use rookery_engine::domain::timestamp::Timestamp;
 
 /// Longest subject in a sentence, in characters; the evidence has all of it.
 const SUBJECT_CHARACTERS_MAX: usize = 100;

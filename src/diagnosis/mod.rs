@@ -6,9 +6,9 @@ mod english;
 mod russian;
 pub mod words;
 
-use super::connection_event::{ConnectionEvent, End, Refusal};
-use super::monitoring::MonitoringRecord;
-use super::timestamp::Timestamp;
+use rookery_engine::domain::connection_event::{ConnectionEvent, End, Refusal};
+use rookery_engine::domain::monitoring::MonitoringRecord;
+use rookery_engine::domain::timestamp::Timestamp;
 
 /// So many takeovers within [`RIVALRY_S`] are no device that comes back, but two that want the same place.
 const RIVALRY_TAKEOVERS: usize = 3;

@@ -2,8 +2,8 @@
 
 use super::words::{Words, minute, short};
 use super::{Finding, Permission, Resemblance, Rival};
-use crate::domain::connection_event::{End, Refusal};
-use crate::domain::timestamp::Timestamp;
+use rookery_engine::domain::connection_event::{End, Refusal};
+use rookery_engine::domain::timestamp::Timestamp;
 
 /// The same moment as the time of an event, and as the beginning of a state.
 struct Moment {

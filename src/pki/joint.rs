@@ -18,7 +18,7 @@ use zeroize::Zeroizing;
 
 use super::authority::{Paths, own_certificate};
 use super::{ServerIdentity, ServerPkiError, files};
-use crate::input::pem;
+use rookery_engine::input::pem;
 
 /// The file that marks an unsettled CA, beside it.
 const MARK: &str = "unsettled";
@@ -89,7 +89,7 @@ pub fn adopt(directory: &Path, new: &JointAuthority) -> Result<Option<PathBuf>, 
     let (certificate, key) = (new.certificate.as_bytes(), new.key.as_bytes());
     // Notices a key that is not the certificate's, before anything is replaced.
     let (from_certificate, from_key) = (Path::new("the cluster's CA"), Path::new("its key"));
-    ServerIdentity::from_pem(certificate.to_vec(), Zeroizing::new(key.to_vec()), from_certificate, from_key)?;
+    ServerIdentity::from_pem(certificate, key, from_certificate, from_key)?;
     let aside = has_clients(directory).then(|| keep_aside(&paths)).transpose()?;
     // The mark goes last: a start after an interruption takes the CA over again. Until both files are there the
     // certificate of the server, which belongs to the old ones, is in use.
@@ -158,7 +158,7 @@ mod tests {
     use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
     use super::*;
-    use crate::net::pki::{ServerNames, is_current, open_or_create};
+    use crate::pki::{ServerNames, is_current, open_or_create};
 
     fn now() -> SystemTime {
         UNIX_EPOCH + Duration::from_secs(1_790_000_000)
@@ -221,11 +221,7 @@ mod tests {
         assert!(list_others(one.path(), &theirs).unwrap());
         assert!(!list_others(one.path(), &theirs).unwrap() && !list_others(one.path(), "").unwrap());
         assert!(overlap(&trusted(one.path()), &theirs));
-        assert_eq!(
-            open(one.path()).certificate_pem(),
-            identity.certificate_pem(),
-            "the own one is the first"
-        );
+        assert_eq!(open(one.path()).key().cert, identity.key().cert, "the own one is the first");
         // A new certificate of the server brings no CA of others along.
         fs::remove_file(one.path().join("server.pem")).unwrap();
         assert_eq!(open(one.path()).key().cert.len(), 2);

@@ -1,0 +1,103 @@
+//! How keys and values are written as variables: `ROOKERY_CLUSTER__JOIN=[a:8550, b:8550]`.
+
+use serde::Deserialize as _;
+use serde_json::Value;
+use toml::de::ValueDeserializer;
+
+use super::settings::Raw;
+
+const PREFIX: &str = "ROOKERY_";
+
+/// Those of this process, with their values.
+pub fn variables() -> Vec<(String, String)> {
+    std::env::vars_os()
+        .map(|(name, value)| (name.display().to_string(), value.display().to_string()))
+        .collect()
+}
+
+/// The section and key that a variable sets. Those without a section, such as `ROOKERY_ENDPOINT`, belong to the client
+/// commands.
+pub fn key(name: &str) -> Option<(String, String)> {
+    let written = name.trim().to_ascii_uppercase().strip_prefix(PREFIX)?.to_ascii_lowercase();
+    let (section, key) = written.split_once("__")?;
+    (!written.split("__").any(str::is_empty)).then(|| (section.to_owned(), key.to_owned()))
+}
+
+/// What a value may mean, the likelier first: `7` is a number, but also a good name for a node.
+pub fn readings(written: &str) -> Vec<Value> {
+    let written = written.trim();
+    let number = || written.parse::<i128>().ok().and_then(serde_json::Number::from_i128).map(Value::Number);
+    let typed = written.parse().ok().map(Value::Bool).or_else(number).or_else(|| list(written));
+    typed.into_iter().chain([unquote(written).unwrap_or_else(|| written.to_owned()).into()]).collect()
+}
+
+/// Texts in brackets. Only those with a comma or bracket need quotes.
+fn list(written: &str) -> Option<Value> {
+    let mut rest = written.strip_prefix('[')?.strip_suffix(']')?.trim();
+    let mut items = Vec::new();
+    while !rest.is_empty() {
+        let mut ends = rest.match_indices(',').map(|(end, _)| end).chain([rest.len()]);
+        let (item, end) = ends.find_map(|end| {
+            let item = rest[..end].trim();
+            let is_plain = !item.starts_with('"') && !item.contains(['[', ']']);
+            Some((unquote(item).or_else(|| is_plain.then(|| item.to_owned()))?, end))
+        })?;
+        items.push(Value::String(item));
+        rest = rest.get(end + 1..).unwrap_or_default().trim_start();
+    }
+    Some(Value::Array(items))
+}
+
+/// A text in double quotes, or one character in single ones.
+fn unquote(written: &str) -> Option<String> {
+    let is_quoted = written.starts_with('"') || written.starts_with('\'') && written.chars().count() == 3;
+    is_quoted.then(|| ValueDeserializer::parse(written).and_then(String::deserialize).ok())?
+}
+
+/// What to say about a variable that would be one of the configuration if it had one underscore more.
+pub fn unread_variable(name: &str) -> Option<String> {
+    let written = name.strip_prefix(PREFIX)?.to_ascii_lowercase();
+    let (section, key) = written.split_once('_')?;
+    serde_json::to_value(Raw::default()).ok()?.get(section)?.get(key)?;
+    let meant = format!("{PREFIX}{section}__{key}").to_ascii_uppercase();
+    Some(format!("{name} is not read: {meant} is, with two underscores behind the section"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn values_are_read_with_and_without_quotes() {
+        for (written, expected) in [
+            ("false", json!(false)),
+            (" 007\r", json!(7)),
+            ("-1", json!(-1)),
+            ("18446744073709551615", json!(u64::MAX)),
+            ("", json!("")),
+            ("\"7\"", json!("7")),
+            ("'a'", json!("a")),
+            ("\"open", json!("\"open")),
+            ("info,h2=off", json!("info,h2=off")),
+            ("[::]:8883", json!("[::]:8883")),
+            ("[a],[b]", json!("[a],[b]")),
+            ("[]", json!([])),
+            ("[a:1, b:2,]", json!(["a:1", "b:2"])),
+            (r#"["[::1]:1", é, "c,\"\u0064"]"#, json!(["[::1]:1", "é", "c,\"d"])),
+        ] {
+            assert_eq!(readings(written)[0], expected, "{written}");
+        }
+    }
+
+    #[test]
+    fn a_variable_needs_a_section_and_a_key() {
+        for name in ["ROOKERY_NODE__DATA_DIR", "rookery_node__data_dir"] {
+            assert_eq!(key(name), Some(("node".into(), "data_dir".into())));
+        }
+        for name in ["ROOKERY_DATA_DIR", "ROOKERY_NODE__", "ROOKERY___NAME", "NODE__NAME"] {
+            assert_eq!(key(name), None, "{name}");
+        }
+    }
+}
