@@ -15,7 +15,7 @@ use parking_lot::{Condvar, Mutex};
 const WAITING_BYTES_MAX: usize = 1024 * 1024;
 
 /// After a write the thread lets lines gather for so long: to wake it for each costs more than the line.
-const GATHER: Duration = Duration::from_millis(2);
+const GATHER: Duration = Duration::from_millis(20);
 
 /// Longest wait for a reader, at the end of the process and for what is said only once.
 pub const PATIENCE: Duration = Duration::from_secs(1);

@@ -90,7 +90,7 @@ impl<T: Send + 'static> Driver<T> {
                     Err(_gone) => return,
                 },
                 event = next_event(&mut self.link) => self.take(event),
-                () = self.queue.changed(), if self.is_open && !self.window.is_full() => {}
+                () = self.queue.changed(), if self.is_open && self.window.has_room(false) => {}
                 () = self.pending.changed() => {}
                 () = sleep_until(self.retry_at), if wants_link => {}
                 _ = tick.tick() => self.look_at_deadlines(),
@@ -153,7 +153,7 @@ impl<T: Send + 'static> Driver<T> {
         loop {
             if let Some(batch) = self.window.next() {
                 link.send(batch).await;
-            } else if self.window.is_full() {
+            } else if !self.window.has_room(self.queue.has_full_batch()) {
                 return;
             } else if let Some(taken) = self.queue.take() {
                 let Taken { first_sequence, commands, waiters, since } = taken;

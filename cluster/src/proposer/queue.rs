@@ -191,6 +191,12 @@ impl<T> CommandQueue<T> {
         self.wake.notified().await;
     }
 
+    /// Whether the next log entry cannot grow by waiting.
+    pub(crate) fn has_full_batch(&self) -> bool {
+        let state = self.state.lock();
+        state.waiting.len() >= BATCH_COMMANDS_MAX || state.bytes >= BATCH_BYTES_MAX
+    }
+
     /// Takes what fits into one log entry; at least one command if any waits.
     pub(crate) fn take(&self) -> Option<Taken<T>> {
         let mut state = self.state.lock();

@@ -8,6 +8,10 @@ use tokio::time::Instant;
 
 use crate::interface::options::WINDOW_ENTRIES;
 
+/// With so many batches on their way, only a full one follows. openraft syncs the leader's entries one by one: a second
+/// keeps the disk busy, and more would only spread the same commands over more syncs.
+const EAGER_ENTRIES: usize = 2;
+
 /// A command that waits longer than this is answered.
 pub(crate) const COMMAND_MAX: Duration = Duration::from_secs(10);
 /// A command that is committed, but not applied here because this node lags, is answered after this long.
@@ -69,8 +73,9 @@ impl ProposalWindow {
         self.batches.is_empty()
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        self.batches.len() >= WINDOW_ENTRIES
+    /// Whether one more batch may go, which is full or not.
+    pub(crate) fn has_room(&self, for_full_batch: bool) -> bool {
+        self.batches.len() < if for_full_batch { WINDOW_ENTRIES } else { EAGER_ENTRIES }
     }
 
     /// Adds a batch, whose sequences follow all before.
@@ -172,6 +177,19 @@ mod tests {
         std::iter::from_fn(|| window.next())
             .map(|batch| (batch.after_sequence, batch.first_sequence))
             .collect()
+    }
+
+    #[test]
+    fn behind_two_batches_only_full_ones_follow() {
+        let mut window = ProposalWindow::default();
+        let mut room = Vec::new();
+        for sequence in 1..=4 {
+            window.push(sequence, vec![Bytes::new()], Instant::now());
+            room.push((window.has_room(false), window.has_room(true)));
+        }
+        assert_eq!(room, [(true, true), (false, true), (false, true), (false, false)]);
+        window.forget(3, 0);
+        assert!(window.has_room(false));
     }
 
     #[test]

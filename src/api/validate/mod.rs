@@ -51,16 +51,22 @@ impl FieldViolation {
 /// # Errors
 /// The first [`VIOLATIONS_MAX`] violations, in the order of the field numbers; never empty.
 pub fn check<M: Message + Name>(message: &M) -> Result<(), Vec<FieldViolation>> {
-    let descriptor = RULES.descriptor::<M>();
-    let dynamic = DynamicMessage::decode(descriptor, message.encode_to_vec().as_slice())
-        .expect("a message decodes with its own descriptor");
+    check_encoded(RULES.descriptor::<M>(), &message.encode_to_vec())
+}
+
+fn check_encoded(descriptor: MessageDescriptor, message: &[u8]) -> Result<(), Vec<FieldViolation>> {
+    let dynamic =
+        DynamicMessage::decode(descriptor, message).expect("a message decodes with its own descriptor");
     let mut violations = Vec::new();
-    check_message(&dynamic, "", &mut violations);
+    check_message(&dynamic, format_args!(""), &mut violations);
     violations.truncate(VIOLATIONS_MAX);
     if violations.is_empty() { Ok(()) } else { Err(violations) }
 }
 
-fn check_message(message: &DynamicMessage, prefix: &str, violations: &mut Vec<FieldViolation>) {
+/// Written out only for a violation.
+type FieldPath<'a> = fmt::Arguments<'a>;
+
+fn check_message(message: &DynamicMessage, prefix: FieldPath<'_>, violations: &mut Vec<FieldViolation>) {
     let descriptor: MessageDescriptor = message.descriptor();
     let Some(rules) = RULES.of(&descriptor) else { return };
     check_oneofs(message, rules, prefix, violations);
@@ -68,22 +74,22 @@ fn check_message(message: &DynamicMessage, prefix: &str, violations: &mut Vec<Fi
         if violations.len() >= VIOLATIONS_MAX {
             return;
         }
-        let path = format!("{prefix}{}", field.name);
+        let path = format_args!("{prefix}{}", field.name);
         let is_set = message.has_field(&field.descriptor);
         if !is_set && (field.required || field.in_oneof) {
             if field.required {
-                violations.push(FieldViolation::new(path, "must not be empty"));
+                violations.push(FieldViolation::new(path.to_string(), "must not be empty"));
             }
             continue;
         }
-        check_value(&message.get_field(&field.descriptor), field, &path, violations);
+        check_value(&message.get_field(&field.descriptor), field, path, violations);
     }
 }
 
 fn check_oneofs(
     message: &DynamicMessage,
     rules: &MessageRules,
-    prefix: &str,
+    prefix: FieldPath<'_>,
     violations: &mut Vec<FieldViolation>,
 ) {
     for oneof in &rules.exactly_one {
@@ -100,7 +106,7 @@ fn check_oneofs(
     }
 }
 
-fn check_value(value: &Value, rules: &FieldRules, path: &str, violations: &mut Vec<FieldViolation>) {
+fn check_value(value: &Value, rules: &FieldRules, path: FieldPath<'_>, violations: &mut Vec<FieldViolation>) {
     match value {
         Value::Map(map) => {
             check_range(rules.size.as_ref(), map.len(), "entries", path, violations);
@@ -110,9 +116,9 @@ fn check_value(value: &Value, rules: &FieldRules, path: &str, violations: &mut V
                 }
                 let MapKey::String(key) = key else { continue };
                 if let Some(key_rules) = &rules.map_key {
-                    check_text(key, key_rules, &format!("{path} key"), violations);
+                    check_text(key, key_rules, format_args!("{path} key"), violations);
                 }
-                check_value(value, rules, &format!("{path}[{:?}]", echo(key)), violations);
+                check_value(value, rules, format_args!("{path}[{:?}]", echo(key)), violations);
             }
         }
         Value::List(list) => {
@@ -121,27 +127,27 @@ fn check_value(value: &Value, rules: &FieldRules, path: &str, violations: &mut V
                 if violations.len() >= VIOLATIONS_MAX {
                     return;
                 }
-                check_value(value, rules, &format!("{path}[{index}]"), violations);
+                check_value(value, rules, format_args!("{path}[{index}]"), violations);
             }
         }
-        Value::Message(message) => check_message(message, &format!("{path}."), violations),
+        Value::Message(message) => check_message(message, format_args!("{path}."), violations),
         Value::String(text) => check_text(text, rules, path, violations),
         Value::Bytes(data) => check_range(rules.length.as_ref(), data.len(), "bytes", path, violations),
         Value::I64(number) => {
             if let Some(range) = rules.value.as_ref().filter(|range| !range.contains_signed(*number)) {
                 let rule = format!("must be {} (got {number})", range.as_value());
-                violations.push(FieldViolation::new(path, rule));
+                violations.push(FieldViolation::new(path.to_string(), rule));
             }
         }
         _ => {}
     }
 }
 
-fn check_text(text: &str, rules: &FieldRules, path: &str, violations: &mut Vec<FieldViolation>) {
+fn check_text(text: &str, rules: &FieldRules, path: FieldPath<'_>, violations: &mut Vec<FieldViolation>) {
     check_range(rules.length.as_ref(), text.chars().count(), "characters", path, violations);
     if let Some(pattern) = rules.pattern.as_ref().filter(|pattern| !pattern.matches(text)) {
         let rule = format!("must match {} (got {:?})", pattern.source, echo(text));
-        violations.push(FieldViolation::new(path, rule));
+        violations.push(FieldViolation::new(path.to_string(), rule));
     }
 }
 
@@ -149,12 +155,14 @@ fn check_range(
     range: Option<&rules::Range>,
     count: usize,
     unit: &str,
-    path: &str,
+    path: FieldPath<'_>,
     violations: &mut Vec<FieldViolation>,
 ) {
     if let Some(range) = range.filter(|range| !range.contains(count)) {
-        violations
-            .push(FieldViolation::new(path, format!("must have {} {unit} (got {count})", range.as_count())));
+        violations.push(FieldViolation::new(
+            path.to_string(),
+            format!("must have {} {unit} (got {count})", range.as_count()),
+        ));
     }
 }
 

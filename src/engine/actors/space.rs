@@ -36,8 +36,9 @@ pub struct SpaceEpochs {
 /// Longer than last-seen times wait before they are proposed to the catalog.
 const REPEAT_S: u64 = 10;
 
-/// The state of the catalog right after a change of subscriptions; empty until the change is applied.
-pub type SnapshotOfChange = Arc<OnceLock<Catalog>>;
+/// The state of the catalog right after a change of subscriptions; empty until the change is applied. `None` if the
+/// space had no stored message.
+pub type SnapshotOfChange = Arc<OnceLock<Option<Box<Catalog>>>>;
 
 /// A topic space on this node. The observer of the catalog writes its index while entries are applied, or has it
 /// written ([`Self::reindex`]); connections only read.
@@ -232,7 +233,10 @@ impl Space {
     pub fn keep_snapshot(&self, session: SessionId, catalog: &Catalog) {
         if let Some(snapshot) = self.snapshots.lock().get(&session) {
             // Only the first change after the request is the one that was asked for.
-            let _ = snapshot.set(catalog.clone());
+            // Without sessions, or the next CONNECT would have to copy parts of their tables.
+            snapshot.get_or_init(|| {
+                catalog.has_stored_messages(&self.id).then(|| Box::new(catalog.without_sessions()))
+            });
         }
     }
 }

@@ -47,7 +47,7 @@ pub struct Section<'a> {
 impl Section<'_> {
     /// The bytes that it stands for, if they can be read.
     fn decode(&self) -> Option<Vec<u8>> {
-        let digits: Vec<u8> = self.body?.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
+        let digits: String = self.body?.split_ascii_whitespace().collect();
         BASE64.decode(digits).ok()
     }
 }

@@ -28,7 +28,6 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved, SignatureScheme,
 };
-use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::client_hello::as_sent;
 use crate::verify::certificate;
@@ -213,7 +212,7 @@ fn with_public_key(
     use_key: impl FnOnce(&public_key::PublicKey<'_>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let bad_encoding = || Error::InvalidCertificate(CertificateError::BadEncoding);
-    let (_, parsed) = X509Certificate::from_der(der).map_err(|_| bad_encoding())?;
+    let (_, parsed) = certificate::outline(der).ok_or_else(bad_encoding)?;
     let key = public_key::read(parsed.public_key()).map_err(|_| {
         Error::InvalidCertificate(CertificateError::UnsupportedSignatureAlgorithmContext {
             signature_algorithm_id: Vec::new(),

@@ -164,7 +164,7 @@ impl Listener {
         settings: ListenerSettings,
         tls: Option<Arc<ServerTls>>,
     ) -> io::Result<Self> {
-        let socket = socket::listen(address, settings.is_only_v6)?;
+        let socket = socket::listen(address, settings.is_only_v6, &settings.socket)?;
         let local = socket.local_addr()?;
         let pending = PendingHandshakes::new(settings.pending_handshakes_max, settings.pending_patience);
         Ok(Self { socket, local, settings, tls, pending, counters: Arc::default() })

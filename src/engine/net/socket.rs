@@ -41,7 +41,11 @@ impl Default for SocketSettings {
 /// returned listener. An IPv6 address is bound for IPv6 and, where the system permits and unless `is_only_v6`, IPv4.
 ///
 /// Must be called within a tokio runtime; the listener belongs to that runtime.
-pub fn listen(address: SocketAddr, is_only_v6: bool) -> io::Result<tokio::net::TcpListener> {
+pub fn listen(
+    address: SocketAddr,
+    is_only_v6: bool,
+    settings: &SocketSettings,
+) -> io::Result<tokio::net::TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     // Without it a restart has to wait until old connections leave TIME_WAIT.
     socket.set_reuse_address(true)?;
@@ -49,16 +53,23 @@ pub fn listen(address: SocketAddr, is_only_v6: bool) -> io::Result<tokio::net::T
         // Refused on systems without IPv4; then the listener serves IPv6 alone.
         let _ = socket.set_only_v6(is_only_v6);
     }
+    set_options(&socket, settings)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     socket.listen(LISTEN_BACKLOG)?;
     tokio::net::TcpListener::from_std(socket.into())
 }
 
-/// Applies the options to an accepted connection. MQTT packets are small and latency matters, so
-/// Nagle's algorithm is off; the writer coalesces instead.
+/// Sees to it that an accepted connection has the options. Linux has copied those of the listening socket, so there one
+/// system call does instead of six.
 pub fn configure(stream: &tokio::net::TcpStream, settings: &SocketSettings) -> io::Result<()> {
     let socket = SockRef::from(stream);
+    let has_inherited = cfg!(target_os = "linux") && socket.tcp_keepalive_time()? == settings.keep_alive_idle;
+    if has_inherited { Ok(()) } else { set_options(&socket, settings) }
+}
+
+fn set_options(socket: &Socket, settings: &SocketSettings) -> io::Result<()> {
+    // MQTT packets are small and latency matters, so Nagle's algorithm is off; the writer coalesces instead.
     socket.set_tcp_nodelay(true)?;
     let keep_alive = TcpKeepalive::new()
         .with_time(settings.keep_alive_idle)
@@ -68,4 +79,27 @@ pub fn configure(stream: &tokio::net::TcpStream, settings: &SocketSettings) -> i
     #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(settings.user_timeout))?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn accepted_connections_have_all_options_whether_inherited_or_not() {
+        let (settings, any_port) = (SocketSettings::default(), "127.0.0.1:0".parse().unwrap());
+        let without_options = tokio::net::TcpListener::bind(any_port).await.unwrap();
+        for listener in [listen(any_port, false, &settings).unwrap(), without_options] {
+            let _client = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let (stream, _) = listener.accept().await.unwrap();
+            configure(&stream, &settings).unwrap();
+            let socket = SockRef::from(&stream);
+            assert!(socket.tcp_nodelay().unwrap() && socket.keepalive().unwrap());
+            assert_eq!(socket.tcp_keepalive_time().unwrap(), settings.keep_alive_idle);
+            assert_eq!(socket.tcp_keepalive_interval().unwrap(), settings.keep_alive_interval);
+            assert_eq!(socket.tcp_keepalive_retries().unwrap(), settings.keep_alive_probes);
+            #[cfg(target_os = "linux")]
+            assert_eq!(socket.tcp_user_timeout().unwrap(), Some(settings.user_timeout));
+        }
+    }
 }

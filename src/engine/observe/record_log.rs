@@ -237,7 +237,9 @@ impl RecordWriter {
 
     fn write(&mut self, record: &impl Serialize) -> io::Result<()> {
         self.unwritten += 1;
-        let mut line = serde_json::to_vec(record)?;
+        // Room for nearly every record.
+        let mut line = Vec::with_capacity(512);
+        serde_json::to_writer(&mut line, record)?;
         line.push(b'\n');
         if self.file.as_ref().is_none_or(|(_, bytes)| *bytes >= FILE_BYTES_MAX) {
             // Not the record that goes into the next file.

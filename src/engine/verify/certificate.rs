@@ -5,7 +5,8 @@ use std::borrow::Cow;
 use sha1::Sha1;
 use sha2::{Digest, Sha256};
 use thiserror::Error;
-use x509_parser::prelude::{FromDer, X509Certificate};
+use x509_parser::nom::Parser as _;
+use x509_parser::prelude::{X509Certificate, X509CertificateParser};
 
 use super::public_key::{self, KeyKind, UnusableKey};
 use crate::input::pem::{self, PemError};
@@ -71,7 +72,7 @@ pub fn parse_der(der: &[u8]) -> Result<ParsedCertificate, CertificateError> {
     if der.len() > DER_BYTES_MAX {
         return Err(CertificateError::TooLarge(der.len()));
     }
-    let (rest, parsed) = X509Certificate::from_der(der).map_err(|_| CertificateError::NotX509)?;
+    let (rest, parsed) = outline(der).ok_or(CertificateError::NotX509)?;
     if !rest.is_empty() {
         // Otherwise one certificate could be added many times with different digests.
         return Err(CertificateError::NotX509);
@@ -84,6 +85,11 @@ pub fn parse_der(der: &[u8]) -> Result<ParsedCertificate, CertificateError> {
         not_after_s: parsed.validity().not_after.timestamp(),
         key: public_key::read(parsed.public_key()).map(|key| key.kind),
     })
+}
+
+/// What follows a certificate, and its parts. Extensions are not taken apart: they mean nothing for a login.
+pub(crate) fn outline(der: &[u8]) -> Option<(&[u8], X509Certificate<'_>)> {
+    X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok()
 }
 
 /// SHA-256 of a certificate's DER form, the key to look its owner up.

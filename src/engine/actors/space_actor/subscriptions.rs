@@ -9,6 +9,7 @@
 //! Retained messages of free topics can be many more: the connection reads them by itself (`connection::retained`).
 
 use std::collections::HashSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use actix::prelude::{AsyncContext, Context, Handler, Message};
@@ -30,6 +31,10 @@ use crate::mqtt::packet::subscribe::{RetainHandling, SubackCode};
 use crate::mqtt::qos::QoS;
 use crate::mqtt::reason::Reason;
 use crate::store::{ChangedSubscriptions, StoreError};
+
+/// Filters of so many bytes together are resolved under the catalog's lock, which costs less than a view. A packet may
+/// hold many thousands.
+const LOCKED_FILTER_BYTES_MAX: usize = 256;
 
 /// What the log has made of a [`Subscribe`].
 pub struct SubscriptionsApplied {
@@ -83,9 +88,40 @@ fn stored_messages(
 }
 
 impl SpaceActor {
+    /// What each filter means. Those that nothing can reach are written down.
+    fn interests(
+        &self,
+        principal: &Principal,
+        peer: Option<IpAddr>,
+        request: &Subscribe,
+    ) -> Vec<Result<Interest, Reason>> {
+        let services = &self.services;
+        let filters = || request.requests.iter().map(|asked| asked.filter.as_str());
+        let mut in_vain = Vec::new();
+        let mut resolve_all = |catalog: &Catalog| {
+            let resolve_one = |filter| {
+                let interest = resolve::filter(principal, filter, catalog, services.settings.topics)
+                    .map_err(|refusal| reason(filter, refusal.is_malformed()))?;
+                if catalog.is_in_vain(principal, &interest) {
+                    in_vain.push(filter);
+                }
+                Ok(interest)
+            };
+            filters().map(resolve_one).collect()
+        };
+        let interests =
+            match filters().map(|filter| filter.len().max(1)).sum::<usize>() <= LOCKED_FILTER_BYTES_MAX {
+                true => services.catalog.read(resolve_all),
+                false => resolve_all(&services.catalog.view()),
+            };
+        if !in_vain.is_empty() {
+            services.event_log.subscriptions_in_vain(principal, peer, &in_vain);
+        }
+        interests
+    }
+
     fn subscribe(&self, mut request: Subscribe, context: &Context<Self>) {
         let (services, id) = (&self.services, request.session_lease.id);
-        let topics = services.settings.topics;
         let Some(session) = services.catalog.session(id).filter(|it| it.epoch == request.session_lease.epoch)
         else {
             // Its connection is being closed for the true reason, unless that is lost.
@@ -99,22 +135,7 @@ impl SpaceActor {
                 asked.retain_handling = RetainHandling::DoNotSend;
             }
         }
-        // A packet may hold many thousands of filters, so they are resolved without the catalog's lock.
-        let catalog = services.catalog.view();
-        let filters = request.requests.iter().map(|asked| &asked.filter);
-        let interests: Vec<Result<Interest, Reason>> = filters
-            .map(|filter| {
-                resolve::filter(&principal, filter, &catalog, topics)
-                    .map_err(|refusal| reason(filter, refusal.is_malformed()))
-            })
-            .collect();
-        let is_in_vain = |interest: &Interest| catalog.is_in_vain(&principal, interest);
-        let in_vain: Vec<&str> =
-            interests.iter().flatten().filter(|it| is_in_vain(it)).map(Interest::filter).collect();
-        if !in_vain.is_empty() {
-            services.event_log.subscriptions_in_vain(&principal, session.peer, &in_vain);
-        }
-        drop(catalog);
+        let interests = self.interests(&principal, session.peer, &request);
         let selects_stored = interests.iter().flatten().any(|interest| interest.stored().is_some());
         let refused: Vec<Option<Reason>> =
             interests.iter().map(|interest| interest.as_ref().err().copied()).collect();
@@ -159,7 +180,7 @@ impl SpaceActor {
             },
         };
         let decisions: Vec<Result<QoS, Reason>> = refused.into_iter().map(decide).collect();
-        let at_change = snapshot.as_ref().and_then(|snapshot| snapshot.get());
+        let at_change = snapshot.as_ref().and_then(|snapshot| snapshot.get()?.as_deref());
         let stored = self.stored_for(&principal, &request, &decisions, at_change);
         let position = changed.position;
         self.services.barrier.wait(position.index, move || answer(request, decisions, stored, position));

@@ -86,9 +86,14 @@ impl Catalog {
         }
     }
 
+    /// Whether any topic of a space has a stored message.
+    pub fn has_stored_messages(&self, space: &SpaceId) -> bool {
+        self.messages.by_space.contains_key(space)
+    }
+
     /// Whether a new subscription has to look for retained messages in a space.
     pub fn may_have_retained(&self, space: &SpaceId) -> bool {
-        self.messages.by_space.contains_key(space) && self.keeps_retained(space)
+        self.has_stored_messages(space) && self.keeps_retained(space)
     }
 
     /// The stored message of the first topic behind `after` that a valid filter over canonical topics matches.

@@ -40,8 +40,12 @@ pub(super) fn labels_to_wire(labels: &Labels) -> Vec<pb::Pair> {
     labels.iter().map(|(key, value)| pair(key, value)).collect()
 }
 
+pub(super) fn pair_from_wire(pair: pb::Pair) -> (SmolStr, SmolStr) {
+    (pair.key.into(), pair.value.into())
+}
+
 pub(super) fn labels_from_wire(pairs: Vec<pb::Pair>) -> Labels {
-    Labels::from_checked(pairs.into_iter().map(|pair| (pair.key.into(), pair.value.into())))
+    Labels::from_checked(pairs.into_iter().map(pair_from_wire))
 }
 
 pub(super) fn aliases_to_wire(aliases: &TopicAliases) -> Vec<pb::Pair> {
@@ -49,7 +53,7 @@ pub(super) fn aliases_to_wire(aliases: &TopicAliases) -> Vec<pb::Pair> {
 }
 
 pub(super) fn aliases_from_wire(pairs: Vec<pb::Pair>) -> TopicAliases {
-    pairs.into_iter().map(|pair| (pair.key.into(), pair.value.into())).collect()
+    pairs.into_iter().map(pair_from_wire).collect()
 }
 
 pub(super) fn owner_to_wire(owner: &Owner) -> pb::Owner {

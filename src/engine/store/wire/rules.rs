@@ -3,7 +3,7 @@
 use rookery_proto::rookery::storage::v1 as pb;
 use smol_str::SmolStr;
 
-use super::resource::pair;
+use super::resource::{pair, pair_from_wire};
 use crate::domain::id::RegistryId;
 use crate::domain::rule::Rule;
 
@@ -25,7 +25,7 @@ pub(super) fn list_to_wire(rules: &[Rule]) -> Vec<pb::Rule> {
 pub(super) fn rules_from_wire(rules: Vec<pb::Rule>) -> Vec<Rule> {
     let texts = |texts: Vec<String>| texts.into_iter().map(SmolStr::from).collect();
     let rule = |rule: pb::Rule| Rule {
-        devices: rule.devices.into_iter().map(|pair| (pair.key.into(), pair.value.into())).collect(),
+        devices: rule.devices.into_iter().map(pair_from_wire).collect(),
         publish: texts(rule.publish),
         subscribe: texts(rule.subscribe),
         note: rule.note.into(),
