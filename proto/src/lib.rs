@@ -17,3 +17,6 @@ pub use packages::{google, rookery, yandex};
 /// The encoded `google.protobuf.FileDescriptorSet` of every file of this crate and of all their
 /// imports, custom options included: for server reflection, validation and transcoding.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/descriptors.bin");
+
+/// The part of [`FILE_DESCRIPTOR_SET`] that a client needs beside the well-known types. Each command reads it at its start.
+pub const CLIENT_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/client_descriptors.bin");

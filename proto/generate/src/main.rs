@@ -72,6 +72,7 @@ fn generate() -> anyhow::Result<BTreeMap<String, Vec<u8>>> {
     let mut documented = protox::Compiler::new([&root])?;
     documented.include_imports(true).include_source_info(true).open_files(&protos)?;
     fs::write(directory.path().join("descriptors.bin"), descriptors(&documented)?)?;
+    fs::write(directory.path().join("client_descriptors.bin"), client_descriptors(&documented))?;
 
     let mut clients = tonic_prost_build::configure().build_server(false);
     for package in CLIENTS_OF_TESTS {
@@ -107,6 +108,21 @@ fn descriptors(compiler: &protox::Compiler) -> anyhow::Result<Vec<u8>> {
         });
     }
     Ok(set.encode_to_vec())
+}
+
+/// The public messages and methods alone, without comments and custom options.
+fn client_descriptors(compiler: &protox::Compiler) -> Vec<u8> {
+    const INTERNAL: [&str; 3] = ["rookery.cluster.v1", "rookery.node.v1", "rookery.storage.v1"];
+    let mut set = compiler.file_descriptor_set();
+    // Each pool has the well-known types.
+    set.file.retain(|file| !INTERNAL.contains(&file.package()) && file.package() != "google.protobuf");
+    for file in &mut set.file {
+        file.source_code_info = None;
+        for field in file.message_type.iter_mut().flat_map(|message| &mut message.field) {
+            field.options.take_if(|options| options.encoded_len() == 0);
+        }
+    }
+    set.encode_to_vec()
 }
 
 fn collect(directory: &Path, files: &mut Vec<PathBuf>) -> anyhow::Result<()> {

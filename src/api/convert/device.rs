@@ -10,11 +10,11 @@ use super::timestamp;
 /// A device as the API shows it in the BASIC view.
 pub fn device(device: &Device) -> pb::Device {
     pb::Device {
-        id: device.id.to_string(),
-        registry_id: device.registry_id.to_string(),
+        id: device.id.as_str().into(),
+        registry_id: device.registry_id.as_str().into(),
         created_at: Some(timestamp(device.created_at)),
-        name: device.name.to_string(),
-        description: device.description.to_string(),
+        name: device.name.as_str().into(),
+        description: device.description.as_str().into(),
         topic_aliases: topic_aliases_to_pb(&device.topic_aliases),
         status: pb::device::Status::Active.into(),
         monitoring_data: None,

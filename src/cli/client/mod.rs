@@ -277,7 +277,7 @@ fn may_pass(error: &CliError) -> bool {
 pub fn descriptors() -> DescriptorPool {
     // The global pool has the well-known types; `google.protobuf.Empty` is named by results only.
     let mut pool = DescriptorPool::global();
-    pool.decode_file_descriptor_set(rookery_proto::FILE_DESCRIPTOR_SET)
+    pool.decode_file_descriptor_set(rookery_proto::CLIENT_DESCRIPTOR_SET)
         .expect("the descriptors were encoded by our build");
     pool
 }
