@@ -37,6 +37,11 @@ fn next_release() -> Release {
 /// The program of another release, built beside the one under test.
 fn built(name: &str) -> String {
     let folder = Path::new(BINARY).parent().expect("a program lies in a folder");
+    let program = folder.join("examples").join(name).display().to_string();
+    // Cargo would wait for the lints, which `tests/run` builds meanwhile.
+    if env::var_os("ROOKERY_TEST_ALL_IS_BUILT").is_some() {
+        return program;
+    }
     let mut build = Command::new(env!("CARGO"));
     // As `tests/run` selects: another selection has other features, and would build half of it again.
     build.args(["build", "--quiet", "--workspace", "--features", "rookery/otlp", "--example", name]);
@@ -50,7 +55,7 @@ fn built(name: &str) -> String {
     });
     let status = build.current_dir(env!("CARGO_MANIFEST_DIR")).status();
     assert!(status.is_ok_and(|status| status.success()), "{name} is built");
-    folder.join("examples").join(name).display().to_string()
+    program
 }
 
 fn exchange(cluster: &Cluster, node: usize, program: &str) {
