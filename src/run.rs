@@ -7,8 +7,6 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use crate::logging;
-use crate::logging::output::{PATIENCE, say};
 use anyhow::Context as _;
 use rookery_engine::domain::plain_text;
 use rookery_engine::store::{FileOwner, Release, STORAGE_DIRECTORY};
@@ -18,6 +16,8 @@ use crate::cli::output::terminal;
 use crate::cli::{self, Cli, CliCommand, next};
 use crate::config::{self, Config, LogFormat, Sources};
 use crate::demo;
+use crate::logging;
+use crate::logging::output::{PATIENCE, say};
 
 /// `EX_CONFIG` of `sysexits.h`.
 const EXIT_CONFIGURATION: u8 = 78;

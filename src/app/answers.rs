@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::logging;
 use bytes::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -32,6 +31,7 @@ use super::drain::Drain;
 use super::trust::SharedTrust;
 use super::{audit_log, connection_log, device_history, disk};
 use crate::api::operators;
+use crate::logging;
 
 /// How long a shard may take to look at one of its connections.
 const INSPECTION_MAX: Duration = Duration::from_secs(2);

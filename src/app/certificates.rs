@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::pki::{self, ServerIdentity, ServerNames, Validity, joint, validity};
 use rookery_engine::clock;
 use rookery_engine::net::tls::ServerTls;
 use rookery_engine::observe::metrics::Sample;
@@ -19,6 +18,7 @@ use zeroize::Zeroizing;
 
 use super::first_start;
 use crate::config::Config;
+use crate::pki::{self, ServerIdentity, ServerNames, Validity, joint, validity};
 
 /// Time between two looks at the files.
 const LOOK: Duration = Duration::from_secs(10);

@@ -6,7 +6,6 @@ use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use crate::pki::{self, ServerIdentity, ServerNames, ServerPkiError, joint, names};
 use futures::FutureExt as _;
 use rookery_engine::actors::own_node::OwnNode;
 use rookery_engine::clock;
@@ -23,6 +22,7 @@ use super::threads::Threads;
 use crate::api::access::hash_secret;
 use crate::api::grpc::token::fresh_secret;
 use crate::config::{Cluster, Config, NODE_NAME_BYTES_MAX};
+use crate::pki::{self, ServerIdentity, ServerNames, ServerPkiError, joint, names};
 
 /// A shorter token of an operator is complained about.
 const TOKEN_BYTES_ADVISED: usize = 16;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::logging;
 use rookery_engine::actors::environment::Environment;
 use rookery_engine::actors::forward::ForwardingCounters;
 use rookery_engine::actors::shard::counters::CounterTotals;
@@ -20,6 +19,7 @@ use rookery_engine::verify::password::PasswordVerifier;
 use super::certificates::CertificateStanding;
 use super::health;
 use super::parts::DoorParts;
+use crate::logging;
 use crate::ops::Operations;
 
 /// Everything for the operations listener.

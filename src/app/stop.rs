@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::logging;
 use futures::FutureExt as _;
 use rookery_engine::actors::close::CloseReason;
 use rookery_engine::actors::environment::Environment;
@@ -13,6 +12,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::timeout_at;
 
 use super::RunningNode;
+use crate::logging;
 
 /// Exit code of a process that was told twice to stop.
 const EXIT_INTERRUPTED: i32 = 130;

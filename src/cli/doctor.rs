@@ -12,7 +12,6 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::pki::{self, ServerIdentity, Validity};
 use rookery_engine::clock;
 use rookery_engine::store::astray;
 use rustix::process::{Resource, getrlimit};
@@ -24,6 +23,7 @@ use super::output::table::{Column, NAME, shown};
 use super::output::value::Value;
 use super::output::{print_object, terminal, write};
 use crate::config::{self, Config, Sources};
+use crate::pki::{self, ServerIdentity, Validity};
 
 /// With fewer a node of a fleet runs out of connections.
 const DESCRIPTORS_WANTED: u64 = 65_536;

@@ -1,9 +1,10 @@
 //! Findings in English.
 
-use super::words::{Words, minute, short};
-use super::{Finding, Permission, Resemblance, Rival};
 use rookery_engine::domain::connection_event::{End, Refusal};
 use rookery_engine::domain::timestamp::Timestamp;
+
+use super::words::{Words, minute, short};
+use super::{Finding, Permission, Resemblance, Rival};
 
 fn time(at: Timestamp) -> String {
     let (date, time) = minute(at);

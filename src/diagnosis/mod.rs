@@ -1,10 +1,11 @@
 //! Why a device is online or offline: from what is known of it to one finding, and from that to sentences.
 //!
-//! A finding has values, never texts, so each language says it in its own way ([`words`]).
+//! A finding has values, never texts, so each language says it in its own way ([`language`]).
 
 mod english;
+pub mod language;
 mod russian;
-pub mod words;
+mod words;
 
 use rookery_engine::domain::connection_event::{ConnectionEvent, End, Refusal};
 use rookery_engine::domain::monitoring::MonitoringRecord;

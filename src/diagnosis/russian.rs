@@ -1,9 +1,10 @@
 //! Findings in Russian.
 
-use super::words::{Words, minute, short};
-use super::{Finding, Permission, Resemblance, Rival};
 use rookery_engine::domain::connection_event::{End, Refusal};
 use rookery_engine::domain::timestamp::Timestamp;
+
+use super::words::{Words, minute, short};
+use super::{Finding, Permission, Resemblance, Rival};
 
 /// The same moment as the time of an event, and as the beginning of a state.
 struct Moment {

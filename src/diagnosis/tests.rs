@@ -1,6 +1,6 @@
 //! Which finding follows from what, and that both languages have words for each.
 
-use super::words::{Language, say};
+use super::language::{Language, say};
 use super::*;
 
 const SECOND: u64 = 1_000_000_000;

@@ -1,29 +1,9 @@
-//! What people are told of a finding, in their language.
+//! What people are told of a finding, and what all languages share for it.
 
-use super::{Finding, english, russian};
-use rookery_engine::domain::connection_event::Refusal;
 use rookery_engine::domain::timestamp::Timestamp;
 
 /// Longest subject in a sentence, in characters; the evidence has all of it.
 const SUBJECT_CHARACTERS_MAX: usize = 100;
-
-/// The languages of sentences.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Language {
-    /// English, also for all who speak neither.
-    #[default]
-    English,
-    /// Russian.
-    Russian,
-}
-
-impl Language {
-    /// The language that a tag such as `ru` or `ru-RU` asks for.
-    pub fn of_tag(tag: &str) -> Self {
-        let primary = tag.split(['-', '_']).next().unwrap_or_default();
-        if primary.eq_ignore_ascii_case("ru") { Self::Russian } else { Self::English }
-    }
-}
 
 /// What somebody who looks after a device is told.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,23 +17,6 @@ pub struct Words {
 impl Words {
     pub(super) fn new(sentence: impl Into<String>, advice: impl Into<String>) -> Self {
         Self { sentence: sentence.into(), advice: advice.into() }
-    }
-}
-
-/// Says a finding.
-pub fn say(finding: &Finding, language: Language) -> Words {
-    match language {
-        Language::English => english::say(finding),
-        Language::Russian => russian::say(finding),
-    }
-}
-
-/// What is wrong with a refused client, as the rest of a sentence about it, and what to do. `None` if the refusal is known
-/// by a text only.
-pub fn refusal(refusal: Refusal, language: Language) -> Option<(&'static str, &'static str)> {
-    match language {
-        Language::English => english::refusal(refusal),
-        Language::Russian => russian::refusal(refusal),
     }
 }
 

@@ -7,14 +7,14 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_engine::input::log_filter;
+use rookery_engine::observe::SPANS;
 use tracing_subscriber::filter::{FilterExt as _, LevelFilter, ParseError, filter_fn};
 use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, reload};
 
 use self::output::Output;
-use rookery_engine::input::log_filter;
-use rookery_engine::observe::SPANS;
 
 /// The name by which the filters of operators know this module.
 const LOG_TARGET: &str = "rookery::observe::logging";

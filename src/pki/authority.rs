@@ -14,13 +14,13 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, SerialNumber,
 };
+use rookery_engine::input::pem;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 use zeroize::Zeroizing;
 
 use super::{ServerIdentity, ServerNames, ServerPkiError, Validity, files, validity};
-use rookery_engine::input::pem;
 
 /// The name by which the filters of operators know this module.
 const LOG_TARGET: &str = "rookery::net::pki::authority";

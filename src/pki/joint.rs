@@ -12,13 +12,13 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use rookery_engine::input::pem;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use zeroize::Zeroizing;
 
 use super::authority::{Paths, own_certificate};
 use super::{ServerIdentity, ServerPkiError, files};
-use rookery_engine::input::pem;
 
 /// The file that marks an unsettled CA, beside it.
 const MARK: &str = "unsettled";

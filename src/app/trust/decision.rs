@@ -1,11 +1,12 @@
 //! Which CA a node has that came into its cluster with one of its own. Pure.
 
-use crate::pki::joint::{self, JointAuthority};
 use bytes::Bytes;
 use prost::Message as _;
 use rookery_engine::store::AskError;
 use rookery_proto::rookery::node::v1::{Answer, Trust, answer};
 use zeroize::Zeroizing;
+
+use crate::pki::joint::{self, JointAuthority};
 
 /// What a member said when it was asked.
 pub enum TrustReply {

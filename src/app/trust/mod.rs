@@ -16,8 +16,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::pki::ServerPkiError;
-use crate::pki::joint;
 use futures::future::join_all;
 use prost::Message as _;
 use rookery_engine::clock;
@@ -34,6 +32,8 @@ use self::decision::{TrustDecision, TrustReply, TrustSituation};
 use super::first_start::{ADMIN_TOKEN_FILE, FOUNDER, own_certificates, write_secret};
 use crate::api::access::hash_secret;
 use crate::config::Config;
+use crate::pki::ServerPkiError;
+use crate::pki::joint;
 
 /// Time between two rounds of questions while a node waits for the CA.
 const ROUND: Duration = Duration::from_millis(200);

@@ -3,8 +3,6 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use crate::diagnosis::words::{self, Language};
-use crate::diagnosis::{DeviceFacts, Finding, Happening, Permission, Resemblance, diagnose};
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, Device, Owner, RegistryStatus};
 use rookery_engine::domain::connection_event::{ConnectionEvent, End};
@@ -22,6 +20,8 @@ use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::grpc::call::Backend;
 use crate::api::operators::{ClusterAnswers, ask_all};
+use crate::diagnosis::language::{self, Language};
+use crate::diagnosis::{DeviceFacts, Finding, Happening, Permission, Resemblance, diagnose};
 
 /// Most entries of the evidence.
 const EVIDENCE_MAX: usize = 20;
@@ -81,7 +81,7 @@ impl Inquiry {
         let known = self.known(told.into_iter().map(|it| it.happening).collect(), silent_nodes);
         let mut finding = diagnose(&known);
         let rule = self.rule_for(&mut finding);
-        let words = words::say(&finding, language);
+        let words = language::say(&finding, language);
         pb::DeviceStatus {
             device_id: self.device.id.to_string(),
             device_name: self.device.name.to_string(),

@@ -5,7 +5,6 @@ mod device;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use crate::diagnosis::words::{self, Language};
 use parking_lot::Mutex;
 use rookery_engine::domain::catalog::{
     Catalog, Device, DeviceDirectory, DevicePosition, DeviceSearch, PageRequest,
@@ -24,6 +23,7 @@ use super::session;
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::operators::{ClusterAnswers, ask_all};
+use crate::diagnosis::language::{self, Language};
 
 /// Most devices of a page.
 const DEVICES_PAGE_SIZE_MAX: usize = 1000;
@@ -160,7 +160,7 @@ fn owner_since(client: &pb::RefusedClient, catalog: &Catalog) -> Option<String> 
 fn said(code: &str, language: Language) -> Option<(&'static str, &'static str)> {
     match ConnectionEvent::parse(code) {
         Some(ConnectionEvent::Refused(Refusal::BadWebSocket)) if language == Language::English => None,
-        Some(ConnectionEvent::Refused(refusal)) => words::refusal(refusal, language),
+        Some(ConnectionEvent::Refused(refusal)) => language::refusal(refusal, language),
         _ => None,
     }
 }

@@ -1,0 +1,41 @@
+//! Chooses the language in which a finding is told.
+
+use rookery_engine::domain::connection_event::Refusal;
+
+use super::words::Words;
+use super::{Finding, english, russian};
+
+/// The languages of sentences.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Language {
+    /// English, also for all who speak neither.
+    #[default]
+    English,
+    /// Russian.
+    Russian,
+}
+
+impl Language {
+    /// The language that a tag such as `ru` or `ru-RU` asks for.
+    pub fn of_tag(tag: &str) -> Self {
+        let primary = tag.split(['-', '_']).next().unwrap_or_default();
+        if primary.eq_ignore_ascii_case("ru") { Self::Russian } else { Self::English }
+    }
+}
+
+/// Says a finding.
+pub fn say(finding: &Finding, language: Language) -> Words {
+    match language {
+        Language::English => english::say(finding),
+        Language::Russian => russian::say(finding),
+    }
+}
+
+/// What is wrong with a refused client, as the rest of a sentence about it, and what to do. `None` if the refusal is known
+/// by a text only.
+pub fn refusal(refusal: Refusal, language: Language) -> Option<(&'static str, &'static str)> {
+    match language {
+        Language::English => english::refusal(refusal),
+        Language::Russian => russian::refusal(refusal),
+    }
+}
