@@ -21,7 +21,7 @@
 //! | 2 | `storage` | the data directory: identity, certificates, log, snapshots | other nodes |
 //! | 2 | `transport` | connections between nodes | what is sent over them |
 //! | 3 | [`link`] | carries the owner's deliveries to other nodes, in order and once | the log |
-//! | 3 | `proposer` | the way of commands into the log | what a command does |
+//! | 3 | `proposer` | how commands get into the log | what a command does |
 //! | 3 | [`recovery`] | makes a new cluster out of files while no node runs | running nodes |
 //! | 4 | `machine` | applies the log to the replica, and notifies what follows it | who leads |
 //! | 5 | `consensus` | who leads, and how the log gets to the followers | leases, who may be a member |

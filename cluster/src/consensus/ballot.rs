@@ -1,9 +1,9 @@
-//! Whether an election can be held, from what the voters say.
+//! Decides from the voters' answers whether an election can be held.
 //!
-//! Among voters that never forget, a quorum decides, and the Raft library sees to the rest. A voter that has just
-//! started may have forgotten ([`crate::consensus::history`]): a quorum with it could elect a node that lacks what was
-//! acknowledged. Then *all* voters must have answered, and the one with the longest log stands. When a node is lost for
-//! good together with the power of the others, it never answers; so after [`PATIENCE`] a quorum is enough again.
+//! If no voter has lost data, a quorum decides, and the Raft library does the rest. A voter that has just started may
+//! have lost data ([`crate::consensus::history`]): a quorum that includes it could elect a node that lacks acknowledged
+//! entries. Then *all* voters must have answered, and the one with the longest log stands for election. A node that is
+//! destroyed while the others lose power never answers, so after [`PATIENCE`] a quorum is enough again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,10 +23,10 @@ use crate::entries::raft::{LogId, Raft};
 use crate::machine::applied::Applied;
 use crate::transport::{Channels, PeerRefusal, Purpose};
 
-/// How long voters that may have forgotten something wait for one that does not answer. Machines that lost power or
-/// were restored together are up again within this time; when one is gone for good, writes wait for it as long.
+/// How long unproven voters wait for a voter that does not answer. Machines that lost power or were restored together
+/// are up again within this time; if one is gone for good, writes are delayed by this long.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(15);
-/// Time for a voter to answer. Shorter than that for a vote, which may wait for this.
+/// Timeout for a voter's answer. Shorter than the timeout for a vote, which may have to wait for a probe.
 const PROBE: Duration = Duration::from_millis(500);
 
 /// Asks the voters of one Raft core.
@@ -39,18 +39,18 @@ pub(crate) struct Voters {
     pub(crate) history: Arc<History>,
 }
 
-/// What a voter says that hears no leader.
+/// The answer of a voter that hears no leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct VoterAnswer {
     /// The last entry of its log.
     last: Option<LogId>,
     /// The term of its vote.
     term: u64,
-    /// It may have forgotten something.
+    /// It may have lost entries or a vote.
     is_unproven: bool,
 }
 
-/// What all of them say.
+/// The answers of all voters.
 #[derive(Debug, Clone)]
 pub(crate) struct Poll {
     own_id: u64,
@@ -69,7 +69,7 @@ pub(crate) enum Candidacy {
     First,
     /// In the next term, when the Raft library thinks it is time.
     Ordinary,
-    /// At once, in a term that nobody can have forgotten: beyond this one, and see [`unused_term`].
+    /// At once, in a term above this one that no earlier leader can have used; see [`unused_term`].
     Exceptional { beyond: u64 },
 }
 
@@ -128,8 +128,8 @@ impl Voters {
     pub(crate) async fn stand_beyond(&self, term: u64) {
         let before = unused_term(term);
         tracing::info!(term = before + 1, "this node stands for election after a restart of the cluster");
-        // A message that only carries a vote, behind an entry that no node has: the core adopts its term and changes no
-        // log.
+        // A message that only carries a vote. Its previous entry exists on no node, so the core adopts the term and
+        // leaves the log unchanged.
         let nowhere = LogId::new(CommittedLeaderId::new(before, self.node_id), u64::MAX);
         let raised = AppendEntriesRequest {
             vote: Vote::new(before, self.node_id),
@@ -147,9 +147,9 @@ impl Voters {
     }
 }
 
-/// A term that no leader can have had of whom all voters have forgotten: the time of day in milliseconds, which also
-/// lets later leaders win against earlier ones. Where the clock is behind, chance takes its place. Two leaders of one
-/// term that do not know of each other would write different entries that look the same.
+/// A term that no leader can have had, even one that all voters have forgotten: the wall-clock time in milliseconds,
+/// which also lets later leaders win against earlier ones. If the clock is behind, a random higher term is used. Two
+/// leaders of one term that do not know of each other would write different entries that look the same.
 fn unused_term(beyond: u64) -> u64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Realtime);
     let now_ms =
@@ -166,12 +166,12 @@ impl Poll {
         self.sets.iter().all(is_majority)
     }
 
-    /// Whether a quorum misses a leader, this node included.
+    /// Whether a quorum, including this node, hears no leader.
     pub(crate) fn reaches_quorum(&self) -> bool {
         self.is_quorum(|_| true)
     }
 
-    /// Whether this node and a quorum can have forgotten nothing.
+    /// Whether this node and a quorum are proven, so that they cannot have lost data.
     fn is_certain(&self) -> bool {
         !self.own().is_unproven && self.is_quorum(|answer| !answer.is_unproven)
     }
@@ -190,14 +190,14 @@ impl Poll {
         self.answers.values().any(|answer| answer.last > self.own().last)
     }
 
-    /// Whether no voter that answers should rather stand. Of equal logs the highest identifier does, so that the voters
-    /// do not get in each other's way.
+    /// Whether this node is the best candidate among the voters that answered. With equal logs the highest identifier
+    /// wins, so that the voters do not compete.
     fn is_first(&self) -> bool {
         let own = (self.own().last, self.own_id);
         self.answers.iter().all(|(node_id, answer)| (answer.last, *node_id) <= own)
     }
 
-    /// How this node may stand, after a quorum has missed a leader for this long.
+    /// How this node may stand for election after a quorum has heard no leader for this long.
     pub(crate) fn candidacy(&self, leaderless: Duration) -> Candidacy {
         let is_voter = self.sets.iter().any(|set| set.contains(&self.own_id));
         // The one with the longest log may be unable to reach the others, although they reach it.
@@ -227,7 +227,8 @@ mod tests {
 
     const SOON: Duration = Duration::ZERO;
 
-    /// What the node sees that is named first. Each voter of three has its last index, and whether it is proven.
+    /// The poll as seen by the first node listed. For each of the three voters: its last index, and whether it is
+    /// proven.
     fn poll(answers: &[(u64, u64, bool)]) -> Poll {
         let answer = |(node_id, index, is_proven): &(u64, u64, bool)| {
             let last = Some(LogId::new(CommittedLeaderId::new(1, 1), *index));

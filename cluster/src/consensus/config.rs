@@ -1,15 +1,15 @@
-//! How the Raft library is set up: its times, and the size of its messages.
+//! The settings of the Raft library: timeouts and message sizes.
 
 use openraft::{Config, SnapshotPolicy};
 
 use crate::interface::error::ClusterStartError;
 
-/// Time between two heartbeats, also the Raft library's limit for one call to a peer. The library looks at its clock
-/// every 375 ms, half as much again.
+/// Time between two heartbeats, also the Raft library's limit for one call to a peer. The library checks its timers
+/// every 375 ms, 1.5 times this interval.
 const HEARTBEAT_INTERVAL_MS: u64 = 250;
 /// A follower that hears nothing for [`ELECTION_TIMEOUT_MAX_MS`] (before that it refuses to vote) and then for a time
 /// between these two asks for votes: 1.7 to 2.4 s after the leader's last sign of life, the clock's granularity
-/// included. Mostly [`super::election`] has found a leader by then.
+/// included. Usually [`super::election`] has found a leader by then.
 const ELECTION_TIMEOUT_MIN_MS: u64 = 700;
 pub(crate) const ELECTION_TIMEOUT_MAX_MS: u64 = 1000;
 /// Entries in one message to a peer. The bytes that one read returns are limited as well, so that a message is written
@@ -24,10 +24,10 @@ pub(crate) fn config(cluster_id: &str, kept_entries: u64) -> Result<Config, Clus
         election_timeout_min: ELECTION_TIMEOUT_MIN_MS,
         election_timeout_max: ELECTION_TIMEOUT_MAX_MS,
         max_payload_entries: PAYLOAD_ENTRIES_MAX,
-        // Snapshots are asked for by the supervisor, which also counts bytes and looks at the disk.
+        // The supervisor requests snapshots, because it also counts bytes and checks free disk space.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: kept_entries,
-        // Until the election guard has looked.
+        // Off until the election guard's first check.
         enable_elect: false,
         ..Config::default()
     };

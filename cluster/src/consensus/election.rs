@@ -1,17 +1,16 @@
 //! Lets this node ask for votes only when it could get them.
 //!
-//! Asking for votes begins a new term. A node that asks in vain, because it is cut off, raises its term again and
-//! again, and when it is back the leader has to give way to it although all is well: writes stop for the time of an
-//! election. The same happens after a pause of the process. So elections are switched off while a leader is heard. When
-//! none is heard, and a quorum of the voters has answered several times in a row that it hears none either, the one of
-//! them with the longest log asks for votes at once, and the others leave it to the Raft library's timeouts, should
-//! that one fail. The leases of the leader before must last until there is a new one, or all clients would be kept
-//! waiting.
+//! Asking for votes begins a new term. A node that is cut off raises its term again and again, and when it is back a
+//! healthy leader has to step down: writes stop for the duration of an election. The same happens after a pause of the
+//! process. So elections are switched off while a leader is heard. When none is heard, and a quorum of the voters has
+//! answered several times in a row that it hears none either, the voter with the longest log asks for votes at once. If
+//! it fails, the others fall back on the Raft library's timeouts. The leases of the previous leader must last until
+//! there is a new one, or all clients would have to wait.
 //!
-//! On a busy machine it may be this node that was held up, and not the leader: then it begins to listen anew. Should
-//! this be wrong about anything, an election is late or unnecessary, never unsafe.
+//! On a busy machine this node may have been delayed, not the leader: then it starts counting rounds again. A wrong
+//! guess here makes an election late or unnecessary, never unsafe.
 //!
-//! What a quorum must say, and who stands after a restart of the cluster: [`crate::consensus::ballot`].
+//! What a quorum must answer, and which node stands after a restart of the cluster: [`crate::consensus::ballot`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,16 +22,16 @@ use super::ballot::{Candidacy, Voters};
 use super::heard::{LeaderContact, QUIET};
 use crate::interface::lease::now_ns;
 
-/// Time between two looks.
+/// Time between two checks.
 const ROUND: Duration = Duration::from_millis(100);
-/// A look that is later than this says nothing.
+/// A check that comes later than this after the previous one does not count.
 const LATE: Duration = Duration::from_millis(200);
 /// Rounds between two heartbeats of a leader; the library sends them less often.
 const BEAT_ROUNDS: u32 = 2;
 /// Number of rounds in a row that must find a quorum.
 const ROUNDS: u32 = 3;
-/// After a restart of the cluster, a node that was not elected stands again so much later: the voters hold on to the
-/// leader of whom they know for a second.
+/// After a restart of the cluster, a node that was not elected waits this long before it stands again: voters stay with
+/// the leader they know for one second.
 const STAND_AGAIN: Duration = Duration::from_millis(1000);
 
 /// Switches the elections of one Raft core on and off.
@@ -47,7 +46,7 @@ impl ElectionGuard {
         let raft = self.voters.raft.clone();
         let mut rounds = interval(ROUND);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // Rounds in a row in which this node could stand, and when it did so last since there was a leader.
+        // Consecutive rounds in which this node could stand, and when it last stood since the leader was lost.
         let (mut found, mut stood) = (0, None::<Instant>);
         let mut looked_at = now_ns();
         for round in 0_u32.. {
@@ -65,7 +64,7 @@ impl ElectionGuard {
             match candidacy {
                 Candidacy::First if is_due && stood.is_none() => {
                     stood = Some(Instant::now());
-                    // The metrics tell when the core is gone.
+                    // The metrics show when the core has stopped.
                     let _stopped = raft.trigger().elect().await;
                 }
                 Candidacy::Exceptional { beyond }
@@ -80,7 +79,7 @@ impl ElectionGuard {
         }
     }
 
-    /// Whether a leader is missing. One that is here calls its followers.
+    /// Whether no leader is heard. If this node leads, it also sends heartbeats to its followers.
     async fn misses_leader(&self, round: u32) -> bool {
         if self.leads() {
             self.heard.note();

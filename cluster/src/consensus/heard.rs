@@ -34,7 +34,7 @@ impl LeaderContact {
         self.silence() < FORGOTTEN
     }
 
-    /// Whether a node would agree to an election: it hears no leader, or leads without being followed.
+    /// Whether a node would agree to an election: it hears no leader, or it leads but has lost its quorum.
     pub(crate) fn misses_leader(&self, raft: &Raft) -> bool {
         let metrics = raft.metrics();
         let metrics = metrics.borrow();

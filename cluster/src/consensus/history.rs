@@ -1,13 +1,13 @@
-//! What this process can rely on of its own past.
+//! Whether this process can trust the Raft state that it found on disk.
 //!
-//! Raft counts on voters that forget nothing: no entry that they confirmed, and no vote that they gave. A data
-//! directory can be older than that, because its volume was put back from a copy, and nothing in it says so. So a
-//! process that starts is *unproven* until it has followed a leader up to all that this leader had committed: its log
-//! then holds again whatever it may have confirmed. Until then it stands and votes under the rules of
-//! [`crate::consensus::ballot`], and it never goes on with a leadership that it finds on its disk.
+//! Raft assumes that voters never lose an entry that they confirmed or a vote that they gave. A data directory that was
+//! restored from a copy breaks this assumption, and nothing in it shows that. So a process that starts is *unproven*
+//! until it has followed a leader up to that leader's commit index: its log then again holds everything it may have
+//! confirmed. Until then it stands for election and votes under the rules of [`crate::consensus::ballot`], and it never
+//! resumes a leadership that it finds on its disk.
 //!
-//! Copies of different age can also have been led apart from each other. A node that meets a leader whose log
-//! contradicts what it has applied itself must not follow, or it would serve a mixture of both. It stops, and says why.
+//! Copies of different age can also have diverged. A node must not follow a leader whose log contradicts what the node
+//! has applied, or it would serve a mixture of both. It stops and reports why.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -20,14 +20,14 @@ use crate::entries::raft::{LogId, TypeConfig};
 use crate::interface::lease::now_ns;
 use crate::storage::log_store::LogStore;
 
-/// The memory of one process; it outlives its Raft cores.
+/// The state of one process; it outlives its Raft cores.
 #[derive(Default)]
 pub(crate) struct History {
     /// Index up to which the log was committed when this node had followed or led; `None` before.
     proven: watch::Sender<Option<u64>>,
-    /// Whether a Raft core of this process has opened the log before: it cannot have been exchanged since.
+    /// Whether a Raft core of this process has opened the log before: the log cannot have been replaced since.
     has_begun: AtomicBool,
-    /// Since when this node has met a quorum without a leader; 0 while that is not so.
+    /// Since when a quorum has reported no leader; 0 while that is not so.
     leaderless_since_ns: AtomicU64,
     /// The log of the Raft core that runs.
     log: Mutex<Option<LogStore>>,
@@ -35,7 +35,7 @@ pub(crate) struct History {
     contradiction: watch::Sender<Option<String>>,
 }
 
-/// What a leader sent, against what this node has applied.
+/// A conflict between what a leader sent and what this node has applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Contradiction {
     /// The leader's entry.
@@ -50,12 +50,12 @@ impl History {
         self.proven.borrow().is_some()
     }
 
-    /// Whether everything is applied that this node may have had a part in before the process started.
+    /// Whether this node has applied every entry that it may have been involved in before the process started.
     pub(crate) fn covers(&self, applied: Option<u64>) -> bool {
         self.proven.borrow().is_some_and(|proven| applied >= Some(proven))
     }
 
-    /// The log holds again whatever this node may have confirmed: all that was committed, which is up to `index`.
+    /// Records that the log again holds everything this node may have confirmed: all committed entries, up to `index`.
     pub(crate) fn prove(&self, index: u64) {
         self.proven.send_if_modified(|proven| {
             let is_first = proven.is_none();
@@ -64,13 +64,13 @@ impl History {
         });
     }
 
-    /// Tells when this node is proven.
+    /// Notifies when this node becomes proven.
     pub(crate) fn watch_proven(&self) -> watch::Receiver<Option<u64>> {
         self.proven.subscribe()
     }
 
-    /// A Raft core is about to use the log. The first one of a process does not go on with a leadership of the process
-    /// before: the directory may have been put back, and the others may have elected another leader since.
+    /// Called before a Raft core uses the log. The first core of a process does not resume a leadership of the previous
+    /// process: the directory may have been restored from a copy, and the others may have elected another leader since.
     ///
     /// # Errors
     /// When the vote cannot be written.
@@ -94,11 +94,11 @@ impl History {
         (log.as_ref().and_then(LogStore::last), vote.map_or(0, |vote| vote.leader_id.term))
     }
 
-    /// Takes note of whether a quorum answers that misses a leader, and returns since when.
+    /// Records whether a quorum reports no leader, and returns for how long it has.
     pub(crate) fn note_leaderless(&self, is_so: bool) -> Duration {
         if is_so {
             let (now, order) = (now_ns(), Ordering::AcqRel);
-            // If another task was faster, its time stands.
+            // If another task was faster, its time is kept.
             let _known = self.leaderless_since_ns.compare_exchange(0, now, order, Ordering::Acquire);
         } else {
             self.leaderless_since_ns.store(0, Ordering::Release);
@@ -106,7 +106,7 @@ impl History {
         self.leaderless_for()
     }
 
-    /// For how long this node has met a quorum without a leader.
+    /// For how long a quorum has reported no leader.
     pub(crate) fn leaderless_for(&self) -> Duration {
         match self.leaderless_since_ns.load(Ordering::Acquire) {
             0 => Duration::ZERO,
@@ -123,7 +123,7 @@ impl History {
     ) -> Option<Contradiction> {
         let log = self.log.lock().clone()?;
         if !request.vote.is_committed() || log.vote().is_some_and(|vote| request.vote < vote) {
-            // No leader, or one that was replaced: the Raft core answers so.
+            // The sender is not a leader, or was replaced: the Raft core will reject it.
             return None;
         }
         let committed = log.committed().max(applied)?;
@@ -136,7 +136,7 @@ impl History {
         self.contradiction.send_replace(Some(reason.to_owned()));
     }
 
-    /// Why the node must not follow the cluster any more, now and when that comes about.
+    /// Why the node must not follow the cluster any more; notifies when a reason is set.
     pub(crate) fn watch_contradiction(&self) -> watch::Receiver<Option<String>> {
         self.contradiction.subscribe()
     }
@@ -159,8 +159,8 @@ fn compare<'a>(
     differs.then_some(Contradiction { theirs, committed })
 }
 
-/// Up to where the log is committed, if a node that takes this in without a conflict holds all of that. The leader
-/// knows it as soon as an entry of its own is committed.
+/// The commit index, if a node that accepts this request without a conflict holds all committed entries. The leader
+/// knows the index as soon as one of its own entries is committed.
 pub(crate) fn proof(request: &AppendEntriesRequest<TypeConfig>) -> Option<u64> {
     let end = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
     let committed = request.leader_commit.filter(|id| id.leader_id == request.vote.leader_id)?;

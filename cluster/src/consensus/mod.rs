@@ -1,7 +1,7 @@
-//! Who leads, and how the log gets from the leader to its followers.
+//! Leader election, and replication of the log from the leader to its followers.
 //!
 //! The Raft library decides; this module gives it its [`config`], its calls to other nodes ([`raft_client`]) and the
-//! snapshots that arrive ([`snapshot_intake`]), and sees to what the library leaves open: [`heard`] (is there a
+//! snapshots that arrive ([`snapshot_intake`]), and handles what the library leaves open: [`heard`] (is there a
 //! leader), [`history`] (what a process can rely on after a restart), [`ballot`] (can an election be held) and
 //! [`election`] (when to ask for votes).
 
@@ -23,13 +23,13 @@ use ballot::Voters;
 use heard::LeaderContact;
 use history::History;
 
-/// What a node knows for elections. It outlives the Raft cores; clones share everything.
+/// What a node knows for elections. It outlives the Raft cores; clones share their state.
 #[derive(Clone)]
 pub(crate) struct ElectionContext {
     pub(crate) place: Arc<OnceLock<ClusterPlace>>,
     pub(crate) channels: Channels,
     pub(crate) applied: Arc<Applied>,
-    /// What this process can rely on of its own past.
+    /// Whether this process can trust the Raft state that it found on disk.
     pub(crate) history: Arc<History>,
     /// When a leader was heard last.
     pub(crate) heard: Arc<LeaderContact>,

@@ -27,7 +27,7 @@ use crate::transport::{ChannelError, Channels, MESSAGE_BYTES_MAX, Purpose};
 
 /// Bytes of a snapshot in one message.
 const CHUNK_BYTES: usize = 1024 * 1024;
-/// A receiver that takes no chunk for this long is given up.
+/// The transfer is abandoned if the receiver accepts no chunk for this long.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// After the last chunk the receiver checks and restores the whole snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
@@ -88,7 +88,7 @@ impl RaftPeer {
         Ok(convert::append_answer(answer.into_inner())?)
     }
 
-    /// Tells operators once that a member is out of reach, and once that it is back.
+    /// Logs once that a member is unreachable, and once that it is back.
     fn note_reached(&mut self, failure: Option<&dyn std::error::Error>) {
         match failure {
             Some(error) if self.is_reached => {
@@ -216,7 +216,7 @@ async fn read_chunks(
         file.read_exact(&mut data).await?;
         left -= data.len() as u64;
         let chunk = SnapshotChunk { head: head.take(), data: Bytes::from(data) };
-        // Gone means that the call has ended; its answer tells why.
+        // A closed channel means that the call has ended; its answer says why.
         match timeout(CHUNK_TIMEOUT, chunks.send(chunk)).await {
             Ok(Ok(())) => {}
             Ok(Err(_gone)) => return std::future::pending().await,

@@ -1,8 +1,7 @@
 //! Receives a snapshot file in chunks and hands it to the Raft core.
 //!
-//! The call may end at any moment, with its connection, its leader, or because the members change. What has come until
-//! then is removed as long as it is not complete. A complete snapshot is kept and installed by a task of its own, which
-//! goes on when the call ends.
+//! The call may end at any time: the connection breaks, or the leader or the membership changes. An incomplete snapshot
+//! is then removed. A complete snapshot is stored and installed by a separate task, which continues when the call ends.
 
 use std::path::PathBuf;
 use std::pin::pin;
@@ -22,14 +21,14 @@ use crate::storage::disk::DiskGuard;
 use crate::storage::snapshot::arriving::{Arriving, KeepError};
 use crate::storage::snapshot::store::SnapshotStore;
 
-/// A sender that sends no chunk for this long is given up.
+/// The transfer is abandoned if the sender sends no chunk for this long.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often a snapshot that is being installed counts as word of the leader; shorter than the silence after which one
-/// may be missed.
+/// How often a snapshot that is being installed counts as a heartbeat; shorter than the silence after which the leader
+/// is considered missing.
 const BEAT: Duration = Duration::from_millis(250);
 
-/// What a snapshot is received for.
+/// What is needed to receive and install a snapshot.
 pub(crate) struct Receiver {
     pub(crate) raft: Raft,
     pub(crate) snapshots: Arc<SnapshotStore>,
@@ -40,22 +39,22 @@ pub(crate) struct Receiver {
     pub(crate) slot: Arc<Semaphore>,
 }
 
-/// A snapshot that arrives.
+/// An incoming snapshot.
 pub(crate) struct SnapshotIntake {
     receiver: Receiver,
     chunks: Streaming<SnapshotChunk>,
     first: bytes::Bytes,
     head: SnapshotHead,
-    /// The leader's.
+    /// The leader's vote.
     pub(crate) vote: Vote,
 }
 
-/// Counts the snapshot as word of the leader, which sends nothing else to this node until it is installed. Otherwise a
-/// node that takes in a large one would ask for votes as soon as it is done, and a leader that is well would have to
-/// go.
+/// Counts the snapshot as a heartbeat, because the leader sends nothing else to this node until it is installed.
+/// Otherwise a node that receives a large snapshot would ask for votes as soon as it is done, and depose a healthy
+/// leader.
 struct Beat {
     heard: Arc<LeaderContact>,
-    /// A leader of an earlier term is none.
+    /// False if the sender is the leader of an earlier term.
     is_of_leader: bool,
 }
 
@@ -66,7 +65,7 @@ impl Beat {
         }
     }
 
-    /// While `work` is under way, which ends with the call of the leader at the latest.
+    /// Counts heartbeats while `work` runs; it ends with the leader's call at the latest.
     async fn during<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         let mut beats = tokio::time::interval(BEAT);
@@ -102,12 +101,12 @@ impl SnapshotIntake {
         let Receiver { raft, snapshots, guard, heard, applied, slot } = receiver;
         let is_of_leader = vote.is_committed() && vote >= raft.metrics().borrow().vote;
         let beat = Beat { heard, is_of_leader };
-        // The one before may still be installed, although the call that brought it has ended.
+        // The previous snapshot may still be installing, although the call that brought it has ended.
         let slot = beat.during(slot.acquire_owned()).await.map_err(unavailable)?;
         let last_log_id = head.last_log_id.map(convert::log_id);
         let is_known = last_log_id <= applied.last();
         if is_known || !is_of_leader {
-            // The Raft core only says so.
+            // Nothing is installed: the Raft core only has to answer.
             let meta =
                 SnapshotMeta { last_log_id: last_log_id.filter(|_| is_known), ..SnapshotMeta::default() };
             let nothing = Snapshot { meta, snapshot: Box::new(SnapshotFile { path: PathBuf::new() }) };

@@ -1,5 +1,5 @@
-//! The commands of a log entry: those of the owner, which are bytes here, and those of this package. Written as records are:
-//! field numbers are never used again.
+//! The commands of a log entry: the owner's, which are opaque bytes here, and this package's own. As with records,
+//! field numbers are never reused.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub(crate) struct CommandBatch {
     pub(crate) system: Option<SystemCommand>,
 }
 
-/// A change of what the cluster knows about its nodes. Applied by `nodes`; each is harmless when repeated.
+/// A change to the table of nodes. Applied by `nodes`; each is idempotent.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SystemCommand {
     #[prost(oneof = "SystemChange", tags = "1, 2, 3, 4, 5, 6, 7")]
@@ -50,13 +50,13 @@ pub(crate) enum SystemChange {
     /// A process of the node serves from now on: a new epoch begins.
     #[prost(message, tag = "1")]
     Register(RegisterNode),
-    /// The node is given up: its epoch ends.
+    /// The node is evicted: its epoch ends.
     #[prost(message, tag = "2")]
     Evict(EvictNode),
     /// A new node gets a Raft identifier that was never used before.
     #[prost(message, tag = "3")]
     Admit(AdmitNode),
-    /// The identifier is never heard again.
+    /// The identifier is refused from now on, permanently.
     #[prost(message, tag = "4")]
     Remove(RemoveNode),
     /// The cluster writes a newer format from here on.
@@ -65,7 +65,7 @@ pub(crate) enum SystemChange {
     /// Leases last longer or shorter from here on. Format 2.
     #[prost(message, tag = "6")]
     SetLease(SetLease),
-    /// No lease from before the last change is out any more. Format 2.
+    /// All leases granted before the last change have expired. Format 2.
     #[prost(message, tag = "7")]
     SettleLease(SettleLease),
 }
@@ -76,7 +76,7 @@ pub(crate) struct RegisterNode {
     pub(crate) node_id: u64,
     #[prost(uint64, tag = "2")]
     pub(crate) incarnation: u64,
-    /// The epoch that the node knows of, 0 if none: a late repetition must not end an epoch that it began itself.
+    /// The epoch that the node knows of, 0 if none: a late duplicate must not end the epoch that the original began.
     #[prost(uint64, tag = "3")]
     pub(crate) after_epoch: u64,
 }
@@ -91,8 +91,8 @@ pub(crate) struct EvictNode {
     /// For operators.
     #[prost(enumeration = "EvictionReason", tag = "3")]
     pub(crate) reason: i32,
-    /// The term of the leader that decided so, 0 if the node ends itself. The decision counts only in an entry of that
-    /// leader: another one may have let the node serve on.
+    /// The term of the leader that made the decision, 0 if the node evicts itself. The decision counts only in an entry
+    /// of that leader: another leader may have let the node keep serving.
     #[prost(uint64, tag = "4")]
     pub(crate) decided_in_term: u64,
     /// Its Raft identifier.
@@ -100,7 +100,7 @@ pub(crate) struct EvictNode {
     pub(crate) decided_by: u64,
 }
 
-/// Why a node is given up.
+/// Why a node is evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub(crate) enum EvictionReason {
@@ -112,7 +112,7 @@ pub(crate) enum EvictionReason {
     Unreachable = 2,
     /// It is behind and makes no progress.
     Stalled = 3,
-    /// It ended in order.
+    /// It shut down cleanly.
     Left = 4,
     /// Its process has ended: another one has the lock of its data directory.
     Restarted = 5,
@@ -144,7 +144,7 @@ pub(crate) struct AdmitNode {
 pub(crate) struct RemoveNode {
     #[prost(uint64, tag = "1")]
     pub(crate) node_id: u64,
-    /// No process of the node lives: its epoch ends here. Otherwise it ends when its lease has run out.
+    /// No process of the node is running: its epoch ends here. Otherwise it ends when its lease has run out.
     #[prost(bool, tag = "2")]
     pub(crate) is_dead: bool,
 }
@@ -159,7 +159,7 @@ pub(crate) struct SetFormat {
     pub(crate) lease: Option<SetLease>,
 }
 
-/// A time as records have it.
+/// A duration in the unit that records use.
 pub(crate) fn milliseconds(time: Duration) -> u32 {
     u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
 }
@@ -168,7 +168,7 @@ pub(crate) fn milliseconds(time: Duration) -> u32 {
 pub(crate) struct SetLease {
     #[prost(uint32, tag = "1")]
     pub(crate) lease_ms: u32,
-    /// The longest lease that may be out although the table does not say so; 0 if it does.
+    /// The longest lease that may still be running although the table does not record it; 0 if it does.
     #[prost(uint32, tag = "2")]
     pub(crate) outstanding_ms: u32,
 }

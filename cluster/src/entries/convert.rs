@@ -7,7 +7,7 @@ use rookery_proto::rookery::cluster::v1::append_entries_response::Result as Outc
 use crate::entries::raft::{Entry, LogId, TypeConfig, Vote};
 use crate::entries::record::{self, LogIdRecord, RecordError, VoteRecord};
 
-/// Why a message makes no sense.
+/// Why a message is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConvertError {
     #[error("the message has no vote")]

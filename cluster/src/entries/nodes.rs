@@ -31,16 +31,16 @@ pub(crate) struct Nodes {
 /// How long leases last, as far as this node has applied the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeaseTime {
-    /// What is granted.
+    /// The length of new leases.
     pub(crate) current: Duration,
-    /// To wait for the end of a lease is to wait for this one: the cluster may have granted longer ones until just now.
+    /// The length to assume when waiting for a lease to end: the cluster may have granted longer ones until just now.
     pub(crate) longest: Duration,
     /// The entry that set it; 0 if none did.
     pub(crate) changed_index: u64,
 }
 
 impl LeaseTime {
-    /// That of a cluster which has none on record: all nodes are configured alike.
+    /// For a cluster that has no lease length on record: all nodes are configured alike.
     pub(crate) fn unrecorded(lease: Duration) -> LeaseTime {
         LeaseTime { current: lease, longest: lease, changed_index: 0 }
     }
@@ -86,9 +86,8 @@ impl Nodes {
         self.entries.values().filter(|node| node.epoch != 0).map(|node| node.node_id).collect()
     }
 
-    /// The nodes that have served and were not removed, with the epoch in which they serve now; 0 for none. That of
-    /// this node counts only if this process has registered: until then the table shows the epoch of the process
-    /// before.
+    /// The nodes that have served and were not removed, with their current epoch; 0 for none. This node's epoch counts
+    /// only if this process has registered: until then the table shows the epoch of the previous process.
     pub(crate) fn epochs(&self, own: ProcessId) -> BTreeMap<u64, u64> {
         let is_former =
             |node: &NodeRecord| node.node_id == own.node_id && node.incarnation != own.incarnation;
@@ -117,17 +116,17 @@ impl Nodes {
         self.entries.get(&node_id)
     }
 
-    /// Whether the identifier may never be heard again.
+    /// Whether the identifier was removed, and is refused permanently.
     pub(crate) fn is_removed(&self, node_id: u64) -> bool {
         self.entries.get(&node_id).is_some_and(|node| node.removed)
     }
 
-    /// The identifiers that may never be heard again.
+    /// The identifiers that were removed.
     pub(crate) fn removed(&self) -> BTreeSet<u64> {
         self.entries.values().filter(|node| node.removed).map(|node| node.node_id).collect()
     }
 
-    /// Every identifier of which something is known.
+    /// Every identifier in the table.
     pub(crate) fn all(&self) -> impl Iterator<Item = u64> + '_ {
         self.entries.keys().copied()
     }
@@ -143,7 +142,7 @@ impl Nodes {
         match command.change.as_ref()? {
             SystemChange::Register(register) => {
                 let node = self.entry(register.node_id);
-                // An older process, or a repetition of what has taken effect.
+                // An older process, or a duplicate of a command that has taken effect.
                 let is_late = register.incarnation < node.incarnation
                     || register.incarnation == node.incarnation && register.after_epoch != last_epoch(node);
                 if node.removed || is_late {
@@ -174,7 +173,7 @@ impl Nodes {
             SystemChange::Remove(remove) => {
                 let node = self.entry(remove.node_id);
                 node.removed = true;
-                // It may hold a lease. It gets no other, and is given up when this one is over.
+                // It may hold a lease. It gets no new one, and is evicted when this one expires.
                 (node.epoch != 0 && remove.is_dead).then(|| end(node, index))
             }
             SystemChange::SetFormat(set) => {
@@ -211,8 +210,8 @@ impl Nodes {
     }
 }
 
-/// The last thing that happened to the node's epoch, as a node quotes it that registers: the epoch itself while it has
-/// one, else the index of the entry that ended it.
+/// The value that a registering node quotes as its last epoch: the epoch itself while the node has one, else the index
+/// of the entry that ended it.
 pub(crate) fn last_epoch(node: &NodeRecord) -> u64 {
     node.changed_index
 }

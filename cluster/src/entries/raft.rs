@@ -42,7 +42,7 @@ pub(crate) type Snapshot = openraft::Snapshot<TypeConfig>;
 /// An error of the storage as the Raft library knows it.
 pub(crate) type StorageError = openraft::StorageError<u64>;
 
-/// The commands of one log entry. Shared, so that the entry kept in memory, the one on its way to a peer and the one
+/// The commands of one log entry. Shared, so that the entry kept in memory, the one being sent to a peer and the one
 /// being applied are the same bytes.
 #[derive(Clone, PartialEq)]
 pub(crate) struct LogPayload(pub(crate) Arc<CommandBatch>);

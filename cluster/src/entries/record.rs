@@ -78,7 +78,7 @@ pub(crate) struct MembershipRecord {
 pub(crate) struct LeaseRecord {
     #[prost(uint32, tag = "1")]
     pub(crate) lease_ms: u32,
-    /// The longest that may still be out, until the change is settled. Never less than `lease_ms`.
+    /// The longest lease that may still be running, until the change is settled. Never less than `lease_ms`.
     #[prost(uint32, tag = "2")]
     pub(crate) longest_ms: u32,
     /// Index of the entry that set it.
@@ -112,7 +112,7 @@ pub(crate) struct NodeRecord {
 pub(crate) struct NodesRecord {
     #[prost(message, repeated, tag = "1")]
     pub(crate) nodes: Vec<NodeRecord>,
-    /// The next identifier to give away.
+    /// The next identifier to assign.
     #[prost(uint64, tag = "2")]
     pub(crate) next_node_id: u64,
     /// The format that the cluster writes; 0 if none is on record.
@@ -184,7 +184,7 @@ pub(crate) enum RecordError {
     UnknownVoter(u64),
 }
 
-/// Encodes a record behind its format byte.
+/// Encodes a record after its format byte.
 pub(crate) fn encode<M: Message>(record: &M) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(1 + record.encoded_len());
     bytes.put_u8(RECORD_FORMAT);
@@ -192,7 +192,7 @@ pub(crate) fn encode<M: Message>(record: &M) -> Vec<u8> {
     bytes
 }
 
-/// Decodes a record behind its format byte.
+/// Decodes the record that follows the format byte.
 pub(crate) fn decode<M: Message + Default>(mut bytes: Bytes) -> Result<M, RecordError> {
     if bytes.is_empty() {
         return Err(RecordError::Empty);

@@ -1,19 +1,19 @@
 //! Waits until an entry is in effect on every node that may still serve clients.
 //!
-//! A node that serves has an epoch: an entry of the log that registered it. A node that is given up loses its epoch by
-//! an entry too, after its lease has certainly run out, so nobody waits for it any longer than that.
+//! A node that serves has an epoch: an entry of the log that registered it. An evicted node loses its epoch by an entry
+//! too, after its lease has certainly run out, so no caller waits for it longer than that.
 //!
-//! No wait has a timeout of its own. It ends when the slowest node reports; or that node is given up, because it is
-//! silent, cannot talk to another one, or makes no progress; or this node itself is given up, which releases everybody:
-//! its lease was over before, so nobody is told anything wrong. While this node hears of none of that, it is cut off
-//! and fenced: its clients are dropped after a while and none are added, which bounds those who wait.
+//! A wait has no timeout of its own. It ends when the slowest node reports; or when that node is evicted, because it is
+//! silent, cannot reach another node, or makes no progress; or when this node itself is evicted. That releases all
+//! waiters: its lease has already ended, so no client gets a wrong answer. If this node learns of none of these, it is
+//! cut off and fenced: its clients are dropped after a while and no new ones are accepted, which bounds the waiters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// Waits for all registered nodes; clones share everything.
+/// Waits for all registered nodes; clones share their state.
 #[derive(Clone, Default)]
 pub struct Barrier {
     state: Arc<Mutex<State>>,
@@ -25,9 +25,9 @@ type Done = Box<dyn FnOnce() + Send>;
 struct State {
     /// Nodes with an epoch, this node included, as far as this node has applied the log.
     registered: BTreeSet<u64>,
-    /// Whether this process has an epoch. Without one it serves nobody, so nobody has to wait.
+    /// Whether this process has an epoch. Without one it serves no clients, so there is no need to wait.
     is_own_registered: bool,
-    /// Index of the entry that changed the two last.
+    /// Index of the entry that last changed the two fields above.
     changed_at: u64,
     /// What each node has reported.
     effective: BTreeMap<u64, u64>,
@@ -37,8 +37,8 @@ struct State {
 impl Barrier {
     /// Calls `done` once, on any thread, perhaps before this returns, when every registered node has reported that
     /// `index` is in effect. `index` must be in effect or applied on this node already. Whether this node may still
-    /// answer anybody is another question: ask its [`crate::Lease`] then. `done` must not block and must not need a
-    /// lock that is held while a [`crate::EffectGuard`] is dropped.
+    /// answer clients is a separate question: check its [`crate::Lease`] then. `done` must not block and must not need
+    /// a lock that is held while a [`crate::EffectGuard`] is dropped.
     pub fn wait(&self, index: u64, done: impl FnOnce() + Send + 'static) {
         let mut state = self.state.lock();
         if state.passed() >= index {
@@ -49,7 +49,7 @@ impl Barrier {
         }
     }
 
-    /// How many wait.
+    /// The number of waiters.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.state.lock().waiting.values().map(Vec::len).sum()
@@ -68,7 +68,7 @@ impl Barrier {
     pub(crate) fn set_registered(&self, index: u64, registered: BTreeSet<u64>, is_own_registered: bool) {
         self.change(|state| {
             if index >= state.changed_at {
-                // Of a node that comes back only what it reports from then on counts.
+                // For a node that comes back, only its later reports count.
                 state.effective.retain(|node_id, _| registered.contains(node_id));
                 state.registered = registered;
                 state.is_own_registered = is_own_registered;

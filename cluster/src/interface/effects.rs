@@ -1,8 +1,8 @@
-//! How far the effects of the log reach on this node.
+//! Tracks up to which index the log is in effect on this node.
 //!
 //! An entry is *applied* when the replica has changed its state. It is *in effect* when everything that follows from it
-//! on this node has happened too: a connection that it ends is closed. Only then do other nodes hear of it, because
-//! they act on it: a SUBACK or a CONNACK that waits for this node is sent.
+//! on this node has happened too: a connection that it ends is closed. Only then are other nodes notified, because they
+//! act on it: a SUBACK or a CONNACK that waits for this node is sent.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 pub struct Effects {
     state: Mutex<State>,
     effective: watch::Sender<u64>,
-    /// Called with each new effective index, by the thread that brought it about.
+    /// Called with each new effective index, by the thread that advanced it.
     listener: OnceLock<Box<dyn Fn(u64) + Send + Sync>>,
 }
 
@@ -26,8 +26,8 @@ struct State {
     outstanding: BTreeMap<u64, usize>,
 }
 
-/// An effect that has not happened yet. Dropping it says that it has. Those who waited only for this are called back by
-/// the thread that drops it, so no lock must be held meanwhile.
+/// An effect that has not happened yet. Dropping the guard marks it as done. The thread that drops it runs the
+/// callbacks that waited only for this effect, so it must not hold a lock.
 #[derive(Debug)]
 pub struct EffectGuard {
     effects: Arc<Effects>,
@@ -72,7 +72,7 @@ impl Effects {
         self.effective.subscribe()
     }
 
-    /// Calls `listener` with each new effective index, and with the one of now. Only the first listener is kept.
+    /// Calls `listener` with each new effective index, and with the current one. Only the first listener is kept.
     pub(crate) fn notify(&self, listener: impl Fn(u64) + Send + Sync + 'static) {
         let listener = self.listener.get_or_init(|| Box::new(listener));
         listener(self.effective());

@@ -41,7 +41,7 @@ pub enum ClusterStartError {
         /// The rule that it breaks.
         rule: String,
     },
-    /// A recovery was begun and cut off.
+    /// A recovery was started and interrupted.
     #[error("{} exists: a recovery was cut off; repeat it before this node is started", path.display())]
     RecoveryUnfinished {
         /// The file that says what the node was about to become.
@@ -118,7 +118,7 @@ pub enum ClusterStartError {
 /// Why a command was not confirmed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// The queue before the log is full. The command was not accepted; try again later.
+    /// The queue in front of the log is full. The command was not accepted; try again later.
     #[error(
         "too many commands wait for the log: {queued_commands} commands of {queued_bytes} bytes (limits {commands_max} and {bytes_max})"
     )]

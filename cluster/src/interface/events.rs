@@ -1,4 +1,4 @@
-//! What happened to the cluster lately, as this node saw it, for operators.
+//! Recent events in the cluster, as this node saw them, for operators.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub enum ClusterEventKind {
     LeaderChanged,
     /// A node serves clients from now on.
     NodeRegistered,
-    /// A node was given up, left or was removed: its sessions are over.
+    /// A node was evicted, left or was removed: its sessions are over.
     NodeEvicted,
     /// This node serves no clients from now on.
     Fenced,
@@ -58,7 +58,7 @@ pub struct ClusterEvent {
     pub kind: ClusterEventKind,
     /// The node it is about; 0 for none.
     pub node_id: u64,
-    /// The whole story in one sentence.
+    /// A description in one sentence.
     pub text: String,
 }
 
@@ -78,7 +78,7 @@ struct Inner {
 struct KeptEvents {
     last_sequence: u64,
     events: VecDeque<Arc<ClusterEvent>>,
-    /// While a node starts, it applies what happened long ago.
+    /// False while a starting node replays old entries.
     is_open: bool,
 }
 
@@ -103,7 +103,7 @@ impl ClusterEvents {
         self.inner.sender.subscribe()
     }
 
-    /// From now on events are taken; those before are history that is applied again.
+    /// Records events from now on; earlier ones come from replaying the log.
     pub(crate) fn open(&self) {
         self.inner.kept.lock().is_open = true;
     }

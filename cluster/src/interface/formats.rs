@@ -2,7 +2,8 @@
 //!
 //! One number stands for everything that nodes store and send each other: commands, snapshots, links. A cluster writes
 //! one format at a time, and goes to a newer one when all members can write it, never back: so members of two
-//! neighbouring releases work together, and until the last of them is new, each can still be exchanged for the old one.
+//! neighbouring releases work together, and until the last of them is new, each can still be rolled back to the old
+//! one.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,10 +12,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The format of clusters that have no number on record.
 const FIRST: u32 = 1;
-/// From this one on the log says how long leases last.
+/// From this format on, the log records the lease length.
 pub(crate) const FORMAT_OF_LEASES: u32 = 2;
 
-/// A release of the program, as far as other nodes care.
+/// A release of the program, as other nodes see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Release {
     /// Its version, shown to operators.
@@ -50,7 +51,8 @@ impl Formats {
         Formats { oldest, newest }
     }
 
-    /// What another node says of itself; `None` if it makes no sense. Releases that say nothing write the first format.
+    /// The range that another node announces; `None` if it is invalid. Releases that announce none write the first
+    /// format.
     pub(crate) fn announced(oldest: u32, newest: u32) -> Option<Formats> {
         match (oldest, newest) {
             (0, 0) => Some(Formats::new(FIRST, FIRST)),
@@ -131,7 +133,7 @@ impl fmt::Display for Formats {
 }
 
 /// The format to which the cluster can go now; `None` if it writes the newest already that all members can write. A
-/// member of which nothing is known holds it back.
+/// member whose formats are unknown blocks the upgrade.
 pub(crate) fn next(recorded: u32, members: &BTreeMap<u64, Option<Formats>>) -> Option<u32> {
     let newest = members.values().map(|known| known.map_or(0, Formats::newest)).min()?;
     let all_write = |format: &u32| members.values().flatten().all(|formats| formats.contains(*format));

@@ -1,7 +1,7 @@
 //! Whether this node may serve clients: it heard from a leader with a quorum no longer than one lease ago.
 //!
-//! The check compares a clock that runs on while the process is stopped or the machine sleeps, so a process that wakes
-//! up after a pause finds its lease expired before it does anything.
+//! The check uses a clock that keeps running while the process is stopped or the machine sleeps, so a process that
+//! wakes up after a pause finds its lease expired before it does anything.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,8 +20,8 @@ pub struct Lease {
 struct Inner {
     /// Nanoseconds of [`now_ns`] at which the lease ends; 0 while there is none.
     deadline_ns: AtomicU64,
-    /// The epoch that this process has in the applied log; a lease for another one is worth nothing. Held while the
-    /// rest changes.
+    /// The epoch that this process has in the applied log; a lease for another epoch is invalid. Locked while the other
+    /// fields change.
     epoch: Mutex<Option<u64>>,
     /// This process never serves again. Changes under the lock of `epoch`.
     is_over: AtomicBool,
@@ -36,7 +36,7 @@ pub enum LeaseState {
         /// Its epoch: index of the log entry that registered it. Part of everything that it proposes for a session.
         epoch: u64,
     },
-    /// It serves no clients: it has not heard from a quorum for one lease, or was given up by the others.
+    /// It serves no clients: it has not heard from a quorum for one lease, or was evicted by the others.
     Fenced {
         /// Since when, on the clock of [`now_ns`].
         since_ns: u64,
@@ -45,10 +45,10 @@ pub enum LeaseState {
     },
 }
 
-/// The end of a lease is noted after this time at the latest, while the node runs.
+/// While the node runs, the end of a lease is noticed within this time.
 const NOTED_AFTER: Duration = Duration::from_millis(250);
 
-/// Why a node is fenced that was removed from its cluster: it will never serve again.
+/// The fencing reason of a node that was removed from its cluster: it will never serve again.
 pub(crate) const REMOVED: &str = "this node was removed from the cluster";
 
 /// Nanoseconds of a clock that never goes back, counts while the process is stopped and while the machine sleeps, and
@@ -81,18 +81,18 @@ impl Lease {
         now_ns() < self.inner.deadline_ns.load(Ordering::Acquire)
     }
 
-    /// How long the lease lasts if nobody prolongs it; `None` while there is none.
+    /// How long the lease lasts unless it is renewed; `None` while there is none.
     #[must_use]
     pub fn remaining(&self) -> Option<Duration> {
         let deadline_ns = self.inner.deadline_ns.load(Ordering::Acquire);
         deadline_ns.checked_sub(now_ns()).filter(|left| *left > 0).map(Duration::from_nanos)
     }
 
-    /// Waits until the node may serve. For ever, if it never does: see [`Self::is_over`] and [`Self::state`].
+    /// Waits until the node may serve. Forever, if it never does: see [`Self::is_over`] and [`Self::state`].
     pub async fn until_valid(&self) {
         let mut state = self.state();
         while !self.is_valid() {
-            // A lease that is prolonged before its end was noted changes nothing that one could be told of.
+            // A lease that is renewed before its end was noticed causes no notification.
             let is_noted = matches!(*state.borrow_and_update(), LeaseState::Fenced { .. });
             tokio::select! {
                 // The sender lives as long as `self`.
@@ -123,7 +123,7 @@ impl Lease {
         }
     }
 
-    /// This process has another epoch now, or none. Ends a lease of the epoch before.
+    /// This process has another epoch now, or none. Ends a lease of the previous epoch.
     pub(crate) fn set_epoch(&self, epoch: Option<u64>, reason: &str) {
         let mut known = self.inner.epoch.lock();
         if *known != epoch {
@@ -162,7 +162,7 @@ impl Lease {
         self.fence(reason);
     }
 
-    /// Notes the end of a lease whose time is over.
+    /// Records that the lease has expired, if it has.
     pub(crate) fn expire(&self, reason: impl FnOnce() -> String) {
         let _unchanged = self.inner.epoch.lock();
         let is_noted = matches!(*self.inner.state.borrow(), LeaseState::Fenced { .. });
@@ -171,7 +171,7 @@ impl Lease {
         }
     }
 
-    /// Says anew why the node is fenced, if it is and may serve again.
+    /// Updates the reason why the node is fenced, if it is fenced and may serve again.
     pub(crate) fn explain(&self, why: &str) {
         let _unchanged = self.inner.epoch.lock();
         if self.inner.is_over.load(Ordering::Relaxed) {

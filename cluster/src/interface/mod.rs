@@ -1,9 +1,9 @@
 //! What the owner of a node provides, sets and sees.
 //!
 //! The owner implements [`replica`] and [`peer`] and starts a node with [`options`]. It serves its clients by the
-//! [`lease`], says by [`effects`] how far the log is in effect here, and waits with a [`barrier`] until it is so
-//! everywhere. It sees [`status`], [`events`] and [`error`]. [`formats`] says what a release can read and write,
-//! [`disk_space`] measures.
+//! [`lease`], reports through [`effects`] how far the log is in effect here, and waits with a [`barrier`] until it is
+//! so everywhere. It sees [`status`], [`events`] and [`error`]. [`formats`] says what a release can read and write,
+//! [`disk_space`] measures free space.
 
 pub mod barrier;
 pub mod disk_space;

@@ -16,7 +16,8 @@ pub struct NodeOptions {
     pub data_dir: PathBuf,
     /// Label of the node, stored in the cluster's membership. Default `node`.
     pub node_name: String,
-    /// The name is a default: if the cluster has one on record of this node, that one counts. Default `false`.
+    /// The name is only a default: if the cluster has a name on record for this node, that one is used. Default
+    /// `false`.
     pub keeps_name: bool,
     /// The release that runs. Default: one without a version that writes the first format.
     pub release: Release,
@@ -36,7 +37,8 @@ pub struct NodeOptions {
     pub snapshot_entries: u64,
     /// A snapshot is made after this many bytes of log. Default 64 MiB.
     pub snapshot_log_bytes: u64,
-    /// Entries kept in the log behind a snapshot, so that a peer that lags a little needs no snapshot. Default 256.
+    /// Entries kept in the log although a snapshot covers them, so that a peer that lags a little needs no snapshot.
+    /// Default 256.
     pub kept_entries: u64,
     /// First delay before storage that failed is reopened; doubles up to `reopen_delay_max`. Default 100 ms.
     pub reopen_delay_min: Duration,
@@ -44,12 +46,12 @@ pub struct NodeOptions {
     pub reopen_delay_max: Duration,
     /// How free space is measured. Default: `statvfs`.
     pub disk_probe: Arc<dyn DiskProbe>,
-    /// Told how long each write of the log took that waited for the disk (`fdatasync`), on the thread that writes.
-    /// Default: nobody.
+    /// Called on the writer thread with the duration of each write of the log that waited for the disk (`fdatasync`).
+    /// Default: does nothing.
     pub sync_observer: SyncObserver,
 }
 
-/// Hears how long something took.
+/// A callback that receives a duration.
 pub type SyncObserver = Arc<dyn Fn(Duration) + Send + Sync>;
 
 /// Settings of a node that has peers.
@@ -58,37 +60,36 @@ pub struct PeerOptions {
     pub listener: std::net::TcpListener,
     /// `host:port` at which peers reach this node; the listener's address if empty.
     pub advertise: String,
-    /// `host:port` of nodes through which this one finds its cluster. Used until it has its place there, then never
-    /// again.
+    /// `host:port` of nodes through which this one finds its cluster. Used to join only until the node is a member.
     pub join: Vec<String>,
     /// How many nodes found a cluster together: 1, 3 or 5. `None`: this node founds one alone if [`Self::join`] is
     /// empty, and joins an existing one otherwise.
     pub expect_voters: Option<u8>,
-    /// How many voters the cluster makes by itself, 3 or 5, where it has the nodes; the greater of this and
+    /// How many voters the cluster promotes automatically, 3 or 5, if it has enough nodes; the greater of this and
     /// [`Self::expect_voters`] counts. `None`: 3. Should be the same on all nodes.
     pub voters: Option<u8>,
     /// The node stays a learner: it carries connections and decides nothing. It founds no cluster.
     pub never_votes: bool,
-    /// What nodes prove to each other before they have certificates; at least 16 bytes.
+    /// The secret with which nodes authenticate each other before they have certificates; at least 16 bytes.
     pub join_secret: Zeroizing<Vec<u8>>,
-    /// A node serves clients only for this long after it heard from a leader. What a new cluster begins with, `None`:
-    /// [`LEASE_OF_NEW_CLUSTERS`]; then the log says how long it is. As long as the cluster writes format 1, the log
-    /// does not say so, and it must be the same on all nodes; `None` is 5 s then.
+    /// A node serves clients only for this long after it heard from a leader. This is the initial value of a new
+    /// cluster (`None`: [`LEASE_OF_NEW_CLUSTERS`]); afterwards the log records the length. While the cluster writes
+    /// format 1 the log does not record it, so it must be the same on all nodes; `None` then means 5 s.
     pub lease: Option<Duration>,
 }
 
 /// A new cluster begins with this lease unless another one is configured. Long enough for an election to end before the
-/// leases of the leader before are over, short enough to replace a lost node within three seconds.
+/// leases of the previous leader expire, short enough to replace a lost node within three seconds.
 pub const LEASE_OF_NEW_CLUSTERS: Duration = Duration::from_secs(2);
 
-/// What a lease may be: shorter ones end when a machine is busy for a moment, and longer ones make clients wait for a
-/// lost node.
+/// The allowed lease lengths: shorter leases expire when a machine is briefly busy, and longer ones make clients wait
+/// for a lost node.
 pub const LEASE_RANGE: RangeInclusive<Duration> = Duration::from_millis(1500)..=Duration::from_secs(60);
 
 /// The lease of clusters that have none on record and none configured.
 pub(crate) const LEASE_UNRECORDED: Duration = Duration::from_secs(5);
 
-/// What stays of [`PeerOptions`] once the listener is in use.
+/// What remains of [`PeerOptions`] once the listener is in use.
 pub(crate) struct PeerSettings {
     pub(crate) advertise: String,
     pub(crate) join: Vec<String>,
@@ -122,7 +123,7 @@ impl PeerOptions {
 }
 
 impl PeerSettings {
-    /// Whether a node without a place in a cluster founds one without asking others.
+    /// Whether a node that belongs to no cluster founds one without asking others.
     pub(crate) fn founds_alone(&self) -> bool {
         !self.never_votes && self.join.is_empty() && self.expect_voters.is_none_or(|voters| voters == 1)
     }
@@ -131,13 +132,13 @@ impl PeerSettings {
 /// Upper limit of [`NodeOptions::command_bytes_max`].
 pub const COMMAND_BYTES_LIMIT: usize = 1024 * 1024;
 
-/// Most commands in one log entry.
+/// Maximum number of commands in one log entry.
 pub(crate) const BATCH_COMMANDS_MAX: usize = 1000;
 
 /// A log entry is closed when its commands reach this many bytes. A single larger command forms its own entry.
 pub(crate) const BATCH_BYTES_MAX: usize = 256 * 1024;
 
-/// Log entries that are on their way to the disk at the same time.
+/// Maximum number of log entries in flight to the disk.
 pub(crate) const WINDOW_ENTRIES: usize = 4;
 
 impl NodeOptions {

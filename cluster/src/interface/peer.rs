@@ -5,7 +5,7 @@ use std::pin::Pin;
 
 use bytes::Bytes;
 
-/// A future without a name.
+/// A boxed future.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// What other nodes may send to this one. The bytes mean nothing to this package.
@@ -18,15 +18,14 @@ pub trait PeerService: Send + Sync + 'static {
     /// Every chunk to `node_id` up to `sequence` was taken by it.
     fn acknowledged(&self, node_id: u64, sequence: u64);
 
-    /// The node, or this one, was given up or registered anew: what was not acknowledged before will not be, and
-    /// nothing is left to wait for. Sequences go on. Called while the entry is applied, so it must be short and wait
-    /// for nothing. If it is this node that was given up, its clients get no acknowledgements because its lease is
-    /// over.
+    /// The node, or this one, was evicted or registered again: chunks that are unacknowledged will stay so, and there
+    /// is nothing left to wait for. Sequence numbers continue. Called while the entry is applied, so it must be short
+    /// and must not block. If this node was evicted, its clients get no acknowledgements because its lease is over.
     fn link_ended(&self, node_id: u64);
 
     /// The backlog to the node fell to half of [`crate::link::BACKLOG_LIMIT`] after it was above, or its connection
-    /// came or went. A caller that decides to wait for this must look at the load once more afterwards, or it may miss
-    /// the call.
+    /// opened or closed. A caller that decides to wait for this must check the load once more afterwards, or it may
+    /// miss the call.
     fn link_changed(&self, node_id: u64);
 
     /// Answers a question of another node.
@@ -38,11 +37,11 @@ pub trait PeerService: Send + Sync + 'static {
 pub struct LinkSource {
     /// The Raft identifier of the sender.
     pub node_id: u64,
-    /// The sender's epoch. A new epoch begins from nothing.
+    /// The sender's epoch. No state carries over to a new epoch.
     pub epoch: u64,
 }
 
-/// Part of a member in the cluster's decisions.
+/// The role of a member in the cluster's decisions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberRole {
     /// Has a vote.
@@ -60,9 +59,9 @@ pub struct ClusterMember {
     pub name: String,
     /// Where its peers reach it.
     pub address: String,
-    /// Its part in decisions.
+    /// Voter or learner.
     pub role: MemberRole,
-    /// Its epoch, unless it is given up or has not registered yet.
+    /// Its epoch, unless it is evicted or has not registered yet.
     pub epoch: Option<u64>,
 }
 

@@ -45,7 +45,7 @@ pub enum NodeChange {
         /// The new epoch: the index of this entry.
         epoch: u64,
     },
-    /// The node was given up or removed; it serves no clients until it registers again.
+    /// The node was evicted or removed; it serves no clients until it registers again.
     Evicted {
         /// Its Raft identifier.
         node_id: u64,
@@ -63,7 +63,7 @@ pub trait SnapshotView: Send {
     fn write(&self, sink: &mut dyn std::io::Write) -> std::io::Result<()>;
 }
 
-/// Why a [`Replica`] could not take over a snapshot.
+/// Why a [`Replica`] could not restore a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The bytes could not be read.

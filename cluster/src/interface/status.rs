@@ -1,4 +1,4 @@
-//! What a node tells about itself.
+//! The status that a node reports.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use crate::interface::peer::MemberRole;
 pub enum NodeState {
     /// Opening the log and replaying it. No command is accepted.
     Starting,
-    /// Has no place in a cluster yet and asks for one. No command is accepted.
+    /// Belongs to no cluster yet and is trying to join one. No command is accepted.
     Joining,
     /// Leads its cluster: commands are accepted.
     Leader,
@@ -59,7 +59,7 @@ impl fmt::Display for NodeState {
     }
 }
 
-/// A node's status at one moment.
+/// A snapshot of a node's status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeStatus {
     /// What the node can do.
@@ -68,7 +68,7 @@ pub struct NodeStatus {
     pub cluster_id: String,
     /// Raft identifier of this node; never used again for another node. 0 while the node belongs to no cluster.
     pub node_id: u64,
-    /// The node's part in decisions; `None` while the cluster's membership does not name it.
+    /// The node's role; `None` while the cluster's membership does not name it.
     pub role: Option<MemberRole>,
     /// Raft identifier of the leader this node knows of.
     pub leader_id: Option<u64>,

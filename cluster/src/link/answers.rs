@@ -47,7 +47,7 @@ impl LinkAnswers {
                 Ok(()) => has_accepted = true,
                 Err(_ended) => return Some(Err(self.end().await?)),
             },
-            // How far this node is goes out at once on its own link; here with what else is said.
+            // A new effective index is sent at once on this node's own link; here it only goes with other answers.
             () = sleep_until(self.heartbeat) => {}
         }
         self.heartbeat = Instant::now() + HEARTBEAT;

@@ -1,7 +1,7 @@
 //! How a link's messages become bytes.
 //!
-//! As usual, except that room for a message is made once: the usual way lets the buffer grow while a message of 256 KiB
-//! is copied into it, and so copies most of it twice.
+//! Ordinary protobuf encoding, except that the buffer is reserved once. By default it grows while a message of 256 KiB
+//! is copied into it, so most of the message is copied twice.
 
 use prost::Message;
 use rookery_proto::rookery::cluster::v1::{DeliverRequest, DeliverResponse};

@@ -2,13 +2,13 @@
 //!
 //! Survives connections, so that what is sent again is neither delivered twice nor out of order.
 
-/// The two epochs that a link belongs to. When either ends, the link begins from nothing.
+/// The two epochs that a link belongs to. When either ends, the link starts afresh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct EpochPair {
-    /// Of the node that sends; 0 if nothing is to be sent, only found out whether the other node can be reached:
-    /// because one of the two has no epoch.
+    /// The sender's epoch; 0 if one of the two nodes has no epoch. Then the link carries no chunks and only tests
+    /// whether the other node can be reached.
     pub(crate) sender: u64,
-    /// Of the node that receives; 0 while it has none.
+    /// The receiver's epoch; 0 while it has none.
     pub(crate) receiver: u64,
 }
 
@@ -22,7 +22,7 @@ pub(crate) struct LinkIntake {
 /// What to do with a chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ChunkVerdict {
-    /// Deliver it, then say so by [`LinkIntake::accepted`].
+    /// Deliver it, then call [`LinkIntake::accepted`].
     Next,
     /// It was delivered before.
     Duplicate,
@@ -34,15 +34,15 @@ pub(crate) enum IntakeError {
     /// A chunk was left out.
     #[error("chunk {sequence} does not follow chunk {accepted}")]
     Gap {
-        /// Of the chunk that came.
+        /// The sequence of the chunk that arrived.
         sequence: u64,
         /// The last one accepted.
         accepted: u64,
     },
-    /// The link begins behind what was accepted in the same epochs.
+    /// The link claims to begin after a gap, although chunks were accepted in the same epochs.
     #[error("the link begins with chunk {first} although only {accepted} was accepted")]
     BeginsLate {
-        /// With which the link is said to begin.
+        /// The sequence with which the link claims to begin.
         first: u64,
         /// The last one accepted.
         accepted: u64,

@@ -1,18 +1,18 @@
 //! Deliveries between nodes: in order, each once, bounded.
 //!
-//! From every node to every other one leads one stream of gRPC (`Link.Deliver`) over a connection of its own. It
-//! carries chunks, which mean nothing here, and reports how far the log is in effect; the other node answers what it
-//! has accepted, and how far it is itself. Both say something at least every half second, so that a connection that
-//! swallows everything is noticed. Streams break and are replaced; the link goes on where the receiver stopped
-//! ([`queue`], [`intake`]). It ends, with everything that waits, when an epoch of one of the two nodes ends.
+//! Every node has one gRPC stream (`Link.Deliver`) to every other node, on a dedicated connection. It carries opaque
+//! chunks and the sender's effective index; the receiver answers with the last sequence it accepted and its own
+//! effective index. Both sides send a message at least every half second, so that a connection that silently drops
+//! everything is noticed. Streams break and are replaced; the link resumes where the receiver stopped ([`queue`],
+//! [`intake`]). When an epoch of either node ends, the link ends and its queued chunks are dropped.
 //!
 //! In reading order: [`queue`] and [`intake`] (pure), [`peer`] (one other node), [`table`] (epochs, and all nodes),
 //! [`sender`], [`receiver`], [`answers`], [`codec`].
 //!
 //! # Bounds
-//! What waits for a node ([`LinkLoad::backlog_bytes`]) is bounded by those who call [`Links::send`]: they stop reading
-//! their clients above [`BACKLOG_LIMIT`]. On the wire are at most 8 MiB or 256 chunks without acknowledgement, and a
-//! receiver works on one message of about 256 KiB at a time; the transport holds the rest back.
+//! What waits for a node ([`LinkLoad::backlog_bytes`]) is bounded by the callers of [`Links::send`]: they stop reading
+//! their clients above [`BACKLOG_LIMIT`]. At most 8 MiB or 256 chunks are in flight unacknowledged, and a receiver
+//! works on one message of about 256 KiB at a time; the transport holds the rest back.
 
 mod answers;
 mod codec;
@@ -45,16 +45,16 @@ pub(crate) use receiver::LinkService;
 use table::{EpochTable, PeerList};
 
 /// The backlog of a node above which callers of [`Links::send`] stop accepting what they would send to it.
-/// [`PeerService::link_changed`] tells when the backlog has fallen to half of it.
+/// [`PeerService::link_changed`] is called when the backlog has fallen to half of it.
 pub const BACKLOG_LIMIT: usize = 32 * 1024 * 1024;
-/// The longest chunk. Meant are chunks of some ten KiB.
+/// Maximum size of a chunk. Chunks are meant to be a few tens of KiB.
 pub const CHUNK_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Longest message; a chunk of full length and what goes with it.
+/// Maximum size of a message: the largest chunk plus overhead.
 const MESSAGE_BYTES_MAX: usize = CHUNK_BYTES_MAX + 64 * 1024;
-/// Each side says something at least this often.
+/// Each side sends a message at least this often.
 const HEARTBEAT: Duration = Duration::from_millis(500);
-/// A side that says nothing for this long is gone.
+/// A side that is silent for this long is considered gone.
 const SILENCE_MAX: Duration = Duration::from_millis(1500);
 /// A node without a link for longer than this is unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(1);
@@ -93,25 +93,25 @@ pub(crate) struct LinkContext {
     runtime: Handle,
 }
 
-/// What a node brings to its links.
+/// What the links need from their node.
 pub(crate) struct Equipment {
     /// This node's Raft identifier.
     pub(crate) own_id: u64,
-    /// What runs here.
+    /// The release that this node runs.
     pub(crate) release: Release,
-    /// What the cluster writes.
+    /// The format that the cluster writes.
     pub(crate) format: WrittenFormat,
     /// Reaches other nodes.
     pub(crate) channels: Channels,
-    /// How far this node is.
+    /// This node's effective index.
     pub(crate) effects: Arc<Effects>,
-    /// Learns how far other nodes are.
+    /// Receives the effective indices of other nodes.
     pub(crate) barrier: Barrier,
     /// Takes chunks and acknowledgements.
     pub(crate) service: Arc<dyn PeerService>,
 }
 
-/// What waits on the way to one node.
+/// The backlog to one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LinkLoad {
     /// Bytes that are queued or not acknowledged yet.
@@ -125,7 +125,7 @@ pub struct LinkLoad {
 pub struct LinkStatistics {
     /// The Raft identifier of the other node.
     pub node_id: u64,
-    /// What waits.
+    /// The current backlog.
     pub load: LinkLoad,
     /// Chunks that are queued or not acknowledged yet.
     pub backlog_chunks: usize,
@@ -156,12 +156,12 @@ impl Default for Links {
 }
 
 impl Links {
-    /// Queues a chunk for a registered node and returns its sequence, by which [`PeerService::acknowledged`] tells
+    /// Queues a chunk for a registered node and returns its sequence, by which [`PeerService::acknowledged`] reports
     /// that the node has taken it. Sequences to one node grow by one. `None` if the node is not registered: it has no
-    /// sessions, so there is nobody to deliver to; or if this node is not registered, so that it has no clients to
+    /// sessions, so there is nothing to deliver to; or if this node is not registered, so that it has no clients to
     /// deliver for; or if the chunk is longer than [`CHUNK_BYTES_MAX`], which is logged.
     ///
-    /// Never blocks and never refuses for want of room: the caller looks at [`Self::load`] and stops reading its
+    /// Never blocks and never refuses because the queue is full: the caller checks [`Self::load`] and stops reading its
     /// clients in time.
     ///
     /// Between [`PeerService::link_ended`] and the next epoch, `None` is returned until that callback is done. A caller
@@ -175,7 +175,7 @@ impl Links {
         self.inner.peers.get(node_id)?.send(chunk)
     }
 
-    /// What waits on the way to the node. Takes no lock.
+    /// The backlog to the node. Takes no lock.
     #[must_use]
     pub fn load(&self, node_id: u64) -> LinkLoad {
         self.inner.peers.get(node_id).map(|peer| peer.load()).unwrap_or_default()
@@ -198,7 +198,7 @@ impl Links {
         self.inner.peers.iter().filter(is_unreachable).map(|peer| peer.node_id).collect()
     }
 
-    /// Begins to connect, on the runtime that this is called from. To be called once, when the node knows who it is.
+    /// Begins to connect, on the runtime that this is called from. To be called once, when the node knows its identity.
     pub(crate) fn start(&self, equipment: Equipment) {
         let Equipment { own_id, release, format, channels, effects, barrier, service } = equipment;
         let runtime = Handle::current();
@@ -224,8 +224,8 @@ impl Links {
         self.retarget(&mut changing);
     }
 
-    /// Ends all connections for good. What waits is neither sent nor reported as ended, which could be taken for
-    /// delivered.
+    /// Ends all connections for good. Queued chunks are neither sent nor reported as ended, which could be mistaken for
+    /// delivery.
     pub(crate) fn close(&self) {
         let mut changing = self.inner.changing.lock();
         changing.is_closed = true;

@@ -1,4 +1,4 @@
-//! One other node, as the links see it: what goes to it, how far it has come, what is known about the connection.
+//! The link state of one other node: its queue, its progress, and the state of the connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -11,13 +11,14 @@ use super::intake::{EpochPair, LinkIntake};
 use super::queue::{AcknowledgementError, ChunkBatch, LinkQueue};
 use super::{BACKLOG_LIMIT, LinkLoad, LinkStatistics};
 
-/// Another node. Everything is for all threads; locks are held for moments and never across a callback.
+/// Another node. Shared by all threads; locks are held briefly and never across a callback.
 #[derive(Debug)]
 pub(crate) struct LinkPeer {
     /// Its Raft identifier.
     pub(crate) node_id: u64,
     state: Mutex<State>,
-    /// The epochs that the link is for; `None` while the node is no member. As in `state`, which changes first.
+    /// The epochs that the link is for; `None` while the node is no member. A copy of the value in `state`, which
+    /// changes first.
     target: watch::Sender<Option<EpochPair>>,
     /// What was accepted from it. Locked by the one connection that may deliver.
     pub(crate) intake: tokio::sync::Mutex<LinkIntake>,
@@ -50,11 +51,11 @@ struct State {
     target: Option<EpochPair>,
     /// Number of the current attempt to connect; what belongs to an older one is ignored.
     attempt: u64,
-    /// Whether the receiver of this attempt has said where to go on.
+    /// Whether the receiver of this attempt has reported where to resume.
     is_open: bool,
-    /// Wakes the requests of this attempt.
+    /// Wakes the request stream of this attempt.
     wake: Arc<Notify>,
-    /// Whether they sleep and want to be woken.
+    /// Whether the request stream is asleep and must be woken.
     is_parked: bool,
     /// Whether the backlog was above its limit, and its fall was not reported since.
     was_over_limit: bool,
@@ -65,13 +66,13 @@ struct State {
 pub(crate) struct LinkAttempt {
     /// Its number.
     pub(crate) number: u64,
-    /// Wakes its requests.
+    /// Wakes its request stream.
     pub(crate) wake: Arc<Notify>,
-    /// With which chunk the link began in these epochs.
+    /// The sequence with which the link began in these epochs.
     pub(crate) first_sequence: u64,
 }
 
-/// What the requests of an attempt do next.
+/// What the request stream of an attempt does next.
 #[derive(Debug)]
 pub(crate) enum SenderStep {
     /// Send these.
@@ -87,7 +88,7 @@ pub(crate) enum SenderStep {
 pub(crate) struct Answered {
     /// The link is open from now on.
     pub(crate) opened: bool,
-    /// Chunks up to this one were accepted since the answer before.
+    /// Chunks up to this one were accepted since the previous answer.
     pub(crate) acknowledged: Option<u64>,
     /// The backlog fell below its limit.
     pub(crate) relieved: bool,
@@ -103,7 +104,7 @@ pub(crate) struct EndedPair {
 }
 
 impl LinkPeer {
-    /// A node that no link is for.
+    /// A node without a link.
     pub(crate) fn new(node_id: u64) -> LinkPeer {
         let state = State {
             queue: LinkQueue::default(),
@@ -148,7 +149,7 @@ impl LinkPeer {
         Some(EndedPair { could_send: before.sender != 0, changed_load: was_over_limit || was_connected })
     }
 
-    /// Begins a link for `target`, from nothing.
+    /// Starts a fresh link for `target`.
     pub(crate) fn begin(&self, target: Option<EpochPair>, now_ns: u64) {
         self.target.send_if_modified(|known| {
             let (before, after) = (known.map(|known| known.receiver), target.map(|target| target.receiver));
@@ -173,7 +174,7 @@ impl LinkPeer {
         Some(sequence)
     }
 
-    /// What waits.
+    /// The current backlog.
     pub(crate) fn load(&self) -> LinkLoad {
         LinkLoad {
             backlog_bytes: self.backlog_bytes.load(Ordering::Relaxed),
@@ -204,11 +205,11 @@ impl LinkPeer {
         self.was_heard.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the node has not been heard of over a link for longer than `patience_ns`, though it should be.
+    /// Whether the node should be answering over a link but has been silent for longer than `patience_ns`.
     pub(crate) fn is_unreachable(&self, now_ns: u64, patience_ns: u64) -> bool {
         let silent_ns = now_ns.saturating_sub(self.heard_ns.load(Ordering::Relaxed));
         let is_connected = self.is_connected.load(Ordering::Relaxed);
-        // Without an epoch of this node there is no patience: who registers must know that the two can talk.
+        // While this node has no epoch there is no grace period: it may register only if the link is known to work.
         let is_unproven = !self.was_heard.load(Ordering::Relaxed);
         let is_overdue = |target: EpochPair| silent_ns > patience_ns || target.sender == 0 && is_unproven;
         !is_connected && self.target.borrow().is_some_and(is_overdue)
@@ -237,18 +238,18 @@ impl LinkPeer {
         let _was_open = self.next_attempt(&mut self.state.lock());
     }
 
-    /// Ends the attempt before; returns whether that one was open.
+    /// Ends the previous attempt; returns whether it was open.
     fn next_attempt(&self, state: &mut State) -> bool {
         state.attempt += 1;
         state.queue.broken();
-        // What sleeps for the attempt before finds that it is over.
+        // Wakes the task of the previous attempt, so that it notices the end.
         std::mem::take(&mut state.wake).notify_one();
         state.is_parked = false;
         self.is_connected.store(false, Ordering::Relaxed);
         std::mem::take(&mut state.is_open)
     }
 
-    /// What the requests of the attempt do next.
+    /// What the request stream of the attempt does next.
     pub(crate) fn next(&self, attempt: u64) -> SenderStep {
         let mut state = self.state.lock();
         if state.attempt != attempt {
@@ -282,7 +283,7 @@ impl LinkPeer {
             self.is_connected.store(true, Ordering::Relaxed);
             self.counters.connections.fetch_add(1, Ordering::Relaxed);
         }
-        // Half of the limit, so that those who wait do not come back for a single chunk.
+        // Half of the limit, so that paused senders do not resume for a single chunk.
         let relieved = state.was_over_limit && state.queue.bytes() <= BACKLOG_LIMIT / 2;
         state.was_over_limit &= !relieved;
         self.backlog_bytes.store(state.queue.bytes(), Ordering::Relaxed);

@@ -1,15 +1,15 @@
-//! What waits on the way to one node: pure, without lock, clock or connection.
+//! The queue of chunks to one node: pure, without lock, clock or connection.
 //!
 //! Chunks stay here until the node has accepted them. What was written to a connection that broke is written again to
-//! the next one, from where the node says that it has got to.
+//! the next one, from the position that the node reports.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-/// Bytes on the wire without acknowledgement; the rest waits. A single larger chunk may be on the wire alone.
+/// Maximum unacknowledged bytes in flight; the rest waits. A single larger chunk may be in flight alone.
 pub(crate) const CREDIT_BYTES: usize = 8 * 1024 * 1024;
-/// Chunks on the wire without acknowledgement.
+/// Maximum number of unacknowledged chunks in flight.
 pub(crate) const CREDIT_CHUNKS: usize = 256;
 /// Chunks are joined into one message until it would be longer than this. A longer chunk is a message of its own.
 pub(crate) const MESSAGE_BYTES: usize = 256 * 1024;
@@ -34,17 +34,17 @@ pub(crate) struct LinkQueue {
 /// Chunks that belong into one message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ChunkBatch {
-    /// Of the first chunk.
+    /// The sequence of the first chunk.
     pub(crate) first_sequence: u64,
     /// In order, without gaps.
     pub(crate) chunks: Vec<Bytes>,
-    /// Of all chunks.
+    /// The total size of the chunks.
     pub(crate) bytes: usize,
     /// How many were written to an earlier connection already.
     pub(crate) resent: u64,
 }
 
-/// The receiver claims something that cannot be.
+/// The receiver sent an impossible acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AcknowledgementError {
     /// It accepted what it was never sent.
@@ -83,12 +83,12 @@ impl LinkQueue {
         self.chunks.len()
     }
 
-    /// The sequence that was given last.
+    /// The last sequence assigned.
     fn last(&self) -> u64 {
         self.settled + self.chunks.len() as u64
     }
 
-    /// The pair of epochs is over: nothing that waits will be sent. Returns it, so that it is freed elsewhere.
+    /// The pair of epochs is over: the queued chunks will not be sent. Returns them, so that they are freed elsewhere.
     pub(crate) fn end(&mut self) -> VecDeque<Bytes> {
         self.settled = self.last();
         self.base = self.settled;
@@ -125,7 +125,7 @@ impl LinkQueue {
     }
 
     /// The receiver has accepted everything up to `accepted`, of what was written to the current connection. Returns
-    /// whether that is news.
+    /// whether that acknowledges anything new.
     pub(crate) fn acknowledge(&mut self, accepted: u64) -> Result<bool, AcknowledgementError> {
         let sent = self.settled + self.on_wire as u64;
         if accepted > sent {

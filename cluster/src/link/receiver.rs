@@ -1,7 +1,7 @@
 //! The receiving side of a link.
 //!
-//! Each connection has a task that takes its messages. A task is never aborted, because a delivery must not be left in
-//! the middle: it is asked to end, and the next connection of the same node begins when it has.
+//! Each connection has a task that takes its messages. A task is never aborted, because a delivery must not be left
+//! half done: it is asked to end, and the next connection of the same node begins when it has.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -137,7 +137,7 @@ struct ChunkDelivery {
 }
 
 impl ChunkDelivery {
-    /// Takes messages until the connection ends; says why.
+    /// Takes messages until the connection ends; returns the reason.
     async fn run(mut self, mut requests: Streaming<DeliverRequest>) -> Status {
         let status = match self.receive(&mut requests).await {
             Ok(()) => Status::ok(""),
@@ -154,7 +154,7 @@ impl ChunkDelivery {
         self.until_current(epochs).await?;
         self.report(epochs, &first);
         let peer = Arc::clone(&self.peer);
-        // The connection before ends first; a delivery that it has begun is finished.
+        // The previous connection ends first, after finishing a delivery that it has begun.
         let mut intake = tokio::select! {
             intake = peer.intake.lock() => intake,
             reason = self.ended(epochs) => return Err(reason),
@@ -200,7 +200,7 @@ impl ChunkDelivery {
         self.stop.reason(epochs).map_or(Ok(()), Err)
     }
 
-    /// Returns when the connection has to end for another reason than what comes on it.
+    /// Returns when the connection has to end for a reason other than its own messages.
     async fn ended(&mut self, epochs: EpochPair) -> Status {
         tokio::select! {
             reason = self.stop.wait(epochs) => reason,
@@ -229,7 +229,7 @@ impl ChunkDelivery {
                 counters.chunks_received.fetch_add(1, Ordering::Relaxed);
                 counters.bytes_received.fetch_add(chunk.len() as u64, Ordering::Relaxed);
                 let mut delivery = self.context.service.deliver(source, chunk);
-                // What was accepted is reported after the message, or now if the next chunk takes its time.
+                // What was accepted is reported after the message, or now if the next chunk is not delivered at once.
                 if poll!(delivery.as_mut()).is_pending() {
                     accepted.take().into_iter().for_each(|sequence| self.publish(sequence));
                     delivery.await;

@@ -117,7 +117,7 @@ async fn converse(
     let number = attempt.number;
     let requests = Requests::new(context, peer, target, attempt).into_stream();
     let connecting = async {
-        // A connection of its own: one that was given up may swallow everything without an end.
+        // A new connection: an abandoned one may silently drop everything and never close.
         let channel = context.channels.fresh_channel(peer.node_id)?;
         let mut client = Grpc::new(channel);
         client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -165,7 +165,7 @@ struct Requests {
     attempt: LinkAttempt,
     opening: Option<LinkOpening>,
     effective: watch::Receiver<u64>,
-    /// When the next message is due if there is nothing to say.
+    /// When the next message is due if there is nothing to send.
     heartbeat: Instant,
 }
 

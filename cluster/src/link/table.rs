@@ -44,7 +44,8 @@ impl EpochTable {
         others.map(|(node_id, epoch)| (*node_id, target(*epoch))).collect()
     }
 
-    /// Judges a link from `sender` to `receiver`. A link without epochs is welcome: nothing is delivered over it.
+    /// Judges a link from `sender` to `receiver`. A link without epochs is always allowed: nothing is delivered over
+    /// it.
     pub(crate) fn judge(&self, sender: u64, receiver: u64, epochs: EpochPair) -> EpochVerdict {
         if epochs == EpochPair::default() {
             return EpochVerdict::Current;

@@ -1,4 +1,4 @@
-//! Registered nodes must all reach each other. Finds those that must go when some do not.
+//! Registered nodes must all reach each other. Finds the nodes to evict when some do not.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,9 +9,9 @@ pub(crate) struct Cliques {
 }
 
 impl Cliques {
-    /// Takes note of what the nodes say that serve and are heard. A pair is broken when one of the two says so: it can
-    /// send nothing to the other. A node that is not heard is no part of a pair: its end is decided by its silence, and
-    /// whoever cannot reach it is not to blame.
+    /// Records the reports of the nodes that serve and that the leader hears. A pair is broken when one of the two
+    /// reports that it cannot send to the other. A node that the leader does not hear is in no pair: it is evicted for
+    /// its silence, and the nodes that cannot reach it are not at fault.
     pub(crate) fn note(&mut self, unreachable_by_node: &BTreeMap<u64, &BTreeSet<u64>>, now: u64) {
         let mut broken = BTreeMap::new();
         for (reporter, unreachable) in unreachable_by_node {
@@ -25,8 +25,8 @@ impl Cliques {
         self.broken = broken;
     }
 
-    /// The nodes to give up so that no pair remains that was broken for `patience_ns`: never the leader; first the node
-    /// with most broken pairs, because it is the likely culprit; of equals the one with the highest identifier.
+    /// The nodes to evict so that no pair remains that was broken for `patience_ns`: never the leader; first the node
+    /// with most broken pairs, because it is the likely culprit; on a tie the one with the highest identifier.
     pub(crate) fn victims(&self, leader_id: u64, patience_ns: u64, now: u64) -> BTreeSet<u64> {
         let mut pairs: Vec<(u64, u64)> = self
             .broken

@@ -10,7 +10,7 @@ use super::grants::Eviction;
 use super::{Inner, Propose};
 use crate::entries::command::{EvictNode, SettleLease, SystemChange};
 
-/// The leader looks at the others this often: what waits for the end of a lease waits for this, too.
+/// How often the leader checks the other nodes. Every wait for the end of a lease is longer by up to this time.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// A decision that is not committed by then is proposed again later, if it still stands.
 const COMMIT_MAX: Duration = Duration::from_secs(2);
@@ -43,13 +43,13 @@ pub(super) async fn run(inner: Arc<Inner>, propose: Propose) {
     }
 }
 
-/// What the leader decides at one moment.
+/// The leader's decisions in one check.
 struct Decided {
-    /// The term in which it does.
+    /// The term in which they were made.
     term: u64,
-    /// Who must go.
+    /// The nodes to evict.
     evicted: Vec<Eviction>,
-    /// The change of the lease that is through.
+    /// The change of the lease length that can be settled.
     settled: Option<u64>,
 }
 

@@ -1,31 +1,33 @@
-//! When the leases of earlier leaders are over, as a new leader knows it: pure.
+//! How a new leader knows when the leases of earlier leaders have expired: pure.
 //!
-//! `Q` of a leader is the latest moment at which a quorum was certainly with it; each of its leases ends at `Q` + lease
-//! or before (see `grants`). A new leader is elected after `Q`, so all is over a lease after its election. That is the
-//! first bound, and needs nobody. But an election takes a second, which need not be waited for twice.
+//! `Q` of a leader is the latest time at which a quorum certainly followed it; each of its leases ends at `Q` + lease
+//! or before (see `grants`). A new leader is elected after `Q`, so all those leases have expired one lease after its
+//! election. That is the first bound, and it needs no information from other nodes. But an election takes a second, and
+//! the second bound avoids waiting for that second twice.
 //!
-//! **The second bound.** Each voter tells the new leader how long ago it last *proved* something to another one: when
-//! it got the clock that it sent back last, or when it led itself, whichever is later; a process that has done neither
-//! says when it started, for the lock of the data directory shows that the one before was gone by then. Let `P` be the
-//! moment by which a quorum had proved its last. The quorum that was with an earlier leader at its `Q` shares a voter
-//! with this one. That voter's proof stands for a moment no later than its coming, so `Q` ≤ `P`, and all is over a lease
-//! after `P`. What a voter says is final, because its stored vote names the new leader when it says so, and never an
-//! earlier one again. A message that was under way for long makes `P` later, never earlier.
+//! **The second bound.** Each voter reports to the new leader how long ago it last *proved* its support to another
+//! leader: when it received the clock value that it last echoed, or when it last led itself, whichever is later. A
+//! process that has done neither reports when it started, because the lock of the data directory shows that the
+//! previous process was gone by then. Let `P` be the time by which a quorum had given its last proof. The quorum that
+//! followed an earlier leader at its `Q` shares a voter with this quorum. That voter's proof stands for a time no later
+//! than the arrival of the clock value, so `Q` ≤ `P`, and all leases have expired one lease after `P`. A voter's report
+//! is final, because its stored vote names the new leader when it reports, and never names an earlier one again. A
+//! delayed message makes `P` later, never earlier.
 //!
 //! **Voters that change.** Two quorums share a voter only if they are of the same set or of neighbouring ones. If the
 //! voters have changed since `Q`, then by an entry that was written after `Q`: by the earlier leader itself, or by one
-//! that was elected after `Q`. The new leader has read that entry even later. So `P` is never before the moment at
-//! which this node first saw the voters of now.
+//! that was elected after `Q`. The new leader has read that entry even later. So `P` is never before the time at which
+//! this node first saw the current voters.
 //!
-//! **The same leader.** One that is restarted goes on in its term. A message that was sent to it before cannot be told
-//! from one that was sent after, so then only the first bound counts.
+//! **The same leader.** A restarted leader continues in its term. A message sent to it before the restart cannot be
+//! distinguished from one sent after, so then only the first bound counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a leader knows about the leaders before it. All times are on its own clock.
 #[derive(Debug)]
 pub(super) struct FormerLeaders {
-    /// When each voter proved its last to one of them.
+    /// When each voter last proved its support to one of them.
     proved_at: BTreeMap<u64, u64>,
     /// Whether this leadership began with an election.
     is_elected: bool,
@@ -39,13 +41,13 @@ impl FormerLeaders {
         FormerLeaders { proved_at: BTreeMap::new(), is_elected, quorum_until: elected_at }
     }
 
-    /// A voter that follows this leader proved its last to another one at this moment or before.
+    /// A voter that follows this leader last proved its support to another leader at or before this time.
     pub(super) fn note(&mut self, voter: u64, proved_at: u64) {
         let known = self.proved_at.entry(voter).or_insert(proved_at);
         *known = proved_at.min(*known);
     }
 
-    /// Takes in what the voters have sent. This node has seen these voters since `voters_since`.
+    /// Recomputes the bound from the voters' reports. This node has seen these voters since `voters_since`.
     pub(super) fn refresh(&mut self, voters: &[BTreeSet<u64>], voters_since: u64) {
         if !self.is_elected || voters.is_empty() {
             return;
@@ -63,7 +65,7 @@ impl FormerLeaders {
         }
     }
 
-    /// Every lease that another leader has granted counts from this moment or an earlier one.
+    /// Every lease that another leader has granted counts from this time or earlier.
     pub(super) fn quorum_until(&self) -> u64 {
         self.quorum_until
     }

@@ -91,7 +91,7 @@ fn a_lease_counts_from_the_last_sign_of_a_quorum() {
 }
 
 /// Node 2 says from the beginning that it cannot reach node 3. Returns what is decided about node 3, and how long after
-/// it was refused the first time. It may take its leave then; a late request that looks like that comes in any case.
+/// it was refused the first time. It may then give up its epoch; a late request that looks like that comes in any case.
 fn until_evicted(takes_leave: bool) -> (Eviction, u64) {
     let mut leader = Leader::new(3);
     let mut refused_at = None;

@@ -1,20 +1,21 @@
-//! The leader's side of leases, without clock and network: who may serve until when, and who is given up.
+//! The leader's side of leases, without clock and network: which node may serve until when, and which is evicted.
 //!
-//! Why it is safe. `Q` ([`Grants::quorum_time`]) is a moment of the leader's clock such that a quorum of voters was
-//! still with this leader at or after it: each of them has sent a clock value of the leader back (the *echo*) while its
-//! stored vote named this leader, and it got that value no earlier than the leader's clock showed it. Another leader
-//! could be elected only after `Q`, by a vote of one of them. Every lease ends at `Q` + lease or before. So a deposed
-//! leader cannot prolong any, because its `Q` stands still, and a new one knows when all of them are over (`former`).
+//! Why it is safe. `Q` ([`Grants::quorum_time`]) is a time on the leader's clock at or after which a quorum of voters
+//! still followed this leader: each of them has sent a clock value of the leader back (the *echo*) while its stored
+//! vote named this leader, and it got that value no earlier than the leader's clock showed it. Another leader could be
+//! elected only after `Q`, by a vote of one of them. Every lease ends at `Q` + lease or before. So a deposed leader
+//! cannot extend any lease, because its `Q` stands still, and a new leader knows when all of them have expired
+//! (`former`).
 //!
-//! A node is given up only after its lease has run out by the clock of the leader, and a margin: between the check of
-//! its lease and the end of what it does then, some time passes. From the decision on, it is granted nothing. Whoever
-//! is well gets time to ask a leader that was just elected or cut off.
+//! A node is evicted only after its lease has run out by the leader's clock, plus a margin: some time passes between a
+//! node's check of its lease and the end of the work that follows. Once the eviction is decided, the node is granted
+//! nothing. Healthy nodes get time to reach a leader that was just elected or cut off.
 //!
-//! The length of a lease is an entry of the log. An earlier leader may not have applied the last change when it granted
-//! its last leases. So a longer lease is waited for from the moment on at which it is applied here, before which nobody
-//! can have granted it, and a shorter one only after a leader that grants it has seen all longer ones run out, its own
-//! and those of the leaders before it, and has said so in the log. Every later leader applies the change before it
-//! grants anything.
+//! The length of a lease is set by an entry of the log. An earlier leader may not have applied the last change when it
+//! granted its last leases. So a longer length counts for waiting as soon as it is applied here; no leader can have
+//! granted it before that. A shorter length counts only after a leader that grants it has seen all longer leases run
+//! out, its own and those of earlier leaders, and has recorded that in the log. Every later leader applies the change
+//! before it grants anything.
 //!
 //! Another leader may find such a decision in the log that it takes over. So a leader grants nothing before it has
 //! applied all entries that were in its log when it began, and one of its own.
@@ -32,12 +33,12 @@ use crate::entries::command::EvictionReason;
 use crate::entries::nodes::{LeaseTime, Nodes};
 use crate::interface::formats::{Formats, OtherFormat};
 
-/// A node whose epoch shall end is proposed again after this time, if that has not happened.
+/// An eviction that has not taken effect is proposed again after this time.
 const PROPOSE_AGAIN_NS: u64 = 2_000_000_000;
-/// Two nodes that cannot talk to each other get a lease to find a way, and at least this long: a busy machine is no
-/// reason.
+/// Two nodes that cannot reach each other get one lease to reconnect, and at least this long: a busy machine is no
+/// reason for an eviction.
 const UNREACHABLE_MIN_NS: u64 = 5_000_000_000;
-/// A node that is behind and makes no progress for this many times as long is given up: others wait for it.
+/// A node that is behind and makes no progress for this multiple of that time is evicted: others wait for it.
 const STALLED_TIMES: u64 = 2;
 
 /// What never changes while a node runs.
@@ -46,7 +47,7 @@ pub(crate) struct GrantSettings {
     pub(crate) own_id: u64,
     /// The lease of a cluster that has none on record.
     pub(crate) lease: Duration,
-    /// From the end of a lease until the node may be given up, besides a tenth of the lease.
+    /// From the end of a lease until the node may be evicted, besides a tenth of the lease.
     pub(crate) margin_ns: u64,
 }
 
@@ -60,17 +61,17 @@ impl GrantSettings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Beginning {
     pub(crate) term: u64,
-    /// Tells apart the Raft cores of this process: one that is restarted goes on in its term.
+    /// Distinguishes the Raft cores of this process: a restarted core continues in its term.
     pub(crate) generation: u64,
-    /// Index of the last entry in the log. What is up to it must be applied before anything is granted.
+    /// Index of the last entry in the log. The entries up to it must be applied before anything is granted.
     pub(crate) log_end: u64,
-    /// Random, so that an echo of another leadership is not taken for one of this.
+    /// Random, so that an echo from another leadership is not mistaken for one from this leadership.
     pub(crate) clock_base: u64,
     /// Whether it begins with an election, and not with a restart in the same term.
     pub(crate) is_elected: bool,
 }
 
-/// What the leader's replica has applied, and who votes.
+/// What the leader's replica has applied, and the current voters.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Ground<'a> {
     pub(crate) applied_index: u64,
@@ -83,36 +84,36 @@ pub(crate) struct Ground<'a> {
     pub(crate) voters_since: u64,
 }
 
-/// What a node tells when it asks for a lease.
+/// What a node reports when it asks for a lease.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LeaseRequest {
     pub(crate) node_id: u64,
     pub(crate) term: u64,
     pub(crate) incarnation: u64,
-    /// 0 while it is not registered or has taken leave of its epoch.
+    /// 0 while it is not registered or has relinquished its epoch.
     pub(crate) epoch: u64,
     pub(crate) applied_index: u64,
     pub(crate) effective_index: u64,
     pub(crate) log_index: u64,
     pub(crate) echo: u64,
-    /// How long ago the node proved its last to another leader; `None` if it does not say so.
+    /// How long ago the node last proved its support to another leader; `None` if it does not report that.
     pub(crate) proved_ago: Option<u64>,
     pub(crate) unreachable: BTreeSet<u64>,
     pub(crate) version: String,
-    /// What it can write; `None` if the range that it sent makes no sense.
+    /// The formats that it can write; `None` if the range that it sent is invalid.
     pub(crate) formats: Option<Formats>,
 }
 
 /// The answer to a [`LeaseRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LeaseAnswer {
-    /// How long the node may serve from the moment of its request, or why not.
+    /// How long the node may serve from the time of its request, or why not.
     pub(crate) granted: Result<u64, LeaseRefusal>,
     /// To be sent back as `echo`; 0 from a node that does not lead.
     pub(crate) clock: u64,
-    /// Whether nothing that the leader knows speaks against registering now.
+    /// Whether the leader knows of no reason why the node should not register now.
     pub(crate) may_register: bool,
-    /// How far the leader's replica is.
+    /// The leader's applied index.
     pub(crate) applied_index: u64,
 }
 
@@ -150,9 +151,9 @@ pub(crate) struct Eviction {
 pub(crate) struct Grants {
     settings: GrantSettings,
     leadership: Option<Leadership>,
-    /// The term in which this node led last, and when it certainly did.
+    /// The term in which this node led last, and the latest time at which it certainly led.
     led: Option<(u64, u64)>,
-    /// The same moment of its leadership before that one, 0 if there was none.
+    /// The same time for its leadership before that one, 0 if there was none.
     led_before: u64,
 }
 
@@ -162,12 +163,12 @@ struct Leadership {
     /// When this node found itself the leader; not earlier than its election.
     elected_at: u64,
     former: FormerLeaders,
-    /// No node is given up for its silence before this time: it may not have found this leader yet.
+    /// No node is evicted for its silence before this time: it may not have found this leader yet.
     patient_until: u64,
     /// Whether it was ready and had a quorum once.
     has_served: bool,
     terms: Terms,
-    /// When it last said that all longer leases are over.
+    /// When it last reported that all longer leases have expired.
     settled_at: Option<u64>,
     is_ready: bool,
     applied_index: u64,
@@ -193,7 +194,7 @@ impl Grants {
         self.leadership.as_ref().map(|leadership| leadership.beginning.term)
     }
 
-    /// When this node last led in another leadership than its own of this term, 0 if never.
+    /// When this node last led in a term other than `own_term`, 0 if never.
     pub(crate) fn led_until(&self, own_term: Option<u64>) -> u64 {
         match self.led {
             Some((term, _)) if Some(term) == own_term => self.led_before,
@@ -240,7 +241,7 @@ impl Grants {
         })
     }
 
-    /// Takes note of what is applied. Must come before each question of the same moment.
+    /// Records what is applied. Must be called before each query, with the same `now`.
     pub(crate) fn refresh(&mut self, ground: &Ground<'_>, now: u64) {
         let own_id = self.settings.own_id;
         let Some(leadership) = &mut self.leadership else { return };
@@ -253,7 +254,7 @@ impl Grants {
         let lease = ground.nodes.lease(self.settings.lease);
         let terms = Terms::of(lease, self.settings.margin_ns, Some(leadership.terms), now);
         leadership.terms = terms;
-        // Who was registered before this leadership may have a lease of an earlier one, and no other yet.
+        // A node registered before this leadership may hold a lease of an earlier leader, but none of this one yet.
         let log_end = leadership.beginning.log_end;
         let lease_until = |epoch: u64| if epoch > log_end { now.saturating_add(terms.longest) } else { 0 };
         let is_of_interest = |node_id: &u64| {
@@ -298,21 +299,21 @@ impl Grants {
         LeaseAnswer { granted, clock, may_register, applied_index }
     }
 
-    /// The latest moment at which a quorum was certainly with this leader. `None` if it does not lead or has not heard
+    /// The latest time at which a quorum certainly followed this leader. `None` if it does not lead or has not heard
     /// from enough voters.
     pub(crate) fn quorum_time(&self, now: u64) -> Option<u64> {
         self.leadership.as_ref()?.quorum_time(self.settings.own_id, now)
     }
 
-    /// Who must be given up now. `self.refresh` must have been called for the same `now`. A node is named again after
-    /// a while as long as it keeps its epoch.
+    /// The nodes to evict now. `self.refresh` must have been called for the same `now`. A node is named again after a
+    /// while as long as it keeps its epoch.
     pub(crate) fn decide(&mut self, now: u64) -> Vec<Eviction> {
         let settings = self.settings;
         let Some(leadership) = &mut self.leadership else { return Vec::new() };
         let can_serve = leadership.is_ready && leadership.lease_left(&settings, now).is_some();
         let silence = leadership.terms.silence();
         if !leadership.has_served {
-            // Right after an election the others are on their way.
+            // Right after an election the other nodes still have to find this leader.
             leadership.patient_until = now.saturating_add(silence / 3);
         } else if !can_serve {
             // The others may only seem silent because this node was stopped.
@@ -327,8 +328,8 @@ impl Grants {
         leadership.evict(&settings, now)
     }
 
-    /// The change of the lease after which no longer one is out any more, if the log does not say so yet.
-    /// `self.refresh` must have been called for the same `now`.
+    /// The change of the lease length that can be settled: all longer leases have expired, and the log does not record
+    /// that yet. `self.refresh` must have been called for the same `now`.
     pub(crate) fn settled(&mut self, now: u64) -> Option<u64> {
         let leadership = self.leadership.as_mut().filter(|leadership| leadership.is_ready)?;
         let terms = leadership.terms;
@@ -350,7 +351,7 @@ impl Grants {
         })
     }
 
-    /// What is known about each node, and how far the leader is; `None` while this node does not lead.
+    /// What is known about each node, and the leader's applied index; `None` while this node does not lead.
     pub(crate) fn known(&self) -> Option<(u64, &BTreeMap<u64, KnownNode>)> {
         self.leadership.as_ref().map(|leadership| (leadership.applied_index, &leadership.nodes))
     }
@@ -362,7 +363,7 @@ impl Leadership {
         self.beginning.clock_base.wrapping_add(now.saturating_sub(self.elected_at)).wrapping_add(1)
     }
 
-    /// The moment that an echo stands for, if it is one of this leadership.
+    /// The time that an echo stands for, if it belongs to this leadership.
     fn moment(&self, echo: u64, now: u64) -> Option<u64> {
         let since_election = echo.wrapping_sub(self.beginning.clock_base).checked_sub(1)?;
         self.elected_at.checked_add(since_election).filter(|moment| *moment <= now)
@@ -381,7 +382,8 @@ impl Leadership {
             && let (Some(condemned), Some(moment)) = (known.condemned, moment)
             && moment > condemned.at
         {
-            // It knows that it is given up and has ended its lease; a request from before does not say so.
+            // The node knows of its eviction and has ended its lease. A request sent before the decision does not show
+            // that.
             known.relinquished_at.get_or_insert(now);
         }
         if request.effective_index >= known.target_index || request.effective_index > known.effective_index {
@@ -417,7 +419,7 @@ impl Leadership {
             return Err(LeaseRefusal::OtherEpoch);
         }
         let left = left.ok_or(LeaseRefusal::NoQuorum)?;
-        // The one before lasts longer if the lease was shortened since, and this answer may be lost.
+        // The previous lease lasts longer if the length was reduced since, and this answer may be lost.
         known.lease_until = known.lease_until.max(now.saturating_add(left));
         Ok(left)
     }
@@ -457,7 +459,7 @@ impl Leadership {
             && can_write
     }
 
-    /// Nodes that serve and have asked recently, so that what they say counts.
+    /// Nodes that serve and have asked recently, so that their reports count.
     fn live(&self, now: u64) -> impl Iterator<Item = (u64, &KnownNode)> {
         let half = self.terms.current / 2;
         let is_live = move |known: &KnownNode| {

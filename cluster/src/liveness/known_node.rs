@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::entries::command::EvictionReason;
 use crate::interface::formats::Formats;
 
-/// The decision to give a node up.
+/// The decision to evict a node.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Condemned {
     pub(crate) reason: EvictionReason,
@@ -18,26 +18,26 @@ pub(crate) struct Condemned {
 pub(crate) struct KnownNode {
     /// When it last asked, 0 if never under this leader.
     pub(crate) heard_at: u64,
-    /// The latest moment of the leader's clock at which it was certainly with this leader.
+    /// The latest time on the leader's clock at which the node certainly followed this leader.
     pub(super) acknowledged_at: Option<u64>,
     /// The epoch that it has in the applied table, 0 if none.
     pub(crate) epoch: u64,
     pub(super) incarnation: u64,
-    /// When the last lease ends that this leader has granted in this epoch; of a new epoch, how long the node has to
-    /// ask for one.
+    /// When the last lease that this leader has granted in this epoch ends; in a new epoch, the deadline to ask for
+    /// one.
     pub(super) lease_until: u64,
     /// Since when the node has certainly no lease although the last grant has not run out.
     pub(super) relinquished_at: Option<u64>,
     pub(crate) condemned: Option<Condemned>,
     pub(crate) applied_index: u64,
     pub(crate) effective_index: u64,
-    /// Where it has to get, and since when it makes no progress on the way.
+    /// The index that it has to reach, and since when it has made no progress towards it.
     pub(super) target_index: u64,
     pub(super) progress_at: u64,
     pub(crate) log_index: u64,
     pub(crate) unreachable: BTreeSet<u64>,
     pub(crate) version: String,
-    /// What it can write, as far as it has said so.
+    /// The formats that it can write, if it has reported them.
     pub(crate) formats: Option<Formats>,
 }
 
@@ -62,7 +62,7 @@ impl KnownNode {
         }
     }
 
-    /// Another epoch begins for the leader, or none: nothing that was decided about the one before counts.
+    /// The leader sees a new epoch of the node, or none: decisions about the previous epoch no longer count.
     pub(super) fn begin(
         &mut self,
         epoch: u64,

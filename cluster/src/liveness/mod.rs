@@ -1,9 +1,9 @@
-//! Who may serve clients, and who is given up.
+//! Which nodes may serve clients, and which are evicted.
 //!
 //! Every node asks the leader for a new lease many times while one lasts ([`renewal`]); the leader also asks itself.
-//! The leader's rules, and why they are safe, are in [`grants`] and [`cliques`], attacked by `simulation`;
-//! [`decisions`] carries them out. A process that starts, and one that was given up, begins an epoch by an entry of the
-//! log before it gets a lease ([`registration`]). [`report`] and [`events`] tell operators.
+//! The leader's rules, and why they are safe, are in [`grants`] and [`cliques`], tested by `simulation`; [`decisions`]
+//! carries them out. A process that starts, and one that was evicted, begins an epoch by an entry of the log before it
+//! gets a lease ([`registration`]). [`report`] and [`events`] inform operators.
 //!
 //! A term alone does not name a leader: the Raft library lets a node with a higher identifier win in the term of
 //! another. So a node asks only the node that its stored vote names, and a leader counts an answer only for its own
@@ -53,22 +53,22 @@ use grants::{Beginning, GrantSettings, Grants, Ground, LeaseAnswer, LeaseRefusal
 use registration::Backoff;
 use renewal::RenewalState;
 
-/// The end of a lease is noted at the latest after this time, and a node that serves alone prolongs its own.
+/// The end of a lease is noticed within this time, and a node that serves alone renews its own lease this often.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// A node that ends does not wait longer for the others to know.
+/// How long a node that shuts down waits at most for the others to learn of it.
 const RETIRE_MAX: Duration = Duration::from_secs(2);
-/// More unreachable nodes than there can be; the rest of a longer list is not looked at.
+/// More unreachable nodes than there can be; the rest of a longer list is ignored.
 const UNREACHABLE_MAX: usize = 1_000;
 /// Bytes of a version that are kept.
 const VERSION_BYTES_MAX: usize = 64;
 
-/// Gets a change of the table of nodes committed, by whoever leads, and returns its index.
+/// Gets a change of the table of nodes committed, by the current leader, and returns its index.
 pub(crate) type Propose =
     Arc<dyn Fn(SystemChange) -> BoxFuture<Result<u64, ProposeError>> + Send + Sync + 'static>;
 
 type ServerMetrics = openraft::metrics::RaftServerMetrics<u64, RaftMember>;
 
-/// What a node does to serve, and as the leader for the others; clones share everything.
+/// What a node does to serve, and as the leader for the others; clones share their state.
 #[derive(Clone)]
 pub(crate) struct LivenessControl {
     inner: Arc<Inner>,
@@ -90,7 +90,7 @@ struct Inner {
     core: Mutex<LivenessCore>,
     cores: AtomicU64,
     backoff: Mutex<Backoff>,
-    /// Asks for a lease at once.
+    /// Set when this node retires: it never serves again.
     is_retired: AtomicBool,
     was_serving: AtomicBool,
 }
@@ -119,7 +119,7 @@ pub(crate) struct LivenessTasks {
 }
 
 impl LivenessControl {
-    /// A node that does not serve yet. Must be called on the runtime of the node: the end of a lease is noted by a
+    /// A node that does not serve yet. Must be called on the runtime of the node: the end of a lease is detected by a
     /// task.
     pub(crate) fn new(applied: Arc<Applied>, lease: Duration, release: Release) -> LivenessControl {
         let state = applied.lease.state();
@@ -143,7 +143,7 @@ impl LivenessControl {
         LivenessControl { inner }
     }
 
-    /// A Raft core runs: leases are asked for, and granted while it leads. The process must know who it is
+    /// A Raft core runs: leases are asked for, and granted while it leads. The process must know its identity
     /// ([`Applied::set_origin`]), and what the log holds must be applied as far as it is known to be committed.
     pub(crate) fn start(
         &self,
@@ -176,7 +176,7 @@ impl LivenessControl {
     }
 
     /// The Raft core has ended because of `reason`. `is_fault` says that what this node has applied can no longer be
-    /// trusted: then it must not serve, even if there is nobody else.
+    /// trusted: then it must not serve, even if there is no other node.
     pub(crate) fn down(&self, reason: &str, is_fault: bool) {
         let inner = &self.inner;
         inner.stop(reason, is_fault);
@@ -219,7 +219,7 @@ impl LivenessControl {
         }
     }
 
-    /// What happened lately.
+    /// Recent events.
     pub(crate) fn events(&self) -> ClusterEvents {
         self.inner.applied.events.clone()
     }
@@ -229,8 +229,8 @@ impl LivenessControl {
         &self.inner.unreachable
     }
 
-    /// Ends this node's epoch, so that nobody has to wait until its lease is over. For an orderly end, after all
-    /// clients are gone; the node never serves again. Takes 2 s at most.
+    /// Ends this node's epoch, so that other nodes need not wait until its lease is over. For a clean shutdown, after
+    /// all clients are gone; the node never serves again. Takes 2 s at most.
     pub(crate) async fn retire(&self) {
         let inner = &self.inner;
         inner.is_retired.store(true, Ordering::Release);
@@ -297,10 +297,10 @@ impl Inner {
         grants.renew(request, now)
     }
 
-    /// Makes the grants know what this node knows now, and whether it leads; returns the moment.
+    /// Updates the grants with this node's current state, including whether it leads; returns the time used.
     fn refresh(&self, grants: &mut Grants, running: Option<&Running>) -> u64 {
         let own_id = self.own_id();
-        // Before the vote is read: at this moment this node had promised nothing to another leader.
+        // Before the vote is read: at this time this node had promised nothing to another leader.
         let now = now_ns();
         let leading = running.and_then(|running| Some((running, running.leads(own_id)?)));
         let seen = running.map(|running| self.see_membership(running));
@@ -344,8 +344,8 @@ impl Inner {
         self.applied.nodes().lease(self.lease)
     }
 
-    /// Notes the end of the lease, and prolongs that of a node without Raft core if there can be no other leader:
-    /// nobody can commit anything meanwhile, so what it has applied is all there is.
+    /// Detects the end of the lease. Renews the lease of a node without a Raft core if there can be no other leader:
+    /// nothing can be committed meanwhile, so what it has applied is up to date.
     fn look(&self) {
         let serves_alone = match &*self.core.lock() {
             LivenessCore::Down { serves_alone, .. } => *serves_alone && !self.is_retired(),
@@ -375,7 +375,7 @@ impl Inner {
         }
     }
 
-    /// Why the lease was not prolonged, for operators.
+    /// Why the lease was not renewed, for operators.
     fn why_over(&self) -> String {
         if let LivenessCore::Down { reason, .. } = &*self.core.lock() {
             return format!("replication stopped: {reason}");
@@ -404,7 +404,7 @@ impl Running {
     }
 }
 
-/// Notes the end of leases as long as the node is there.
+/// Detects the end of leases as long as the node exists.
 async fn look(node: Weak<Inner>, mut state: watch::Receiver<LeaseState>) {
     loop {
         let Some(inner) = node.upgrade() else { return };

@@ -12,11 +12,11 @@ use crate::entries::record::NodeRecord;
 use crate::interface::lease::REMOVED;
 use crate::interface::lease::now_ns;
 
-/// What a leader said longer ago than this does not count.
+/// An answer of a leader that is older than this does not count.
 const HEARD_MAX_NS: u64 = 2_000_000_000;
-/// After a change was proposed, it is applied here within this time, or looked at again.
+/// How long to wait for a proposed change to be applied here before checking again.
 const APPLIED_MAX: Duration = Duration::from_secs(2);
-/// What is waited for is looked at again after this time.
+/// While waiting, the conditions are checked again after this time.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 /// An epoch that ended sooner counts as a failure.
 const EPOCH_MIN_NS: u64 = 60_000_000_000;
@@ -24,7 +24,7 @@ const EPOCH_MIN_NS: u64 = 60_000_000_000;
 const BACKOFF_MIN_NS: u64 = 1_000_000_000;
 const BACKOFF_MAX_NS: u64 = 30_000_000_000;
 
-/// Keeps a node that is given up again and again from disturbing the others each time.
+/// Keeps a node that is evicted again and again from disturbing the others each time.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
     /// The epoch that was seen last, and when it was seen first.
@@ -57,7 +57,7 @@ impl Backoff {
 
 /// What registration has to do next.
 enum Next {
-    /// This process has an epoch, or does not know who it is yet, or is ending.
+    /// This process has an epoch, or does not know its identity yet, or is shutting down.
     Nothing,
     /// It will never have one.
     Over,
@@ -117,7 +117,7 @@ pub(super) async fn run(inner: Arc<Inner>, propose: Propose) {
                 }
                 let RegisterNode { node_id, incarnation, .. } = register;
                 let is_applied = |nodes: &Arc<Nodes>| nodes.epoch_of(node_id, incarnation).is_some();
-                // Committed, so it is applied here before long; or it came too late, which the next look shows.
+                // Committed, so it is applied here before long; or it came too late, which the next check shows.
                 let _elapsed = timeout(APPLIED_MAX, nodes.wait_for(is_applied)).await;
             }
         }
@@ -153,8 +153,8 @@ impl Inner {
         if origin.incarnation == 0 {
             return wait("catching up with the leader");
         }
-        // This process has the lock of the data directory, so the one before is gone, and nobody needs to wait until
-        // its lease is over. It can take long until this one serves.
+        // This process has the lock of the data directory, so the previous one is gone, and other nodes need not wait
+        // until its lease is over. It can take a long time until this process serves.
         let is_former = |node: &&NodeRecord| node.epoch != 0 && node.incarnation < origin.incarnation;
         if let Some(former) = known.filter(is_former).filter(|_| nodes.registered().len() > 1) {
             return Next::EndFormer(EvictNode {

@@ -13,9 +13,9 @@ use crate::interface::events::ClusterEventKind;
 use crate::interface::lease::now_ns;
 use crate::transport::{Channels, Purpose};
 
-/// A lease is prolonged this many times while it lasts, so that a few lost answers end none.
+/// A lease is renewed this many times while it lasts, so that a few lost answers do not end it.
 const TIMES: u32 = 20;
-/// But no more often than this, and no more rarely.
+/// Lower and upper limit of the renewal interval.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// The pause while there is no lease although the leader answers: after an election it first has to hear from a quorum.
@@ -26,29 +26,29 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// What this node last heard from a leader about itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct RenewalState {
-    /// Whom the stored vote names, and its term.
+    /// The leader that the stored vote names, and its term.
     leader: Option<(u64, u64)>,
     /// The leader's clock, to be sent back, and when it came.
     clock: u64,
     clock_at: u64,
-    /// When the clock came that was sent back last, to whichever leader: none can have a later proof that this node was
-    /// with it.
+    /// When the last echoed clock value arrived, from any leader: no leader can have a later proof that this node
+    /// followed it.
     proved_at: u64,
-    /// When the leader's last answer came, on the own clock; 0 if never.
+    /// When the leader's last answer came, on this node's clock; 0 if never.
     pub(super) at_ns: u64,
-    /// How far the leader's replica was then.
+    /// The leader's applied index in that answer.
     leader_applied: u64,
-    /// Whether this node was, at its last request, as far as the leader at the answer before.
+    /// Whether this node, at its last request, had applied as much as the leader had at the previous answer.
     pub(super) has_caught_up: bool,
     pub(super) may_register: bool,
     /// Why the leader granted nothing.
     refusal: Option<String>,
-    /// The leader, its term and the own epoch that it is about to end: this node has taken its leave.
+    /// The leader, its term, and this node's epoch that it is about to end: this node has relinquished that epoch.
     relinquished: Option<(u64, u64, u64)>,
 }
 
 impl RenewalState {
-    /// What to say when the lease has run out.
+    /// The reason to report when the lease has run out.
     pub(super) fn why_over(&self, own_id: u64) -> String {
         let seconds = (now_ns().saturating_sub(self.at_ns) / 100_000_000) as f64 / 10.0;
         match (&self.leader, &self.refusal) {
@@ -61,7 +61,7 @@ impl RenewalState {
         }
     }
 
-    /// Whom the vote names: what another leader said counts no more.
+    /// Sets the leader that the vote names; answers of another leader no longer count.
     fn follow(&mut self, leader: Option<(u64, u64)>) {
         if self.leader != leader {
             *self = RenewalState {
@@ -97,7 +97,7 @@ pub(super) async fn run(inner: Arc<Inner>, running: Running, channels: Channels)
                     seen = now;
                     break;
                 }
-                // Of the table only the own epoch matters here; the sender lives in `inner`.
+                // Only this node's epoch in the table matters here; the sender lives in `inner`.
                 _ = nodes.changed() => {
                     let own = inner.applied.own_epoch();
                     if std::mem::replace(&mut epoch, own) != own {
@@ -110,7 +110,7 @@ pub(super) async fn run(inner: Arc<Inner>, running: Running, channels: Channels)
     }
 }
 
-/// Tells operators of another leader or membership.
+/// Records an event when the leader or the membership has changed.
 fn note(inner: &Inner, before: &ServerMetrics, now: &ServerMetrics) {
     let events = &inner.applied.events;
     if before.current_leader != now.current_leader {
@@ -151,7 +151,7 @@ async fn renew(inner: &Arc<Inner>, running: &Running, channels: &Channels) -> Du
     } else {
         tokio::select! {
             answered = ask(channels, leader, request) => answered,
-            // The next one is asked at once: the lease may not last until a dead one is given up.
+            // Ask the next leader at once: the lease may not last until the call to a dead one times out.
             () = running.until_other_leader(&vote) => Err("another leader is being elected".to_owned()),
         }
     };
@@ -159,7 +159,7 @@ async fn renew(inner: &Arc<Inner>, running: &Running, channels: &Channels) -> Du
         Ok(response) => inner.take(&vote, epoch, sent_ns, &response),
         Err(reason) => {
             tracing::debug!(leader, reason, "the leader does not answer");
-            // Without a lease nothing is lost by patience.
+            // Without a lease there is nothing to lose by waiting longer.
             if inner.applied.lease.is_valid() { INTERVAL_REFUSED } else { INTERVAL_MAX }
         }
     }
@@ -178,7 +178,7 @@ async fn ask(
 }
 
 impl Inner {
-    /// The epoch to ask a lease for, 0 if there is none. `None` while the process does not know who it is.
+    /// The epoch to ask a lease for, 0 if there is none. `None` while the process does not know its identity.
     fn asked_epoch(&self) -> Option<u64> {
         self.applied.origin()?;
         Some(self.applied.own_epoch().unwrap_or(0))
@@ -186,8 +186,8 @@ impl Inner {
 
     fn request(&self, running: &Running, vote: &Vote, epoch: u64) -> RenewLeaseRequest {
         let applied_index = self.applied.last().map_or(0, |id| id.index);
-        // Of a process before this one nothing more can come than before this one had the lock of the directory. What
-        // this one granted as a leader, it has granted: the vote names another one now.
+        // A previous process can have proved nothing after this one got the lock of the directory. This process grants
+        // nothing more as a former leader: the vote names another leader now.
         let (leader, term) = (vote.leader_id.node_id, vote.leader_id.term);
         let own_term = (leader == self.own_id()).then_some(term);
         let led_until = self.grants.lock().led_until(own_term).max(self.started_at);
@@ -252,7 +252,8 @@ impl Inner {
             heard.refusal = (!response.granted).then(|| response.reason.clone());
         });
         match () {
-            // The leader can prove nothing before it gets its clock back, and does not know that this node has left.
+            // Ask again at once: the leader can prove nothing before it gets its clock value back, and does not know
+            // yet that this node has left.
             () if is_of_leader && (is_first || has_left) => Duration::ZERO,
             () if response.granted || epoch == 0 && !is_first => self.interval(),
             () => INTERVAL_REFUSED,

@@ -1,4 +1,4 @@
-//! What a node tells operators about leases.
+//! What a node reports to operators about leases.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use super::{LivenessControl, LivenessCore};
 use crate::interface::formats::Formats;
 use crate::interface::lease::{LeaseState, now_ns};
 
-/// How this node stands, and what it knows of the others while it leads.
+/// This node's lease state, and what it knows of the others while it leads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Liveness {
     /// What this node is allowed to do, and why not.
@@ -16,15 +16,15 @@ pub struct Liveness {
     pub epoch: Option<u64>,
     /// How long a lease lasts.
     pub lease: Duration,
-    /// How long this node's lease lasts if nobody prolongs it; `None` while it has none.
+    /// How long this node's lease lasts unless it is renewed; `None` while it has none.
     pub remaining: Option<Duration>,
-    /// Since when no leader has answered this node; `None` if never one has.
+    /// How long ago a leader last answered this node; `None` if none ever has.
     pub leader_heard: Option<Duration>,
     /// Members that this node cannot reach.
     pub unreachable: BTreeSet<u64>,
     /// Why there is no Raft core at the moment.
     pub down: Option<String>,
-    /// How long ago a quorum of voters was certainly with this node, while it leads.
+    /// How long ago a quorum of voters certainly followed this node, while it leads.
     pub quorum_heard: Option<Duration>,
     /// Entries that wait until they are in effect everywhere.
     pub waiting: usize,
@@ -55,14 +55,14 @@ pub struct NodeLiveness {
     pub unreachable: BTreeSet<u64>,
     /// Its version of the program.
     pub version: String,
-    /// What it can write; `None` if it has not said so under this leader.
+    /// The formats that it can write; `None` if it has not reported them to this leader.
     pub formats: Option<Formats>,
-    /// Why it is being given up, if so.
+    /// Why it is being evicted, if so.
     pub evicting: Option<String>,
 }
 
 impl LivenessControl {
-    /// How this node stands now.
+    /// This node's current lease state.
     pub(crate) fn report(&self) -> Liveness {
         let inner = &self.inner;
         let now = now_ns();

@@ -1,4 +1,4 @@
-//! How long leases last, in the terms of a leader: pure.
+//! The lease lengths that a leader works with: pure.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ pub(super) const MARGIN_MIN_NS: u64 = 500_000_000;
 /// The lease as the leader has applied it, in nanoseconds.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Terms {
-    /// What is granted.
+    /// The length of new leases.
     pub(super) current: u64,
-    /// The longest that may be out.
+    /// The longest lease that may still be running.
     pub(super) longest: u64,
-    /// From the end of a lease until the node may be given up.
+    /// From the end of a lease until the node may be evicted.
     pub(super) margin: u64,
     /// The entry that changed it last.
     pub(super) changed_index: u64,
@@ -36,7 +36,7 @@ impl Terms {
         }
     }
 
-    /// Whoever is silent for so long has lost its lease, or never asked for one.
+    /// A node that is silent for this long has lost its lease, or never asked for one.
     pub(super) fn silence(&self) -> u64 {
         self.longest.saturating_add(self.margin)
     }

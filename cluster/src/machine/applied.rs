@@ -19,14 +19,13 @@ use crate::link::Links;
 use crate::storage::place::ClusterPlace;
 use crate::transport::PeerAdmission;
 
-/// Everything outside of the machine that follows the log. Called without the machine's lock, because others are called
-/// back.
+/// Everything outside the machine that tracks the log. Called without the machine's lock, because it runs callbacks.
 pub(crate) struct Applied {
-    /// Says who this process is; empty until the node belongs to a cluster, and until then nothing is applied.
+    /// The identity of this process; empty until the node belongs to a cluster, and until then nothing is applied.
     place: Arc<OnceLock<ClusterPlace>>,
     last: watch::Sender<Option<LogId>>,
     nodes: watch::Sender<Arc<Nodes>>,
-    /// Index of the entry that `nodes` is of. Held while the table changes, so that it never goes back.
+    /// Index of the entry that produced `nodes`. Locked while the table changes, so that it never goes back.
     changed_at: Mutex<u64>,
     pub(crate) effects: Arc<Effects>,
     pub(crate) barrier: Barrier,
@@ -42,7 +41,7 @@ pub(crate) struct Applied {
 }
 
 impl Applied {
-    /// Nothing is applied. From now on the own effects reach the barrier.
+    /// Nothing is applied. From now on this node's effects reach the barrier.
     pub(crate) fn new(
         place: Arc<OnceLock<ClusterPlace>>,
         formats: Formats,
@@ -74,7 +73,7 @@ impl Applied {
         })
     }
 
-    /// Who this process is.
+    /// The identity of this process.
     pub(crate) fn origin(&self) -> Option<ProcessId> {
         self.place.get().map(ClusterPlace::origin)
     }
@@ -121,8 +120,8 @@ impl Applied {
         self.reported_removed.send_if_modified(|known| !std::mem::replace(known, true));
     }
 
-    /// The entry at `index` has changed the table; `change` says what this means, unless a whole snapshot was taken
-    /// over.
+    /// The entry at `index` has changed the table; `change` says what this means, unless a whole snapshot was
+    /// installed.
     pub(crate) fn nodes_changed(
         &self,
         index: u64,
@@ -136,7 +135,7 @@ impl Applied {
         *changed_at = index;
         self.format.record(nodes.format());
         let origin = self.origin();
-        // The lease ends first: the waiters that the barrier releases below look at it.
+        // The lease ends first: the waiters that the barrier releases below check it.
         let own = origin.and_then(|origin| nodes.epoch_of(origin.node_id, origin.incarnation));
         let reason = match own {
             Some(_) => "registered; no lease was granted yet".to_owned(),

@@ -6,9 +6,9 @@ use crate::entries::record::DedupRecord;
 
 /// Per node the newest process and the last sequence applied of it. One small record per node that ever submitted.
 ///
-/// A process submits in sequence and re-sends from its first unconfirmed command, so its commands appear in the log
-/// in order, possibly with repetitions. A command of an older process of the same node is dropped too: that process
-/// is dead and nobody waits for its answer.
+/// A process submits in sequence and re-sends from its first unconfirmed command, so its commands appear in the log in
+/// order, possibly with repetitions. A command of an older process of the same node is dropped too: that process is
+/// dead and no caller waits for its answer.
 ///
 /// While a process changes from one leader to another, a later group may reach the log although an earlier one did not.
 /// It names the sequence that it follows and is dropped, because applying it would make the earlier one look like a
@@ -18,7 +18,7 @@ pub(crate) struct DedupTable {
     last: BTreeMap<u64, DedupRecord>,
 }
 
-/// Where commands stand in the order of their process.
+/// The position of commands in the order of their process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct GroupPosition {
     /// The node that submitted them.
@@ -34,7 +34,7 @@ pub(crate) struct GroupPosition {
 /// What becomes of a group of commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DedupVerdict {
-    /// They take effect, except for this number at the front, which did before.
+    /// They take effect, except for this many at the front, which were applied before.
     Except(usize),
     /// None takes effect: one that they follow is missing.
     Gap,

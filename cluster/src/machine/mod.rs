@@ -1,7 +1,7 @@
 //! What the log does on this node.
 //!
-//! [`state_machine`] applies committed entries to the replica and answers the callers of this node. [`dedup`] sees to
-//! it that a command takes effect once. [`applied`] says how far this node is, and notifies everything that follows the
+//! [`state_machine`] applies committed entries to the replica and answers the callers of this node. [`dedup`] ensures
+//! that a command takes effect once. [`applied`] tracks the applied index, and notifies everything that follows the
 //! log.
 
 pub(crate) mod applied;

@@ -41,11 +41,11 @@ pub(crate) struct Machine<R: Replica> {
     applied: Arc<Applied>,
     /// Held while commands are applied: this makes the applies of two Raft cores follow each other.
     state: Mutex<State>,
-    /// Index behind the last entry applied, for those who must not wait for the lock.
+    /// The index after the last entry applied, for readers that must not wait for the lock.
     applied_next: AtomicU64,
     /// Bytes of commands applied by this process.
     applied_bytes: AtomicU64,
-    /// The same at the moment of the newest snapshot.
+    /// The same count at the time of the newest snapshot.
     snapshot_bytes: AtomicU64,
 }
 
@@ -76,7 +76,7 @@ type Answered<T> = (u64, Vec<T>);
 /// The new table of nodes, and what this means for the replica.
 type ChangedNodes = (Nodes, Option<(NodeChange, EvictionReason)>);
 
-/// What an entry brought about besides the new state. Those who wait are notified without the machine's lock.
+/// What an entry caused besides the new state. Waiters are notified without the machine's lock.
 struct ApplyOutcome<T> {
     answered: Vec<Answered<T>>,
     nodes: Option<ChangedNodes>,
@@ -133,7 +133,7 @@ impl<R: Replica> Machine<R> {
         applied.saturating_sub(self.snapshot_bytes.load(Ordering::Relaxed))
     }
 
-    /// The handle for a new Raft core. That of the core before is refused from now on.
+    /// The handle for a new Raft core. The previous core's handle is refused from now on.
     pub(crate) fn next_generation(self: &Arc<Self>) -> StateMachine<R> {
         let mut state = self.state.lock();
         state.generation += 1;
@@ -224,7 +224,7 @@ impl<R: Replica> Machine<R> {
         if let Some(system) = &batch.system {
             outcome.nodes = self.apply_system(state, log_id, system)?;
         }
-        // Of each group the part that was not applied before: where it starts, its sequence, whose it is.
+        // For each group, the part that was not applied before: its commands, its sequence, and whether it is our own.
         let mut fresh: Vec<(&[Bytes], u64, bool)> = Vec::with_capacity(batch.groups.len());
         for group in &batch.groups {
             let CommandGroup { node_id, incarnation, first_sequence, after_sequence, .. } = *group;
@@ -263,7 +263,7 @@ impl<R: Replica> Machine<R> {
         Ok(())
     }
 
-    /// Changes the table of nodes and tells the replica, which drops what a node held in an epoch that is over.
+    /// Changes the table of nodes and notifies the replica, which drops what a node held in an epoch that is over.
     fn apply_system(
         &self,
         state: &mut State,
@@ -342,7 +342,7 @@ impl<R: Replica> Machine<R> {
         Err(ApplyError::Fault(fault))
     }
 
-    /// The header and view of a snapshot of this moment, and the applied bytes it covers.
+    /// The header and view of a snapshot of the current state, and the applied bytes it covers.
     fn freeze(&self) -> (SnapshotHeader, Box<dyn SnapshotView>, u64) {
         let state = self.state.lock();
         let header = SnapshotHeader {
@@ -358,7 +358,7 @@ impl<R: Replica> Machine<R> {
     }
 }
 
-/// Whether a leader decided to give a node up, but another one wrote the decision to the log: the first was replaced
+/// Whether a leader decided to evict a node, but another one wrote the decision to the log: the first was replaced
 /// while it was proposing, and the node may have got a lease since.
 fn is_foreign_decision(command: &SystemCommand, log_id: LogId) -> bool {
     match &command.change {
@@ -435,8 +435,8 @@ impl<R: Replica> RaftStateMachine<TypeConfig> for StateMachine<R> {
 }
 
 impl<R: Replica> Machine<R> {
-    /// Takes over a snapshot of another node. It is on disk: [`crate::storage::snapshot::arriving`] has kept it before
-    /// the Raft core heard of it, or it is kept now.
+    /// Installs a snapshot of another node. It is on disk: either [`crate::storage::snapshot::arriving`] stored it
+    /// before the Raft core was notified, or it is stored now.
     fn install(&self, generation: u64, meta: &SnapshotMeta, file: &SnapshotFile) -> Result<(), String> {
         let snapshots = &self.place().snapshots;
         #[cfg(test)]
@@ -450,8 +450,8 @@ impl<R: Replica> Machine<R> {
         Ok(())
     }
 
-    /// Takes over the newest snapshot if it is ahead of what is applied: the last Raft core may have ended between
-    /// keeping and installing it, and the log may begin behind it. Blocks on disk.
+    /// Installs the newest snapshot if it is ahead of what is applied: the last Raft core may have ended between
+    /// storing and installing it, and the log may begin after it. Blocks on disk.
     pub(crate) fn catch_up(&self) -> Result<(), ClusterStartError> {
         let snapshots = &self.place().snapshots;
         let Some(Snapshot { meta, snapshot }) = snapshots.current() else { return Ok(()) };
@@ -469,15 +469,15 @@ impl<R: Replica> Machine<R> {
 /// A frozen view that is about to be written.
 pub(crate) struct SnapshotBuilder<R: Replica> {
     machine: Arc<Machine<R>>,
-    /// Applied bytes at the moment of the view.
+    /// Applied bytes when the view was taken.
     bytes: u64,
     /// Behind a lock only because the Raft library asks for a type that could be shared.
     frozen: Mutex<Option<(SnapshotHeader, Box<dyn SnapshotView>)>>,
 }
 
 impl<R: Replica> RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder<R> {
-    /// A snapshot that cannot be written is no reason to stop: the Raft core is told of the previous one again, which
-    /// it ignores, and the attempt is repeated later.
+    /// A snapshot that cannot be written is no reason to stop: the Raft core is given the previous one again, which it
+    /// ignores, and the attempt is repeated later.
     async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
         let machine = Arc::clone(&self.machine);
         let frozen = self.frozen.lock().take();

@@ -1,11 +1,11 @@
 //! Decides how a node with an empty data directory gets into a cluster: it founds one, joins one, or waits.
 //! Pure.
 //!
-//! A second cluster beside the first would split what must be one, so founding is for one case only: the
-//! expected number of nodes all answer, none belongs to a cluster, and each sees exactly the same nodes. Then
-//! the one with the lowest name founds and the others find its cluster when they ask it next. A node that was
-//! seen once is counted for as long as this process runs: were it forgotten, the rest could found while it
-//! has founded already. Whoever meets a member of a cluster joins it and founds nothing.
+//! A second cluster beside the first would be a split brain, so a cluster is founded in one case only: the expected
+//! number of nodes all answer, none belongs to a cluster, and each sees exactly the same nodes. Then the node with the
+//! lowest name founds it, and the others find the cluster when they next ask that node. A node that was seen once is
+//! counted for as long as this process runs: if it were forgotten, the rest could found a cluster although it has
+//! already founded one. A node that meets a member of a cluster joins that cluster and founds none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(crate) const FRESH: Duration = Duration::from_secs(3);
 /// Longest name and address that is taken from another node.
 pub(crate) const LABEL_BYTES_MAX: usize = 255;
 
-/// How operators and peers call a node before it has an identifier. The order decides who founds.
+/// The name and address of a node before it has an identifier. The order decides which node founds the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Label {
     pub(crate) name: String,
@@ -41,7 +41,7 @@ pub(crate) struct Myself {
     /// Random, for the life of the process.
     pub(crate) instance: Vec<u8>,
     pub(crate) expect_voters: Option<u8>,
-    /// It does not count among the founders, which do not hear of it.
+    /// It does not count as a founder, and the founders do not learn of it.
     pub(crate) never_votes: bool,
     /// Addresses to ask, as the operator gave them.
     pub(crate) join: Vec<String>,
@@ -66,7 +66,7 @@ pub(crate) enum HelloAnswer {
     /// A member of a cluster.
     Member {
         cluster_id: String,
-        /// Where members can be reached, the one that answered at last.
+        /// Where members can be reached; the last address is that of the node that answered.
         addresses: Vec<String>,
     },
 }
@@ -78,7 +78,7 @@ pub(crate) enum FoundingDecision {
     Found,
     /// Ask these addresses for admission to the cluster.
     Join { cluster_id: String, addresses: Vec<String> },
-    /// Ask again; the text says for what or whom this node waits.
+    /// Ask again; the text says what this node is waiting for.
     Wait(String),
 }
 
@@ -99,7 +99,7 @@ impl Board {
         Board { me, addresses, seen: BTreeMap::new(), clusters: BTreeMap::new(), answered: BTreeSet::new() }
     }
 
-    /// Whom to ask.
+    /// The addresses to ask.
     pub(crate) fn addresses(&self) -> Vec<String> {
         self.addresses.iter().cloned().collect()
     }
@@ -153,8 +153,8 @@ impl Board {
         }
     }
 
-    /// Forgets what is over, now that the only node behind `asked` says so: its directory may have been emptied, and
-    /// its cluster with it. One that is known by another address still is remembered.
+    /// Removes the addresses of the only node behind `asked` from the clusters that it no longer belongs to: its
+    /// directory may have been emptied. A cluster is forgotten when no address of it is left.
     pub(crate) fn outdate(&mut self, asked: &str, answer: &HelloAnswer) {
         let (current, own) = match answer {
             HelloAnswer::Candidate(sighting) => (None, Some(&sighting.label.address)),
@@ -341,7 +341,7 @@ mod tests {
         waits_for(&board, Instant::now(), "only joins");
     }
 
-    /// Three machines had a cluster each. When two of them were to join the third, each waited for ever for the cluster
+    /// Three machines had a cluster each. When two of them were to join the third, each waited forever for the cluster
     /// that the other one had been.
     #[test]
     fn a_cluster_whose_only_node_has_begun_anew_is_forgotten() {

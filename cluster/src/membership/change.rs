@@ -1,9 +1,8 @@
 //! Changes of the membership, made by the leader: one at a time, each followed to its final configuration.
 //!
-//! A change may be cut off anywhere by the loss of the leader. What it leaves behind is one of two things,
-//! and the next leader finishes either before it does anything else ([`Changer::tidy`]): a configuration of
-//! two sets of voters, or a member whose identifier was given up for ever. The removal of a node begins with
-//! the latter for this reason.
+//! The loss of the leader may interrupt a change at any point. That leaves one of two things, and the next leader
+//! finishes either before it does anything else ([`Changer::tidy`]): a joint configuration with two sets of voters, or
+//! a member whose identifier was removed. For this reason the removal of a node begins by removing its identifier.
 
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,9 +32,9 @@ use crate::proposer::pause::Pause;
 use crate::storage::place::ClusterPlace;
 use crate::transport::Channels;
 
-/// A change that takes longer is given up; the next leader or attempt finishes it.
+/// A change that takes longer times out; the next leader or attempt finishes it.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A leader that was just elected is given this long to apply what it found.
+/// A newly elected leader gets this long to apply the entries in its log.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a change was not made.
@@ -86,7 +85,7 @@ pub(super) struct Leading {
 }
 
 impl Changer {
-    /// Makes no change before the node has its place in a cluster.
+    /// Makes no change before the node belongs to a cluster.
     pub(crate) fn new(context: MembershipContext) -> Changer {
         let MembershipContext { place, raft, nodes, channels, proposals, unrecorded_lease, release: _ } =
             context;
@@ -158,7 +157,7 @@ impl Changer {
         .await
     }
 
-    /// Asks the voters whether they live; those who do not answer do not count as registered.
+    /// Probes the voters; those that do not answer do not count as registered.
     async fn drop_silent(&self, situation: &mut MembershipSituation) {
         let own_id = self.node_id();
         let asked = situation.voters.iter().copied().filter(|node_id| *node_id != own_id);
@@ -176,7 +175,7 @@ impl Changer {
             if !leading.peers.contains_key(&node_id) {
                 return Err(ChangeRefusal::Unknown(node_id).into());
             }
-            // Members may have changed places: who had the address before will tell where it is now.
+            // Members may have swapped addresses: the previous holder of this address will report its new one.
             let of_address =
                 |(other, peer): (&u64, &RaftMember)| *other != node_id && peer.address == address;
             let holder = leading.peers.iter().find(|known| of_address(*known)).map(|(holder, _)| *holder);
@@ -202,8 +201,7 @@ impl Changer {
         .await
     }
 
-    /// Lets the cluster write another format, provided that the members are exactly those of which it is known that
-    /// they can.
+    /// Switches the cluster to another format, provided that the members are exactly those known to support it.
     pub(crate) async fn set_format(
         &self,
         set: SetFormat,
@@ -370,14 +368,14 @@ impl Changer {
         if voters.contains(&node_id) { Ok(()) } else { Err(unconfirmed("the node is not a voter")) }
     }
 
-    /// From the first entry on, the identifier is never heard again, whatever becomes of this leader.
+    /// From the first entry on, the identifier is refused permanently, whatever happens to this leader.
     async fn remove_now(&self, leading: &Leading, node_id: u64) -> Result<(), ChangeError> {
         tracing::info!(node_id, "a member is removed");
         self.system(&leading.raft, SystemChange::Remove(RemoveNode { node_id, is_dead: false })).await?;
         self.expel(leading, node_id).await
     }
 
-    /// Takes a node whose identifier was given up out of the membership: first its vote, then the rest.
+    /// Takes a node whose identifier was removed out of the membership: first as a voter, then as a learner.
     async fn expel(&self, leading: &Leading, node_id: u64) -> Result<(), ChangeError> {
         let raft = &leading.raft;
         if leading.situation.voters.contains(&node_id) {
@@ -391,7 +389,7 @@ impl Changer {
         if is_gone { Ok(()) } else { Err(unconfirmed("the node is still a member")) }
     }
 
-    /// The voters, after a configuration of two sets was brought to its end.
+    /// The voters, after completing a joint configuration if there is one.
     async fn final_voters(&self, raft: &Raft) -> Result<BTreeSet<u64>, ChangeError> {
         let joint = {
             let metrics = raft.metrics().borrow().clone();
@@ -435,7 +433,7 @@ impl Changer {
     /// What this node may decide as the leader, in a final configuration.
     pub(super) async fn leading(&self) -> Result<Leading, ChangeError> {
         let raft = self.raft()?;
-        // Of what a new leader decides, the base is everything that was committed before it.
+        // A new leader must base its decisions on everything that was committed before it.
         let seen = wait_for(&raft, SETTLE_TIMEOUT, |seen| !is_leader(seen) || is_leading(seen)).await;
         let seen = seen.ok_or_else(|| {
             ChangeError::Unavailable("the leader was elected a moment ago and is not ready yet".to_owned())
@@ -445,7 +443,7 @@ impl Changer {
             return Err(ChangeError::NotLeader { leader });
         }
         if lost_quorum(&seen) {
-            // The registrations say nothing then: without a quorum no node can be given up.
+            // The registrations are unreliable then: without a quorum no node can be evicted.
             return Err(ChangeError::Unavailable("the leader hears from no quorum of voters".to_owned()));
         }
         self.final_voters(&raft).await?;
@@ -478,7 +476,7 @@ impl Changer {
 }
 
 impl Leading {
-    /// Refuses a name or an address that a member has that is alive.
+    /// Refuses a name or an address that a live member has.
     fn refuse_taken(&self, name: &str, address: &str, own: Option<u64>) -> Result<(), ChangeError> {
         let alive =
             |node_id: &u64| *node_id == self.situation.leader || self.situation.registered.contains(node_id);
@@ -542,7 +540,7 @@ fn is_joint(metrics: &Metrics) -> bool {
     metrics.membership_config.membership().get_joint_config().len() > 1
 }
 
-/// The voters; of two sets, those that will be.
+/// The voters; in a joint configuration, the new set.
 pub(super) fn voters(metrics: &Metrics) -> BTreeSet<u64> {
     metrics.membership_config.membership().get_joint_config().last().cloned().unwrap_or_default()
 }

@@ -1,5 +1,5 @@
-//! What happens to the membership without an operator: unfinished changes are finished, learners become
-//! voters, and a member that was started with another name or address tells the others.
+//! What happens to the membership without an operator: unfinished changes are finished, learners become voters, and a
+//! member that was started with another name or address notifies the others.
 
 use std::time::Duration;
 
@@ -10,15 +10,15 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use super::service::Router;
 use crate::entries::raft::RaftMember;
 
-/// How often the node looks whether there is something to do.
+/// How often the node checks whether there is something to do.
 const TICK: Duration = Duration::from_millis(250);
 /// After a failure, this long until the next attempt.
 const RETRY: Duration = Duration::from_secs(1);
 /// An error that persists is logged this often.
 const REPORT: Duration = Duration::from_secs(10);
 
-/// Runs until it is aborted, or the node was removed. `me` is what the node was started with, but for its name if it
-/// `keeps_name`; there are to be `wanted` voters, as far as there are nodes.
+/// Runs until it is aborted or the node is removed. `me` is what the node was started with, except for its name if it
+/// `keeps_name`. Aims for `wanted` voters, if there are enough nodes.
 pub(crate) async fn run(router: Router, mut me: RaftMember, keeps_name: bool, wanted: usize) {
     let mut problems = LoggedProblems::default();
     let mut tick = interval(TICK);
@@ -54,7 +54,7 @@ fn announcement(node_id: u64, me: &RaftMember) -> Change {
     Change::SetAddress(SetAddress { node_id, name, address, never_votes })
 }
 
-/// Spaces attempts and log lines.
+/// Rate-limits attempts and log lines.
 #[derive(Default)]
 struct LoggedProblems {
     last: Option<Instant>,

@@ -1,5 +1,4 @@
-//! Calls a node of which nothing but an address is known: by TLS without a check of its certificate, see
-//! [`super::proof`].
+//! Calls a node that is known only by its address: by TLS without a check of its certificate, see [`super::proof`].
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -14,11 +13,11 @@ use super::proof::{JoinSecret, SecretDiffers};
 use crate::pki::SessionBinding;
 use crate::transport::dial::introduction_channel;
 
-/// Time to connect, and for a node to say who it is.
+/// Time to connect, and for a node to identify itself.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for a cluster to admit a node: a few commits.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Socket addresses that are tried of one name.
+/// Maximum number of socket addresses tried for one name.
 const RESOLVED_MAX: usize = 16;
 /// Largest message of an introduction, either way.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 32 * 1024;
@@ -67,7 +66,7 @@ impl Dialer {
         Ok(found.map_err(DialError::Resolve)?.take(RESOLVED_MAX).collect())
     }
 
-    /// Asks who is there. The answer is proven.
+    /// Asks the node at an address to identify itself. The proof in the answer is verified.
     pub(crate) async fn hello(
         &self,
         address: SocketAddr,
@@ -84,7 +83,7 @@ impl Dialer {
         timeout(HELLO_TIMEOUT, Box::pin(ask)).await.unwrap_or(Err(DialError::Timeout(HELLO_TIMEOUT)))
     }
 
-    /// Asks to become a member. The answer is proven.
+    /// Asks to become a member. The proof in the answer is verified.
     pub(crate) async fn join(
         &self,
         address: SocketAddr,

@@ -1,5 +1,5 @@
-//! Answers nodes that have no certificate: who is here, and may I join. All they can do without the join
-//! secret is to be refused, slowly.
+//! Answers the hello and join requests of nodes that have no certificate. Without the join secret they only get a
+//! delayed refusal.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -23,7 +23,7 @@ use crate::pki::SessionBinding;
 use crate::storage::join_request::REQUEST_ID_BYTES;
 use crate::transport::admission::PeerInfo;
 
-/// Admissions at the same time; further requests are refused and come again.
+/// Admissions at the same time; further requests are refused and retried by the caller.
 const JOINS_MAX: usize = 16;
 /// A wrong proof is answered after this long.
 const PENALTY: Duration = Duration::from_secs(1);
@@ -34,13 +34,13 @@ const LOG_AGAIN: Duration = Duration::from_secs(10);
 /// Addresses whose last log line is remembered.
 const LOGGED_MAX: usize = 256;
 
-/// A node, as far as others without a certificate may deal with it.
+/// What a node offers to nodes without a certificate.
 pub(crate) trait Host: Send + Sync + 'static {
     /// The cluster, once this node belongs to one.
     fn cluster_id(&self) -> Option<String>;
     /// Where its members can be reached.
     fn member_addresses(&self) -> Vec<String>;
-    /// Admits the node, or says why not or whom to ask. The secret was proven.
+    /// Admits the node, or says why not or which node to ask. The secret was proven.
     fn admit(&self, request: JoinRequest) -> BoxFuture<JoinResponse>;
 }
 
@@ -83,7 +83,7 @@ impl Introducer {
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// Who admits nodes, as soon as it is a member.
+    /// Sets the host that admits nodes, once this node is a member.
     pub(crate) fn set_host(&self, host: Arc<dyn Host>) {
         *self.inner.host.lock() = Some(host);
     }

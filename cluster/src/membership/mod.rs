@@ -1,11 +1,11 @@
-//! Who belongs to the cluster, and how that changes.
+//! Which nodes belong to the cluster, and how that changes.
 //!
-//! A node with an empty data directory gets its place in [`obtain`]: [`bootstrap`] decides whether it founds
-//! or joins, [`dial`] asks others and [`introduction`] answers them, all by the join secret ([`proof`]). As a
-//! member it has a [`service`] that takes changes and sends them on to the leader, which makes them
-//! ([`change`], [`transfer`]) as far as the [`rules`] allow. The [`controller`] makes those that need no
-//! operator. [`whereabouts`] finds members again whose addresses have all changed, and [`strangers`] notices that
-//! this node is in another cluster than the nodes that it was configured to join.
+//! A node with an empty data directory becomes a member in [`obtain`]: [`bootstrap`] decides whether it founds or
+//! joins, [`dial`] asks others and [`introduction`] answers them, all by the join secret ([`proof`]). As a member it
+//! has a [`service`] that takes changes and sends them on to the leader, which makes them ([`change`], [`transfer`]) as
+//! far as the [`rules`] allow. The [`controller`] makes those that need no operator. [`whereabouts`] finds members
+//! again whose addresses have all changed, and [`strangers`] notices that this node is in another cluster than the
+//! nodes that it was configured to join.
 
 mod bootstrap;
 mod change;
@@ -49,13 +49,13 @@ use service::Router;
 /// Length of the random name of a process in bytes.
 const INSTANCE_BYTES: usize = 16;
 
-/// The part of a node that this module describes. It exists before the node has a place in a cluster.
+/// The membership module of a node. It exists before the node belongs to a cluster.
 pub(crate) struct MembershipModule {
     introducer: Introducer,
     dialer: Dialer,
     router: Router,
     me: Label,
-    /// Voters that the cluster makes by itself.
+    /// The number of voters that the cluster promotes automatically.
     voters_wanted: usize,
     never_votes: bool,
     /// The name that the cluster has on record counts, see [`crate::NodeOptions::keeps_name`].
@@ -63,7 +63,7 @@ pub(crate) struct MembershipModule {
     release: Release,
 }
 
-/// What this part shares with the others.
+/// What this module shares with the others.
 pub(crate) struct MembershipContext {
     pub(crate) place: Arc<OnceLock<ClusterPlace>>,
     pub(crate) raft: watch::Receiver<Option<Raft>>,
@@ -76,7 +76,7 @@ pub(crate) struct MembershipContext {
 }
 
 impl MembershipModule {
-    /// The part of a node with this name and these settings.
+    /// The module for a node with this name and these settings.
     pub(crate) fn new(
         options: &NodeOptions,
         settings: &PeerSettings,
@@ -104,7 +104,7 @@ impl MembershipModule {
         MembershipModule { introducer, dialer, router, me, voters_wanted, never_votes, keeps_name, release }
     }
 
-    /// Adds the services of this part to those of the peer listener.
+    /// Adds the services of this module to those of the peer listener.
     pub(crate) fn add_services(&self, routes: Routes) -> Routes {
         routes.add_service(self.introducer.service()).add_service(self.router.service())
     }
@@ -136,7 +136,7 @@ impl MembershipModule {
     }
 }
 
-/// What a change that was made leaves to be said.
+/// The result of a change that was made.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChangeReport {
     /// What the operator should know although the change was made.

@@ -1,4 +1,4 @@
-//! The way of a node with an empty data directory into a cluster.
+//! How a node with an empty data directory joins or founds a cluster.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -22,9 +22,9 @@ use crate::storage::join_request;
 
 /// Time between two rounds of questions.
 const ROUND: Duration = Duration::from_millis(500);
-/// For what the node waits is logged this often.
+/// How often the node logs what it is waiting for.
 const REPORT: Duration = Duration::from_secs(10);
-/// Members that are asked for admission in one attempt, those included to which others point.
+/// Maximum number of members asked for admission in one attempt, including those that others redirect to.
 const ASKED_MAX: usize = 16;
 
 /// Gets this node into a cluster. Returns its credentials, not on disk yet, when it is a member, however long
@@ -231,7 +231,7 @@ fn credentials(cluster_id: &str, response: JoinResponse, key: &NodeKey) -> Resul
     Ok(credentials)
 }
 
-/// Tells the operator what this node waits for, without flooding the log.
+/// Logs what this node is waiting for, without flooding the log.
 #[derive(Default)]
 struct Report {
     rounds: u64,

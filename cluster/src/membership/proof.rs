@@ -48,7 +48,7 @@ impl ProofRole {
     }
 }
 
-/// The bytes under the proof: every field behind its length, so that no two contents give the same bytes.
+/// The bytes under the proof: every field prefixed by its length, so that no two contents give the same bytes.
 struct Transcript(Hmac<Sha256>);
 
 impl Transcript {
@@ -91,12 +91,12 @@ impl JoinSecret {
         JoinSecret(secret)
     }
 
-    /// Completes a question about who is there.
+    /// Signs a hello request.
     pub(crate) fn sign_hello_request(&self, binding: SessionBinding, request: &mut HelloRequest) {
         request.proof = self.hello_request(binding, request).proof().into();
     }
 
-    /// Checks a question about who is there.
+    /// Checks a hello request.
     pub(crate) fn verify_hello_request(
         &self,
         binding: SessionBinding,
@@ -106,7 +106,7 @@ impl JoinSecret {
         self.hello_request(binding, request).verify(&request.proof)
     }
 
-    /// Completes the answer to the question with this nonce.
+    /// Signs the answer to the question with this nonce.
     pub(crate) fn sign_hello_response(
         &self,
         binding: SessionBinding,
@@ -126,7 +126,7 @@ impl JoinSecret {
         self.hello_response(binding, nonce, response).verify(&response.proof)
     }
 
-    /// Completes a request to become a member.
+    /// Signs a request to become a member.
     pub(crate) fn sign_join_request(&self, binding: SessionBinding, request: &mut JoinRequest) {
         request.proof = self.join_request(binding, request).proof().into();
     }
@@ -141,7 +141,7 @@ impl JoinSecret {
         self.join_request(binding, request).verify(&request.proof)
     }
 
-    /// Completes the answer to the request with this nonce.
+    /// Signs the answer to the request with this nonce.
     pub(crate) fn sign_join_response(
         &self,
         binding: SessionBinding,

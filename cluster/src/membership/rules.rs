@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A learner that is further behind than this many log entries does not become a voter: until it has caught
 /// up, the quorum would rest on the others alone.
 pub(crate) const PROMOTION_LAG_MAX: u64 = 500;
-/// Most voters. More make each commit slower and lose nothing less.
+/// Maximum number of voters. More would only make each commit slower.
 pub(crate) const VOTERS_MAX: usize = 5;
-/// Voters that a cluster makes by itself as soon as it has the nodes.
+/// The number of voters that a cluster promotes automatically as soon as it has the nodes.
 pub(crate) const VOTERS_WANTED: usize = 3;
 
 /// What the leader knows when it decides.
@@ -23,7 +23,7 @@ pub(crate) struct MembershipSituation {
     pub(crate) registered: BTreeSet<u64>,
     /// Nodes that were started to stay learners.
     pub(crate) never_vote: BTreeSet<u64>,
-    /// Identifiers that are never heard again.
+    /// Identifiers that were removed, and are refused permanently.
     pub(crate) removed: BTreeSet<u64>,
     /// How many log entries each node lacks; absent while the leader has heard nothing of it.
     pub(crate) lag: BTreeMap<u64, u64>,
@@ -185,8 +185,8 @@ impl MembershipSituation {
         }
     }
 
-    /// The learner that becomes a voter next by itself, if there are fewer than `wanted`. Beyond three voters there are
-    /// none for an even number of them, which survives no more losses than one fewer.
+    /// The next learner to promote automatically, if there are fewer than `wanted` voters. Above three voters it avoids
+    /// an even number, which survives no more losses than one voter fewer.
     pub(crate) fn next_promotion(&self, wanted: usize) -> Option<u64> {
         let fit: Vec<u64> =
             self.learners.iter().copied().filter(|node_id| self.promotion(*node_id).is_ok()).collect();
@@ -197,7 +197,7 @@ impl MembershipSituation {
     }
 }
 
-/// The number of voters that a cluster makes by itself: with how many it begins, or as many as are configured.
+/// The number of voters that a cluster promotes automatically: the number it begins with, or the configured number.
 pub(crate) fn voters_wanted(expect_voters: Option<u8>, voters: Option<u8>) -> usize {
     usize::from(expect_voters.max(voters).unwrap_or_default()).max(VOTERS_WANTED)
 }

@@ -24,7 +24,7 @@ const HOPS_MAX: u32 = 3;
 /// Time for the leader to make a change; longer than it gives itself.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// Takes changes; clones share everything.
+/// Takes changes; clones share their state.
 #[derive(Clone)]
 pub(crate) struct Router {
     changer: Arc<Changer>,
@@ -105,7 +105,7 @@ impl Router {
         Ok(response)
     }
 
-    /// Asks every member in turn, for a node to which no leader speaks: its address may be what has changed.
+    /// Asks every member in turn, for a node that hears no leader: its address may be what has changed.
     pub(crate) async fn ask_anybody(&self, change: Change) -> Result<ChangeReport, MembershipError> {
         let mut answer = self.ask(change.clone()).await;
         for node_id in self.changer.peers().into_keys() {
@@ -129,7 +129,8 @@ impl Membership for Router {
     async fn change(&self, request: Request<ChangeRequest>) -> Result<Response<ChangeResponse>, Status> {
         let from = authenticated(&request)?;
         let request = request.into_inner();
-        // A member speaks for itself; what it sends on for another one it has checked in the same way.
+        // A member may only change its own address. A request that a member forwards for another has passed this check
+        // there.
         if let (Some(Change::SetAddress(set)), 0 | 1) = (&request.change, request.hops)
             && set.node_id != from
         {

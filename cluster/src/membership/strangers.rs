@@ -1,9 +1,9 @@
 //! Notices that the nodes which this one is configured to join belong to another cluster.
 //!
-//! `join` leads a node to its cluster once; a directory that has its place keeps it, whatever `join` says. So nothing
-//! is wrong when a member is started again with the same settings, while others are away or have moved. But whoever has
-//! tried each machine alone before has as many clusters as machines, and all of them serve. A node that is the only
-//! member of its cluster, or hears no leader, therefore asks who is at those addresses.
+//! `join` leads a node to its cluster once; a directory that belongs to a cluster stays in it, whatever `join` says. So
+//! a member can be restarted with the same settings while others are down or have moved. But an operator who has first
+//! tried each machine alone has one cluster per machine, and all of them serve. A node that is the only member of its
+//! cluster, or hears no leader, therefore checks which nodes are at those addresses.
 //!
 //! The certificates that answer are not verified. They make a hint for operators, and nothing else depends on it.
 
@@ -25,15 +25,15 @@ use crate::storage::identity;
 use crate::transport::Channels;
 use crate::transport::dial::who_answers;
 
-/// Time to the second look; it doubles from look to look.
+/// The delay before the second check; it doubles with each check.
 const LOOK_MIN: Duration = Duration::from_millis(500);
-/// The longest time between two looks.
+/// The longest time between two checks.
 const LOOK_MAX: Duration = Duration::from_secs(10);
 
 /// The addresses to join that belong to another cluster, with its identifier.
 pub type Strangers = BTreeMap<String, String>;
 
-/// Looks on behalf of one Raft core.
+/// Runs the checks for one Raft core.
 pub(crate) struct Lookout {
     pub(crate) raft: Raft,
     pub(crate) heard: Arc<LeaderContact>,
@@ -81,7 +81,7 @@ async fn look(own: &PeerIdentity, join: &[String], channels: &Channels) -> Stran
         found.into_iter().map(|who| (address.clone(), who)).collect::<Vec<_>>()
     });
     let answers: Vec<(String, PeerIdentity)> = join_all(asked).await.into_iter().flatten().collect();
-    // Another member of the own cluster: this node is where it belongs.
+    // Another member of this node's cluster answers, so this node is in the right cluster.
     if answers.iter().any(|(_, who)| who.cluster_id == own.cluster_id && who.node_id != own.node_id) {
         return Strangers::new();
     }
@@ -97,7 +97,7 @@ async fn who_is_at(address: &str, channels: &Channels) -> Vec<PeerIdentity> {
 }
 
 /// The cluster of the node with this data directory, which may run or not, and which of the addresses belong to another
-/// one. `None` if the node has no place in a cluster yet.
+/// one. `None` if the node belongs to no cluster yet.
 ///
 /// # Errors
 /// When the directory cannot be read.

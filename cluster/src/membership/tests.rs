@@ -94,7 +94,7 @@ fn listener() -> (std::net::TcpListener, String) {
     (listener, address)
 }
 
-/// Admits everybody, like a leader would, without a log.
+/// Admits every node, like a leader would, without a log.
 struct Certifier {
     credentials: PeerCredentials,
     address: String,
@@ -134,7 +134,7 @@ impl Host for Certifier {
     }
 }
 
-/// Looks again and again, until the condition holds.
+/// Polls until the condition holds.
 async fn until(mut holds: impl FnMut() -> bool) {
     let mut tick = tokio::time::interval(Duration::from_millis(10));
     within(async {
@@ -188,7 +188,7 @@ async fn nobody_founds_while_the_founder_is_away() {
     let (a, b, c) = (start("a"), start("b"), start("c"));
     let (joins_b, joins_c) = (b.obtain(), c.obtain());
     let founded = within(a.obtain()).await.unwrap();
-    // The founder dies before anybody could ask it, and comes back with what it has on disk.
+    // The founder dies before any node could ask it, and comes back with what it has on disk.
     credentials::save(&founded, a.dir.path()).unwrap();
     let address = a.address;
     drop(a);

@@ -1,13 +1,12 @@
 //! Hands leadership over without the pause of an election by timeout.
 //!
-//! The Raft library of this version has no transfer. A voter that is asked for its vote while it still hears
-//! from a leader refuses, for as long as the leader's lease in its view lasts, so the successor must end that
-//! first. It does so with a call that is allowed at any time: a node that meets the vote of a later term in
-//! any message adopts it, and with that no longer follows the old leader. The message is an append of nothing
-//! behind an entry that nobody has, so it is answered with a conflict and changes no log. Its vote is not
-//! committed: it makes nobody leader and counts for nothing but the term. The election that follows is an
-//! ordinary one, with the comparison of logs and votes that are on disk before they are answered. Should the
-//! successor die in between, the others elect after their usual timeout.
+//! The Raft library of this version has no transfer. A voter that is asked for its vote while it still hears from a
+//! leader refuses, for as long as the leader's lease in its view lasts, so the successor must end that first. It does
+//! so with a call that is allowed at any time: a node that meets the vote of a later term in any message adopts it, and
+//! with that no longer follows the old leader. The message is an empty append after an entry that no node has, so it is
+//! answered with a conflict and changes no log. Its vote is not committed: it makes no node the leader and counts for
+//! nothing but the term. The election that follows is an ordinary one, with the comparison of logs and votes that are
+//! on disk before they are answered. Should the successor die in between, the others elect after their usual timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +43,7 @@ impl Changer {
             }
             tracing::info!(node_id, "leadership is transferred");
             caught_up(&leading.raft, node_id, 0, PROMOTION_LAG_MAX).await?;
-            // Until this ends no command enters the log, so that there is an end of it to catch up with.
+            // Until this ends no command enters the log, so that the successor can catch up with a fixed end.
             let _paused = self.proposals.hold().await;
             let end = end_of_log(&leading.raft).await?;
             let request = caught_up(&leading.raft, node_id, end, 0).await?;
@@ -89,14 +88,13 @@ impl Changer {
     /// Whether the holder of this identifier's certificate answers.
     pub(super) async fn answers(&self, node_id: u64) -> bool {
         let Ok(channel) = self.channels.channel(node_id, Purpose::Raft) else { return false };
-        // No leader has term 0, so this is refused, whoever is asked.
+        // No leader has term 0, so every node refuses this.
         let asked =
             timeout(PROBE, MembershipClient::new(channel).take_over(TakeOverRequest::default())).await;
         asked.is_ok_and(|answer| answer.is_ok())
     }
 
-    /// Tells the other voters that a later term has begun, so that they do not hold on to the leader of
-    /// `term`.
+    /// Notifies the other voters that a later term has begun, so that they stop following the leader of `term`.
     async fn end_term(&self, raft: &Raft, term: u64) {
         let vote = VoteId { term: term + 1, node_id: self.node_id(), committed: false };
         let nowhere = LogId { term: term + 1, leader_id: self.node_id(), index: u64::MAX };
@@ -143,8 +141,8 @@ async fn caught_up(
     Ok(TakeOverRequest { term: seen.current_term, last_log_id: Some(last_log_id) })
 }
 
-/// Commits an entry without content behind all commands that were handed to the Raft core before this call, of
-/// which its metrics may not know yet, and returns its index.
+/// Commits an empty entry after all commands that were handed to the Raft core before this call, of which its metrics
+/// may not know yet, and returns its index.
 async fn end_of_log(raft: &Raft) -> Result<u64, ChangeError> {
     let written = raft.client_write(LogPayload(Arc::new(CommandBatch::default()))).await?;
     Ok(written.log_id.index)

@@ -1,10 +1,10 @@
 //! Finds members that are no longer where the log says.
 //!
-//! A member that starts with another address tells the leader, and the log tells the others. When all addresses change
-//! at once there is no leader to tell. So while a node hears none, it looks for the members that do not answer: at the
-//! addresses that it was given to join, and at those of the other members, which may have changed places. Whoever
-//! answers there says by its certificate which node of which cluster it is. That is only a hint where to dial: every
-//! connection to a member still demands the certificate of exactly this member, so nobody else can take its place.
+//! A member that starts with a new address notifies the leader, and the others learn it from the log. When all
+//! addresses change at once there is no leader to notify. So while a node hears no leader, it looks for the members
+//! that do not answer: at the addresses that it was given to join, and at those of the other members, which may have
+//! swapped addresses. The certificate presented there names a node and its cluster. That is only a hint where to dial:
+//! every connection to a member still demands exactly that member's certificate, so no other node can impersonate it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -87,7 +87,7 @@ impl Search {
         missing
     }
 
-    /// Who answers behind these addresses; a name may stand for several nodes.
+    /// The nodes that answer at these addresses; a name may stand for several nodes.
     async fn who_is_at(&self, places: BTreeSet<&String>) -> Vec<(PeerIdentity, String)> {
         let resolved = join_all(places.into_iter().map(|place| Dialer::resolve(place))).await;
         let addresses: BTreeSet<_> = resolved.into_iter().flatten().flatten().take(ASKED_MAX).collect();

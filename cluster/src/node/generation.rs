@@ -22,7 +22,7 @@ use crate::storage::log_store::LogStore;
 pub(crate) struct Generation {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
-    /// Tells the cores of one process apart.
+    /// Distinguishes the cores of one process.
     pub(crate) number: u64,
     tasks: NodeTasks,
 }
@@ -58,7 +58,7 @@ impl Generation {
         }
     }
 
-    /// Ends what runs beside the Raft core and needs it for a proper end.
+    /// Ends the tasks that need the Raft core for a clean shutdown.
     pub(crate) async fn end_tasks(&mut self) {
         self.tasks.end().await;
     }
@@ -75,7 +75,8 @@ impl Generation {
     }
 }
 
-/// Opens the log behind the newest snapshot, whose state the replica holds, or a later one. Blocks on disk.
+/// Opens the log that continues the newest snapshot. The replica holds that snapshot's state or a later one. Blocks on
+/// disk.
 fn open_storage<R: Replica>(
     shared: &SharedNode<R>,
 ) -> Result<(LogStore, StateMachine<R>), ClusterStartError> {
@@ -113,7 +114,7 @@ fn own_address<R: Replica>(shared: &SharedNode<R>) -> String {
     shared.peer_settings.as_ref().map_or_else(String::new, |settings| settings.advertise.clone())
 }
 
-/// Lets other nodes in, waits until a node that is the only voter leads, and starts the tasks.
+/// Accepts calls of other nodes, waits until a node that is the only voter leads, and starts the tasks.
 async fn begin<R: Replica>(
     shared: &Arc<SharedNode<R>>,
     raft: &Raft,

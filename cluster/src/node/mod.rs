@@ -1,6 +1,6 @@
 //! A running node: everything below put together, and what its owner holds of it.
 //!
-//! [`starting`] opens the files and gives the node its place in a cluster. [`supervisor`] then watches one
+//! [`starting`] opens the files and makes the node a member of its cluster. [`supervisor`] then watches one
 //! [`generation`] after the other (a Raft core with its log) and the [`tasks`] beside it, among them [`upgrade`].
 //! [`raft_service`] takes the calls of other nodes. [`shared`] holds what all of them need, [`view`] what the owner
 //! sees.
@@ -127,7 +127,7 @@ impl<R: Replica> ClusterNode<R> {
         self.shared.machine.applied().lease.clone()
     }
 
-    /// Makes this node as new as its cluster before it is read.
+    /// Lets a read wait until this node has caught up with its cluster.
     #[must_use]
     pub fn reader(&self) -> StateReader {
         self.shared.reader.clone()
@@ -145,13 +145,13 @@ impl<R: Replica> ClusterNode<R> {
         self.shared.machine.applied().barrier.clone()
     }
 
-    /// How this node stands in its cluster, and what it knows of the others while it leads.
+    /// This node's lease state, and what it knows of the others while it leads.
     #[must_use]
     pub fn liveness(&self) -> Liveness {
         self.shared.liveness.report()
     }
 
-    /// What happened to the cluster lately, as this node saw it.
+    /// Recent events in the cluster, as this node saw them.
     #[must_use]
     pub fn events(&self) -> ClusterEvents {
         self.shared.liveness.events()
@@ -169,8 +169,8 @@ impl<R: Replica> ClusterNode<R> {
         self.shared.view.members.subscribe()
     }
 
-    /// Which of the addresses to join belong to another cluster than this node, now and whenever that changes. Looked
-    /// for only while this node is alone in its cluster or hears no leader.
+    /// Which of the addresses to join belong to another cluster than this node, now and whenever that changes. Checked
+    /// only while this node is alone in its cluster or hears no leader.
     #[must_use]
     pub fn strangers(&self) -> watch::Receiver<Arc<Strangers>> {
         self.shared.view.strangers.subscribe()
@@ -182,8 +182,8 @@ impl<R: Replica> ClusterNode<R> {
         self.peer_address
     }
 
-    /// A secret key for one purpose, which is the same on all members and another in each cluster. It is neither in the
-    /// log nor in backups. `None` while the node belongs to no cluster, and on one that runs alone.
+    /// A secret key for one purpose, which is the same on all members and different in each cluster. It is neither in
+    /// the log nor in backups. `None` while the node belongs to no cluster, and on one that runs alone.
     #[must_use]
     pub fn derived_key(&self, purpose: &str) -> Option<Zeroizing<[u8; 32]>> {
         let credentials = self.shared.place.get()?.credentials.as_ref()?;
@@ -205,8 +205,8 @@ impl<R: Replica> ClusterNode<R> {
         }
     }
 
-    /// Removes a member for good: it loses its vote, then its place, and its identifier is never heard again. Any node
-    /// can be asked; the leader decides. Refused if the cluster could not commit any more without it.
+    /// Removes a member for good: it loses its vote, then its membership, and its identifier is refused from then on.
+    /// Any node can be asked; the leader decides. Refused if the cluster could not commit any more without it.
     ///
     /// # Errors
     /// See [`MembershipError`].
@@ -260,7 +260,7 @@ impl<R: Replica> ClusterNode<R> {
             let path = snapshots.and_then(|snapshots| snapshots.current_path());
             match path.map(std::fs::File::open) {
                 Some(Ok(file)) => return Ok((index, file)),
-                // A newer one has taken its place in between.
+                // A newer snapshot has replaced it in the meantime.
                 Some(Err(error)) if error.kind() == std::io::ErrorKind::NotFound => {}
                 Some(Err(error)) => return Err(NodeSnapshotError::Write { reason: error.to_string() }),
                 None => return Err(NodeSnapshotError::Unavailable { state: self.status().borrow().state }),
@@ -324,7 +324,7 @@ impl<R: Replica> ClusterNode<R> {
         }
     }
 
-    /// Ends the node as a killed process would: without a word to others, with nothing finished.
+    /// Ends the node as a killed process would: without notifying other nodes or finishing anything.
     #[cfg(test)]
     pub(crate) async fn die(&self) {
         assert!(self.requests.send(SupervisorRequest::Die).await.is_ok(), "the node runs");
@@ -340,7 +340,7 @@ impl<R: Replica> ClusterNode<R> {
     }
 }
 
-/// Opens the first generation of a node that has its place.
+/// Opens the first generation of a node that belongs to a cluster.
 async fn open<R: Replica>(
     shared: &Arc<SharedNode<R>>,
     home: &mut Home,

@@ -27,7 +27,7 @@ use crate::reader::{NoIndex, ReadIndex};
 use crate::storage::disk::DiskGuard;
 use crate::transport::authenticated;
 
-/// The service of replication. It exists before the node has a place in a cluster, and outlives its Raft cores.
+/// The service of replication. It exists before the node belongs to a cluster, and outlives its Raft cores.
 pub(crate) struct RaftService {
     node_name: String,
     raft: watch::Receiver<Option<Raft>>,

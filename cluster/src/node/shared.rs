@@ -62,7 +62,7 @@ impl<R: Replica> SharedNode<R> {
         self.options.data_dir.join("log")
     }
 
-    /// The node's place in its cluster. Only for those who run when it has one.
+    /// The node's identity in its cluster. May only be called once the node belongs to one.
     pub(crate) fn place(&self) -> &ClusterPlace {
         self.place.get().expect("only a node that has a place replicates")
     }
@@ -94,13 +94,13 @@ impl<R: Replica> SharedNode<R> {
         self.commands.routes.send_replace(LeaderRoute::None);
     }
 
-    /// Renews what others see from the Raft core's metrics.
+    /// Updates the published state from the Raft core's metrics.
     pub(crate) fn publish(&self, raft: &Raft, number: u64, metrics: &Metrics) {
         self.publish_reach(raft, number, metrics);
         self.view.show_core(metrics, self.elections.heard.is_recent(), self.place());
     }
 
-    /// Renews who the members are, and who commits.
+    /// Updates the list of members and the route to the leader.
     fn publish_reach(&self, raft: &Raft, number: u64, metrics: &Metrics) {
         self.view.show_members(metrics, self.machine.nodes(), &self.channels);
         self.commands.set_route(route(metrics, raft, number));
@@ -119,7 +119,7 @@ pub(crate) struct Home {
     pub(crate) driver: Option<JoinHandle<()>>,
 }
 
-/// Who commits, as far as this node knows.
+/// The route to the leader, as far as this node knows.
 fn route(metrics: &Metrics, raft: &Raft, number: u64) -> LeaderRoute {
     let term = metrics.current_term;
     match metrics.current_leader {

@@ -1,4 +1,4 @@
-//! How a node gets ready: its files are opened, and it takes its place in a cluster.
+//! How a node starts: it opens its files and takes on its identity in a cluster.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
@@ -167,14 +167,14 @@ fn split(
     Ok(peers.map_err(|error| ClusterStartError::Peers { reason: error.to_string() })?.unzip())
 }
 
-/// Dialled from the listener's address, if it is a specific one, nodes can be told apart by it.
+/// Dials from the listener's address, if that is a specific one, so that nodes can be distinguished by source address.
 fn channels_from(listener: Option<&std::net::TcpListener>) -> Channels {
     let source = listener.and_then(|listener| listener.local_addr().ok()).map(|own| own.ip());
     Channels::new(source.filter(|source| !source.is_unspecified()))
 }
 
-/// Makes the identity of a node that got its place just now, and puts it on disk together with its certificates. After
-/// a crash in between, the node begins anew.
+/// Makes the identity of a node that has just joined or founded a cluster, and puts it on disk together with its
+/// certificates. After a crash in between, the node starts over.
 pub(crate) fn settle(
     data_dir: &DataDir,
     credentials: &PeerCredentials,
@@ -188,7 +188,7 @@ pub(crate) fn settle(
     Ok(identity)
 }
 
-/// Gives the node its place: restores the newest snapshot into the replica and lets certificates take effect. Blocks on
+/// Makes the node a member: restores the newest snapshot into the replica and lets certificates take effect. Blocks on
 /// disk.
 pub(crate) fn take<R: Replica>(
     shared: &SharedNode<R>,

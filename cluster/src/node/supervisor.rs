@@ -15,7 +15,7 @@ use crate::node::starting;
 use crate::pki::{self, PeerCredentials};
 use crate::proposer::queue::Gate;
 
-/// Free space is measured and the status renewed this often.
+/// Free space is measured and the status updated this often.
 const TICK: Duration = Duration::from_secs(1);
 /// After a snapshot could not be made, this long until the next one is tried.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(10);
@@ -40,7 +40,7 @@ enum GenerationEnd {
     Died,
 }
 
-/// Runs until the owner asks for the end or is gone. Without a generation the node has still to find its place.
+/// Runs until the owner asks for the end or is gone. Without a generation the node still has to find its cluster.
 pub(crate) async fn run<R: Replica>(
     shared: Arc<SharedNode<R>>,
     generation: Option<Generation>,
@@ -108,8 +108,8 @@ fn fail<R: Replica>(shared: &SharedNode<R>, fault: Option<&str>, reason: String)
     why
 }
 
-/// Finds a place in a cluster, takes it and opens the first generation, however long that takes. `None` when the owner
-/// asks for the end.
+/// Joins or founds a cluster and opens the first generation, however long that takes. `None` when the owner requests
+/// shutdown.
 async fn join<R: Replica>(
     shared: &Arc<SharedNode<R>>,
     home: &mut Home,
@@ -164,7 +164,7 @@ async fn obtain_credentials<R: Replica>(
     }
 }
 
-/// Puts the new place on disk and lets it take effect.
+/// Writes the new identity to disk and lets it take effect.
 async fn take_place<R: Replica>(
     shared: &Arc<SharedNode<R>>,
     home: &mut Home,
@@ -254,7 +254,7 @@ async fn watch_generation<R: Replica>(
     }
 }
 
-/// Whether the log behind the newest snapshot has grown enough for the next one.
+/// Whether the log after the newest snapshot has grown enough for the next one.
 fn snapshot_is_due<R: Replica>(shared: &SharedNode<R>) -> bool {
     let applied = shared.machine.applied_index().map_or(0, |index| index + 1);
     let covered = shared.place().snapshots.current_index().map_or(0, |index| index + 1);
@@ -263,13 +263,13 @@ fn snapshot_is_due<R: Replica>(shared: &SharedNode<R>) -> bool {
 }
 
 async fn trigger_snapshot(generation: &Generation) {
-    // The metrics tell when the core is gone.
+    // The metrics show when the core has stopped.
     if let Err(fatal) = generation.raft.trigger().snapshot().await {
         tracing::debug!(%fatal, "no snapshot from a Raft core that ended");
     }
 }
 
-/// Tries for ever to get the storage back, more and more rarely. `None` when the owner asks for the end.
+/// Retries reopening the storage forever, with a growing delay. `None` when the owner requests shutdown.
 async fn reopen<R: Replica>(
     shared: &Arc<SharedNode<R>>,
     requests: &mut mpsc::Receiver<SupervisorRequest>,

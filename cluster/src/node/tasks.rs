@@ -28,16 +28,16 @@ use crate::node::upgrade;
 use crate::storage::log_store::LogStore;
 use crate::transport::MESSAGE_BYTES_MAX;
 
-/// How often the links are asked whom they do not reach.
+/// How often the links are polled for unreachable nodes.
 const UNREACHABLE_TICK: Duration = Duration::from_millis(250);
 
-/// How often a leader looks whether its disk is full. If all disks are, leadership goes round no faster than this.
+/// How often a leader checks whether its disk is full. If all disks are full, leadership rotates no faster than this.
 const STEP_ASIDE_TICK: Duration = Duration::from_secs(3);
 
-/// The only voter among several nodes does not wait longer until it serves.
+/// How long the only voter among several nodes waits at most until it serves.
 const SERVE_MAX: Duration = Duration::from_secs(10);
 
-/// The services of the peer listener. They exist before the node has a place in a cluster, and outlive its Raft cores.
+/// The services of the peer listener. They exist before the node belongs to a cluster, and outlive its Raft cores.
 pub(crate) fn routes<R: Replica>(shared: &Arc<SharedNode<R>>) -> Routes {
     let raft = RaftServer::new(RaftService::new(shared)).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let routes = Routes::new(raft).add_service(shared.links.service());
@@ -55,7 +55,7 @@ pub(crate) struct NodeTasks {
 }
 
 impl NodeTasks {
-    /// Lets the tasks do what belongs to an orderly end, while the Raft core still runs.
+    /// Lets the tasks shut down cleanly while the Raft core still runs.
     pub(crate) async fn end(&mut self) {
         self.liveness.retire().await;
         self.tasks.shutdown().await;
@@ -113,7 +113,7 @@ pub(crate) async fn start<R: Replica>(
     Ok(NodeTasks { tasks, liveness: shared.liveness.clone(), _leases: leases })
 }
 
-/// Tells the leases which members this node has no working link to.
+/// Reports to `liveness` which members this node has no working link to.
 async fn report_unreachable(links: Links, reported: watch::Sender<BTreeSet<u64>>) {
     let mut ticks = tokio::time::interval(UNREACHABLE_TICK);
     let mut known = BTreeSet::new();

@@ -12,7 +12,7 @@ use crate::interface::options::{LEASE_OF_NEW_CLUSTERS, LEASE_UNRECORDED};
 use crate::interface::replica::Replica;
 use crate::node::shared::SharedNode;
 
-/// How often the leader looks. Nothing waits for it.
+/// How often the leader checks. Nothing waits for it.
 const TICK: Duration = Duration::from_secs(1);
 
 /// Runs beside a Raft core until it is aborted.
@@ -54,7 +54,7 @@ fn first_lease<R: Replica>(shared: &SharedNode<R>, format: u32) -> Option<SetLea
         .then(|| SetLease { lease_ms: milliseconds(lease), outstanding_ms: milliseconds(until_now) })
 }
 
-/// What each member can write, as far as it has said so to this leader; empty on other nodes.
+/// The formats that each member can write, if it has reported them to this leader; empty on other nodes.
 fn members<R: Replica>(shared: &SharedNode<R>) -> BTreeMap<u64, Option<Formats>> {
     let own_id = shared.place().node_id;
     if !shared.view.shows_leader(own_id) {

@@ -28,7 +28,7 @@ pub(crate) struct NodeView {
 }
 
 impl NodeView {
-    /// That of a node that is starting.
+    /// The view of a node that is starting.
     pub(crate) fn new(guard: Arc<DiskGuard>) -> NodeView {
         let status = first_status(&guard);
         NodeView {
@@ -45,7 +45,7 @@ impl NodeView {
         self.status.borrow().leader_id == Some(node_id)
     }
 
-    /// Says which place in a cluster the node got.
+    /// Shows the cluster and the identifier that the node got.
     pub(crate) fn show_place(&self, place: &ClusterPlace) {
         self.update(|status| {
             status.cluster_id.clone_from(&place.cluster_id);
@@ -124,7 +124,7 @@ fn role(membership: &Membership, node_id: u64) -> MemberRole {
     }
 }
 
-/// Renews a status from the metrics.
+/// Updates a status from the metrics.
 fn renew(status: &mut NodeStatus, metrics: &Metrics, is_full: bool) {
     let membership = metrics.membership_config.membership();
     status.state = match metrics.state {

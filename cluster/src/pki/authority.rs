@@ -85,7 +85,7 @@ impl ClusterAuthority {
         &self.key_pem
     }
 
-    /// A key for one purpose, which every member can compute and nobody else.
+    /// A key for one purpose, which only members can compute.
     pub(crate) fn derived_key(&self, purpose: &str) -> Zeroizing<[u8; 32]> {
         let mac = Hmac::<Sha256>::new_from_slice(self.key_pem.trim().as_bytes());
         let mac = mac.expect("HMAC takes keys of any length").chain_update(purpose.as_bytes());

@@ -1,8 +1,8 @@
-//! Who may speak as which node: the cluster's own certificate authority and the certificates of its nodes.
+//! Authentication of nodes: the cluster's own certificate authority and the certificates of its nodes.
 //!
 //! The founder makes the authority; every member holds its key, so that any of them can certify a new one. A node's
 //! certificate names the cluster and the node, see [`name`]. Certificates do not expire: a node is shut out by its
-//! removal, which the replicated table of nodes remembers for ever.
+//! removal, which the replicated table of nodes remembers forever.
 
 pub(crate) mod authority;
 pub(crate) mod credentials;

@@ -1,7 +1,7 @@
 //! How a certificate names a node.
 //!
 //! * DNS name `node-<id>.rookery.peer`: the dialler checks it as it would a host name.
-//! * URI `rookery://<cluster id>/node/<id>`: who calls, for the node that is dialled.
+//! * URI `rookery://<cluster id>/node/<id>`: identifies the caller to the node that is dialled.
 
 use rustls_pki_types::{CertificateDer, ServerName};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};

@@ -1,4 +1,4 @@
-//! TLS configurations of the peer listener and of those who dial it. TLS 1.3 only.
+//! TLS configurations of the peer listener and of its clients. TLS 1.3 only.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::{NodeKey, PeerCredentials, PeerPkiError};
 
 const ALPN: &[u8] = b"h2";
 
-/// What the listener presents, and whom it believes.
+/// The certificate that the listener presents, and the certificates that it trusts.
 pub(crate) type ServerTls = Arc<ServerConfig>;
 
 /// The listener of a member. A certificate of the cluster's authority is asked for but not required, because a node

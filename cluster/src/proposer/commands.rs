@@ -1,4 +1,4 @@
-//! The way of one node's commands into the log, from its start to its end.
+//! The path of one node's commands into the log, for the life of the node.
 
 use std::sync::{Arc, OnceLock};
 
@@ -18,13 +18,13 @@ use crate::storage::disk::DiskGuard;
 use crate::storage::place::ClusterPlace;
 use crate::transport::Channels;
 
-/// Everything that a command passes on this node. It outlives the Raft cores.
+/// Everything that a command passes through on this node. It outlives the Raft cores.
 pub(crate) struct Commands<T> {
     pub(crate) queue: Arc<CommandQueue<T>>,
     pub(crate) pending: Arc<PendingCommands<T>>,
     /// Holds commands back from the log.
     pub(crate) pause: Pause,
-    /// Who commits.
+    /// The route to the leader.
     pub(crate) routes: watch::Sender<LeaderRoute>,
 }
 
@@ -39,7 +39,7 @@ impl<T: Send + 'static> Commands<T> {
         }
     }
 
-    /// Starts the task that proposes. Once, when the node has its place.
+    /// Starts the task that proposes. Called once, when the node belongs to a cluster.
     pub(crate) fn start(&self, place: &Arc<OnceLock<ClusterPlace>>, channels: &Channels) -> JoinHandle<()> {
         let driver = Driver::new(
             Arc::clone(&self.queue),
@@ -66,8 +66,8 @@ impl<T: Send + 'static> Commands<T> {
         });
     }
 
-    /// Refuses commands and answers all that wait: those in the queue never reached the log, of the others nothing is
-    /// known.
+    /// Refuses new commands and answers all waiting ones: those in the queue never reached the log; the outcome of the
+    /// others is unknown.
     pub(crate) fn refuse(&self, reason: UnavailableReason) {
         self.queue.set_gate(Gate::Shut(reason));
         let outcome = CommandOutcome::NotApplied;
@@ -75,7 +75,7 @@ impl<T: Send + 'static> Commands<T> {
         self.fail_pending(reason);
     }
 
-    /// Answers the commands that were sent and of which nothing is known.
+    /// Answers the commands that were sent and whose outcome is unknown.
     pub(crate) fn fail_pending(&self, reason: UnavailableReason) {
         let outcome = CommandOutcome::Unknown;
         self.pending.fail_all(&ProposeError::Unavailable { reason, outcome });

@@ -15,23 +15,23 @@ use crate::proposer::pause::Pause;
 use crate::storage::place::ClusterPlace;
 use crate::transport::Channels;
 
-/// Without a leader for longer than this, commands are refused at once: no other one is being elected. Before that each
-/// waits for as long as a command may.
+/// Without a leader for longer than this, commands are refused at once: no election is about to succeed. Until then
+/// each command waits for its own timeout.
 const LEADERLESS_MAX: Duration = Duration::from_secs(30);
-/// The same while the node ends, so that its end does not wait for a leader.
+/// The same limit during shutdown, so that shutdown does not wait for a leader.
 const LEADERLESS_MAX_AT_END: Duration = Duration::from_secs(1);
-/// Deadlines are looked at this often.
+/// Deadlines are checked this often.
 const TICK: Duration = Duration::from_millis(250);
 /// A link that was lost is opened again after this long, at first and at most.
 const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(500);
 
-/// Proposes until the queue is closed and everything is answered. Lives as long as the node has a place in its cluster,
+/// Proposes until the queue is closed and everything is answered. Lives as long as the node belongs to its cluster,
 /// also while its storage is down.
 pub(crate) struct Driver<T> {
     queue: Arc<CommandQueue<T>>,
     pending: Arc<PendingCommands<T>>,
-    /// Says who this process is.
+    /// The identity of this process.
     place: Arc<OnceLock<ClusterPlace>>,
     routes: watch::Receiver<LeaderRoute>,
     channels: Channels,
@@ -98,7 +98,8 @@ impl<T: Send + 'static> Driver<T> {
         }
     }
 
-    /// Drops from the window what was applied here, and sends everything again if some arrived without what it follows.
+    /// Drops from the window what was applied here, and sends everything again if some arrived without their
+    /// predecessors.
     fn look_at_progress(&mut self) {
         let progress = self.pending.take_progress();
         self.window.forget(progress.settled, progress.abandoned);
@@ -137,7 +138,7 @@ impl<T: Send + 'static> Driver<T> {
         }
         let origin = self.place.get().map(ClusterPlace::origin).filter(|origin| origin.incarnation != 0);
         let Some(origin) = origin else {
-            // Soon: the node is catching up, and would not hear of its commands before either.
+            // Retry soon: the node is catching up, and would not see its commands applied earlier anyway.
             self.retry_at = Instant::now() + RETRY_MIN;
             return;
         };
@@ -165,7 +166,7 @@ impl<T: Send + 'static> Driver<T> {
         }
     }
 
-    /// Another leader or none: what is on its way goes there as well.
+    /// The leader has changed or is gone: the batches in flight follow the new route.
     fn follow_route(&mut self) {
         (self.link, self.is_open) = (None, false);
         (self.retry_at, self.retry_delay) = (Instant::now(), RETRY_MIN);

@@ -27,7 +27,7 @@ pub(crate) struct ProposalIntake {
     pub(crate) raft: Raft,
     pub(crate) guard: Arc<DiskGuard>,
     pub(crate) proposals: Pause,
-    /// Who sends, by its certificate.
+    /// The sending node, according to its certificate.
     pub(crate) from: u64,
 }
 
@@ -44,7 +44,7 @@ impl ProposalIntake {
                         let first_sequence = request.first_sequence;
                         match self.batch(request) {
                             Ok(batch) => writes.push_back(self.append(first_sequence, batch).await),
-                            // Nothing behind it is taken: the sender relies on that.
+                            // No later batch is accepted: the sender relies on that.
                             Err(refused) => {
                                 is_reading = false;
                                 writes.push_back(std::future::ready(Err(refused)).boxed());
@@ -104,7 +104,7 @@ impl ProposalIntake {
         Ok(CommandBatch { groups: vec![group], system: None })
     }
 
-    /// A node may say of itself that it serves or ends; everything else the leader decides.
+    /// A node may register or evict itself; the leader decides everything else.
     fn system(&self, bytes: Bytes) -> Result<SystemCommand, Status> {
         let command: SystemCommand =
             record::decode(bytes).map_err(|error| Status::invalid_argument(error.to_string()))?;

@@ -1,4 +1,4 @@
-//! The way of batches to the leader: into this node's own Raft core, or over a stream to another node.
+//! How batches reach the leader: into this node's own Raft core, or over a stream to another node.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -20,10 +20,10 @@ use crate::interface::options::WINDOW_ENTRIES;
 use crate::proposer::pause::Pause;
 use crate::transport::{Channels, MESSAGE_BYTES_MAX, PeerRefusal, Purpose};
 
-/// Who commits, as far as this node knows.
+/// The current leader, as far as this node knows.
 #[derive(Clone, Default)]
 pub(crate) enum LeaderRoute {
-    /// Nobody.
+    /// No leader is known.
     #[default]
     None,
     /// This node.
@@ -58,7 +58,7 @@ pub(crate) enum LeaderLinkEvent {
     Opened,
     /// The batch that begins with this sequence is committed.
     Committed { first_sequence: u64 },
-    /// The leader's disk is full: it has not taken the first batch that is not committed, nor any behind it.
+    /// The leader's disk is full: it has not taken the first batch that is not committed, nor any after it.
     Full,
     /// The link is of no use any more. What was sent may be in the log.
     Lost { reason: String },
@@ -105,7 +105,7 @@ impl LeaderLink {
         }
     }
 
-    /// Sends a batch. Returns without waiting for its fate.
+    /// Sends a batch. Returns without waiting for the result.
     pub(crate) async fn send(&mut self, batch: Sending) {
         let Sending { after_sequence, first_sequence, commands } = batch;
         match self {
@@ -139,13 +139,13 @@ impl LeaderLink {
                     after_sequence,
                     system: Bytes::new(),
                 };
-                // There is room for a whole window, so this does not wait; a stream that is gone tells by an event.
+                // The channel holds a whole window, so this does not wait; a closed stream is reported by an event.
                 let _gone = batches.send(request).await;
             }
         }
     }
 
-    /// The next event. Waits for ever when there will be none.
+    /// The next event. Waits forever when there will be none.
     pub(crate) async fn next(&mut self) -> LeaderLinkEvent {
         let event = match self {
             LeaderLink::Local { writes, .. } => writes.next().await,

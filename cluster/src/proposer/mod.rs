@@ -7,8 +7,8 @@
 //! in that order.
 //!
 //! A batch leaves the window when it was applied on this node, so a change of the leader, a lost stream and a leader
-//! that steps down all mean the same: send the window again, to whoever leads then. The replicated dedup table sees to
-//! it that nothing takes effect twice, and that nothing is skipped over ([`crate::machine::dedup`]).
+//! that steps down all mean the same: send the window again, to the current leader. The replicated dedup table ensures
+//! that nothing takes effect twice, and that nothing is skipped over ([`crate::machine::dedup`]).
 
 pub(crate) mod commands;
 pub(crate) mod driver;
@@ -87,7 +87,7 @@ impl<R: Replica> Proposer<R> {
     }
 
     /// Proposes like [`Self::try_submit`], and is refused for lack of space only when half of the reserve is used up:
-    /// for commands without which clients that are there could not go on. They are small and few compared with the
+    /// for commands without which connected clients could not continue. They are small and few compared with the
     /// reserve.
     pub fn try_submit_essential(
         &self,

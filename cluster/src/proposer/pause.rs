@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
 
-/// Held back commands wait here; clones share everything.
+/// Held back commands wait here; clones share their state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Pause {
     gate: Arc<RwLock<()>>,

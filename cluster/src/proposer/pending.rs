@@ -1,4 +1,4 @@
-//! The callers whose commands are on their way through the log.
+//! The callers whose commands are in flight.
 
 use std::collections::VecDeque;
 
@@ -9,7 +9,7 @@ use crate::interface::error::{CommandOutcome, ProposeError, UnavailableReason};
 
 type OnDone<T> = Box<dyn FnOnce(Result<T, ProposeError>) + Send>;
 
-/// A caller that waits for its answer. Dropping it answers "outcome unknown", so no caller waits for ever.
+/// A caller that waits for its answer. Dropping it answers "outcome unknown", so no caller waits forever.
 pub(crate) struct Waiter<T> {
     on_done: Option<OnDone<T>>,
 }
@@ -38,8 +38,8 @@ impl<T> Drop for Waiter<T> {
     }
 }
 
-/// The waiting callers by sequence of their command, and how far the commands are. Bounded by the window and the size
-/// of a batch.
+/// The waiting callers by sequence of their command, and the progress of the commands. Bounded by the window and the
+/// size of a batch.
 pub(crate) struct PendingCommands<T> {
     state: Mutex<State<T>>,
     changed: Notify,
@@ -48,7 +48,7 @@ pub(crate) struct PendingCommands<T> {
 struct State<T> {
     /// Ascending by sequence.
     waiters: VecDeque<(u64, Waiter<T>)>,
-    /// Of the last command registered.
+    /// The sequence of the last command registered.
     registered: u64,
     progress: Progress,
 }
@@ -92,8 +92,8 @@ impl<T> PendingCommands<T> {
         self.settle(end - 1);
     }
 
-    /// The commands up to `sequence` were applied without their responses being known: by a snapshot, or before.
-    /// Whoever still waits can learn no more.
+    /// The commands up to `sequence` were applied without their responses being known: by a snapshot, or before. A
+    /// caller that still waits can learn no more.
     pub(crate) fn applied_unseen(&self, sequence: u64, error: &ProposeError) {
         self.fail(0, sequence + 1, error);
         self.settle(sequence);
@@ -116,7 +116,7 @@ impl<T> PendingCommands<T> {
     pub(crate) fn fail_all(&self, error: &ProposeError) {
         let mut state = self.state.lock();
         state.progress.abandoned = state.registered;
-        // Together: who is added later is neither answered here nor abandoned.
+        // Under one lock: a waiter that is added later is neither answered here nor abandoned.
         let waiters = std::mem::take(&mut state.waiters);
         drop(state);
         self.changed.notify_one();
@@ -125,7 +125,7 @@ impl<T> PendingCommands<T> {
         }
     }
 
-    /// How far the commands are. A gap is reported once.
+    /// The progress of the commands. A gap is reported once.
     pub(crate) fn take_progress(&self) -> Progress {
         let progress = &mut self.state.lock().progress;
         let taken = *progress;

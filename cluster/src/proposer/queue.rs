@@ -1,4 +1,4 @@
-//! The bounded queue before the log.
+//! The bounded queue in front of the log.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub(crate) enum Gate {
     Closing,
 }
 
-/// The commands that wait for a place in the log.
+/// The commands that wait to enter the log.
 pub(crate) struct CommandQueue<T> {
     state: Mutex<State<T>>,
     wake: Notify,
@@ -100,7 +100,7 @@ impl<T> CommandQueue<T> {
             Gate::Open if state.is_leaderless => return Err(NO_LEADER),
             Gate::Open => {}
             Gate::Shut(reason) => {
-                // While the storage waits for space, that is the reason, and how much there is helps more.
+                // While the storage waits for space, an error that states the free space is more helpful.
                 if reason == UnavailableReason::DiskFull {
                     self.guard.refresh();
                     self.guard.check().map_err(storage_full)?;

@@ -17,12 +17,12 @@ use crate::entries::record;
 use crate::interface::error::{CommandOutcome, ProposeError, UnavailableReason};
 use crate::transport::{Channels, Purpose};
 
-/// A change that is not committed by then is answered.
+/// A change that is not committed within this time fails.
 const CHANGE_MAX: Duration = Duration::from_secs(10);
 /// After an attempt failed; often a leader is just being elected.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Proposes changes of the table of nodes; clones share everything. Such changes are harmless when repeated, so one
+/// Proposes changes of the table of nodes; clones share their state. Such changes are harmless when repeated, so one
 /// that may have been committed is simply proposed again.
 #[derive(Clone)]
 pub(crate) struct SystemProposer {
@@ -43,8 +43,8 @@ impl SystemProposer {
         SystemProposer { routes, channels }
     }
 
-    /// Gets a change committed, by whoever leads, and returns its index. It may not be applied here yet. On a node that
-    /// does not lead, only `Register` and `Eviction` of this node are allowed.
+    /// Gets a change committed, by the current leader, and returns its index. It may not be applied here yet. On a node
+    /// that does not lead, only `Register` and `Eviction` of this node are allowed.
     ///
     /// # Errors
     /// `Unavailable` after 10 s.

@@ -8,16 +8,16 @@ use tokio::time::Instant;
 
 use crate::interface::options::WINDOW_ENTRIES;
 
-/// With so many batches on their way, only a full one follows. openraft syncs the leader's entries one by one: a second
-/// keeps the disk busy, and more would only spread the same commands over more syncs.
+/// With this many batches in flight, another is sent only if it is full. openraft syncs the leader's entries one by
+/// one: a second keeps the disk busy, and more would only spread the same commands over more syncs.
 const EAGER_ENTRIES: usize = 2;
 
-/// A command that waits longer than this is answered.
+/// A command that waits longer than this times out.
 pub(crate) const COMMAND_MAX: Duration = Duration::from_secs(10);
-/// A command that is committed, but not applied here because this node lags, is answered after this long.
+/// A command that is committed, but not applied here because this node lags, times out after this long.
 pub(crate) const COMMITTED_MAX: Duration = Duration::from_secs(30);
 
-/// The batches on their way, in order.
+/// The batches in flight, in order.
 #[derive(Default)]
 pub(crate) struct ProposalWindow {
     batches: VecDeque<Outstanding>,
@@ -28,9 +28,9 @@ struct Outstanding {
     first_sequence: u64,
     commands: Vec<Bytes>,
     since: Instant,
-    /// Whether it is on its way on the present link.
+    /// Whether it is in flight on the present link.
     is_sent: bool,
-    /// Whether it was on its way on an earlier link, and may be in the log by that.
+    /// Whether it was in flight on an earlier link, and may be in the log by that.
     was_sent: bool,
     is_committed: bool,
 }
@@ -47,7 +47,7 @@ pub(crate) struct Sending {
 /// A batch that is not sent any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct AbandonedBatch {
-    /// Sequences of its commands, from the first to behind the last.
+    /// Sequences of its commands: the first, and one past the last.
     pub(crate) start: u64,
     pub(crate) end: u64,
     /// Whether it may take effect all the same.
@@ -141,7 +141,7 @@ impl ProposalWindow {
         }
     }
 
-    /// Gives up what has waited too long. What follows no longer waits for it.
+    /// Abandons the batches that have waited too long. Later batches no longer wait for them.
     pub(crate) fn expire(&mut self, now: Instant) -> Vec<AbandonedBatch> {
         let is_late = |batch: &Outstanding| {
             let allowed = if batch.is_committed { COMMITTED_MAX } else { COMMAND_MAX };
@@ -152,7 +152,7 @@ impl ProposalWindow {
         late
     }
 
-    /// Gives up everything.
+    /// Abandons all batches.
     pub(crate) fn abandon_all(&mut self) -> Vec<AbandonedBatch> {
         self.batches.drain(..).map(|batch| batch.abandoned()).collect()
     }

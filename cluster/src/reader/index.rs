@@ -1,9 +1,9 @@
 //! The leader's side of reads: up to where the log must be applied to hold everything that was ever acknowledged.
 //!
-//! The index is noted first. Then a quorum of the voters confirms that it still follows this leader: so nobody else had
-//! committed anything when the index was noted. The Raft library could do this as well, but its index forgets, when the
-//! process of a leader is restarted and goes on in its term, what was committed before; and it complains about every
-//! voter that is away, at every read.
+//! The index is recorded first. Then a quorum of the voters confirms that it still follows this leader, so no other
+//! leader had committed anything when the index was recorded. The Raft library could do this as well, but when a
+//! leader's process is restarted and continues in its term, the library's index misses what was committed before. It
+//! also complains about every unreachable voter, at every read.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,8 +35,8 @@ pub(crate) enum NoIndex {
     NoQuorum,
 }
 
-/// Tells how far to apply the log before a read; clones share everything. Of all who ask at a time, one question to the
-/// voters serves all.
+/// Returns how far to apply the log before a read; clones share their state. Concurrent callers share one round of
+/// confirmation by the voters.
 #[derive(Clone)]
 pub(crate) struct ReadIndex {
     core: Arc<Mutex<Option<Core>>>,
@@ -54,7 +54,7 @@ struct Core {
 }
 
 impl ReadIndex {
-    /// Of a node without a Raft core. Must be called on the runtime of the node.
+    /// Starts without a Raft core. Must be called on the runtime of the node.
     pub(crate) fn new(channels: Channels) -> ReadIndex {
         let core: Arc<Mutex<Option<Core>>> = Arc::default();
         let (of_proofs, silent) = (Arc::clone(&core), Arc::default());
@@ -103,7 +103,7 @@ impl Core {
     }
 }
 
-/// Up to where everything is that any leader has ever committed, for the leader of `vote`.
+/// For the leader of `vote`: an index that covers everything any leader has ever committed.
 fn read_index(vote: &Vote, committed: Option<LogId>, begun_with: Option<LogId>, last: Option<LogId>) -> u64 {
     let is_own = |id: &LogId| id.leader_id == vote.leader_id;
     let index = match committed.filter(is_own) {
@@ -118,7 +118,8 @@ fn read_index(vote: &Vote, committed: Option<LogId>, begun_with: Option<LogId>, 
 /// The other voters, as a leader asks them.
 struct ConfirmingVoters {
     channels: Channels,
-    /// Who has still to answer. Not asked again meanwhile, or calls would pile up before a slow voter.
+    /// The voters that have not answered yet. They are not asked again meanwhile, or calls to a slow voter would pile
+    /// up.
     silent: Arc<Mutex<BTreeSet<u64>>>,
 }
 
@@ -132,8 +133,8 @@ impl ConfirmingVoters {
             if self.silent.lock().insert(voter) {
                 let (channels, silent) = (self.channels.clone(), Arc::clone(&self.silent));
                 let (vote, confirmed) = (*vote, confirmed.clone());
-                // A task of its own: a call that nobody waits for any more is not broken off, which would cost the
-                // connection after a few times.
+                // A separate task, so that a call whose result is no longer needed is not cancelled: a few
+                // cancellations would close the connection.
                 tokio::spawn(async move {
                     let follows = timeout(CONFIRM_MAX, confirm(&channels, voter, &vote)).await;
                     silent.lock().remove(&voter);

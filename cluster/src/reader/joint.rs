@@ -1,16 +1,16 @@
-//! One call whose answer serves all that wait for it.
+//! Shares one call, and its answer, among all waiting callers.
 
 use futures::FutureExt as _;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::interface::peer::BoxFuture;
 
-/// Those who wait for the next call; further ones wait to be let in.
+/// Maximum number of callers queued for the next call; further callers wait to enter the queue.
 const WAITING_MAX: usize = 1024;
 
-/// Repeats the same call while there are askers. Clones share it.
+/// Repeats the same call while callers are waiting. Clones share it.
 ///
-/// Who asks while a call is under way waits for the next one: the answer that comes first may be older than the
+/// A caller that arrives while a call is in flight waits for the next one: the first answer may be older than its
 /// question.
 #[derive(Debug)]
 pub(crate) struct Joint<T> {
@@ -52,7 +52,7 @@ async fn serve<T: Clone>(
         }
         let result = call().await;
         for answer in waiting.drain(..) {
-            // Whoever asked may have stopped waiting.
+            // The caller may have stopped waiting.
             let _gone = answer.send(result.clone());
         }
     }

@@ -35,7 +35,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const PATIENCE_WHEN_LOST: Duration = Duration::from_secs(1);
 /// An answer of the leader that takes longer is not waited for: it may be gone.
 const ANSWER_MAX: Duration = Duration::from_millis(1500);
-/// Between two questions of which the first was in vain, unless another leader is known sooner.
+/// The delay after a failed request, unless another leader is known sooner.
 const RETRY: Duration = Duration::from_millis(50);
 /// After this time the leader is asked again up to where to apply: it may be another, whose log ends earlier.
 const APPLY_MAX: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ pub enum ReadError {
     Stopped,
 }
 
-/// Makes a node as new as its cluster before it is read; clones share everything.
+/// Lets a read wait until this node has caught up with its cluster; clones share their state.
 #[derive(Clone)]
 pub struct StateReader {
     place: Arc<OnceLock<ClusterPlace>>,
@@ -107,7 +107,7 @@ impl StateReader {
         in_time.unwrap_or(Err(late))
     }
 
-    /// Whether this node is its whole cluster: then nobody else can have acknowledged anything.
+    /// Whether this node is its whole cluster: then no other node can have acknowledged anything.
     fn is_alone(&self) -> bool {
         let own_id = self.place.get().map(|place| place.node_id);
         matches!(self.members.borrow().as_slice(), [only] if Some(only.node_id) == own_id)
@@ -125,7 +125,7 @@ impl StateReader {
     }
 }
 
-/// Who leads, as this node asks it.
+/// How this node asks the leader.
 pub(crate) struct Leader {
     place: Arc<OnceLock<ClusterPlace>>,
     routes: watch::Receiver<LeaderRoute>,
@@ -165,7 +165,7 @@ impl Leader {
             },
         };
         if index.is_none() {
-            // Over by time or by another leader.
+            // Ends on the timeout or when the leader changes.
             let _over = timeout(RETRY, routes.changed()).await;
         }
         index
@@ -180,9 +180,9 @@ impl Leader {
         }
     }
 
-    /// For a leader of an older release, which does not know the question: what was acknowledged before stands in the
-    /// log before an entry that is written now. The entry says that a node is given up by the decision of a leader that
-    /// there never was, which every release takes for void.
+    /// For a leader of an older release, which does not know the request: everything acknowledged so far precedes an
+    /// entry that is written now. The entry is an eviction decided by a leader that never existed, which every release
+    /// ignores.
     pub(crate) async fn append_entry(&self) -> Option<u64> {
         let own_id = self.place.get()?.node_id;
         let void = EvictNode {

@@ -2,7 +2,7 @@
 //!
 //! A snapshot file has everything that is replicated, at one log index, under a checksum, so a backup is just that
 //! file. What it says about nodes is of no use in another cluster: [`restore`] makes a directory that looks like one of
-//! a former member and lets it go on alone, see [`crate::recovery::recover`].
+//! a former member and lets it continue alone, see [`crate::recovery::recover`].
 
 use std::fs;
 use std::io::{self, Read};
@@ -56,7 +56,7 @@ pub enum BackupError {
 /// What a backup says about itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupFacts {
-    /// The cluster that it is of.
+    /// The cluster that it belongs to.
     pub cluster_id: String,
     /// The last log entry that it covers.
     pub log_index: u64,
@@ -84,15 +84,16 @@ pub fn verify(
 pub struct RestoreTarget<'a> {
     /// The storage directory of the node.
     pub storage: &'a Path,
-    /// Whose everything becomes.
+    /// The owner of all restored files.
     pub owner: FileOwner,
-    /// The name, beside the storage, that the state gets which it has; without one, a storage that has any is refused.
+    /// The name to which an existing state is moved, beside the storage. Without it, a storage that is not empty is
+    /// refused.
     pub aside: Option<&'a str>,
 }
 
 /// Makes the storage directory of the only node of a new cluster out of a backup. It has what the backup has, and knows
-/// none of the nodes of the old cluster. Cut off anywhere, it leaves the directory as it was; what it had begun lies
-/// beside it, closed to others, and makes room for the next attempt.
+/// none of the nodes of the old cluster. If interrupted, it leaves the directory as it was; the partial result lies
+/// beside it, unreadable for other users, and the next attempt removes it.
 ///
 /// # Errors
 /// [`BackupError`]; the directory is as it was.
@@ -130,7 +131,7 @@ pub fn restore(
             Ok(recovered)
         });
     if made.is_err() {
-        // A disk that was full is no fuller than before.
+        // Removes the partial result, so that a full disk is no fuller than before.
         let _next_attempt_does_it = remove(&unfinished);
     }
     made
@@ -143,7 +144,7 @@ fn remove(path: &Path) -> Result<(), ClusterStartError> {
     }
 }
 
-/// Gives the new state the name of the storage. An old one gets the name `aside` in the same moment, so that a node
+/// Gives the new state the name of the storage. An old one gets the name `aside` atomically with that, so that a node
 /// which is started at any time finds one of the two.
 fn put_in_place(new: &Path, storage: &Path, aside: Option<&Path>) -> io::Result<()> {
     let Some(aside) = aside else {

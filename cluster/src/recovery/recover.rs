@@ -1,12 +1,11 @@
 //! The last resort when a quorum is lost for good: one node goes on alone as a new cluster.
 //!
-//! Everything that this node has on disk is kept, entries included of which it is not known whether they were
-//! committed. What only others had is lost. The node gets a cluster identifier, an authority and a Raft
-//! identifier that were never used; every old identifier is removed in the log. So a node of the old cluster
-//! that comes back is refused by its certificate, and nothing that it held for clients is valid any more. It
-//! can join again with an empty data directory.
+//! Everything that this node has on disk is kept, including entries that may not have been committed. What only others
+//! had is lost. The node gets a cluster identifier, an authority and a Raft identifier that were never used; every old
+//! identifier is removed in the log. So a node of the old cluster that comes back is refused by its certificate, and
+//! nothing that it held for clients is valid any more. It can join again with an empty data directory.
 //!
-//! Cut off anywhere, the operation is to be repeated, and a node does not start before: `recover.json` says
+//! If the operation is interrupted it must be repeated, and the node does not start until then: `recover.json` records
 //! what it was about to become. The order is snapshot, log, certificates, identity.
 
 use std::collections::BTreeMap;
@@ -40,11 +39,11 @@ use crate::storage::snapshot::store::SnapshotStore;
 pub struct Recovered {
     /// Identifier of the new cluster.
     pub cluster_id: String,
-    /// Identifier of the cluster that was given up.
+    /// Identifier of the cluster that was abandoned.
     pub former_cluster_id: String,
     /// Raft identifier of the only member.
     pub node_id: u64,
-    /// Identifiers of the old cluster, this node's own included. They are refused for ever.
+    /// Identifiers of the old cluster, this node's own included. They are refused forever.
     pub removed: Vec<u64>,
     /// The last log entry that was kept.
     pub last_log_index: u64,
@@ -80,7 +79,7 @@ pub fn unsafe_new_cluster(data_dir: &Path, owner: FileOwner) -> Result<Recovered
     plan.rewrite_snapshot(&data_dir.path, former.node_id, &guard)?;
     plan.extend_log(&data_dir.path)?;
     plan.take_identity(&data_dir, &former)?;
-    // Before the plan goes: a node that starts must be able to read its files.
+    // Before the plan is removed: a node that starts must be able to read its files.
     owner.take(&data_dir.path).map_err(io_error("change the owner of", &data_dir.path))?;
     plan_is_done(&data_dir.path)?;
     Ok(Recovered {
@@ -196,7 +195,7 @@ impl Plan {
         if is_done {
             return Ok(());
         }
-        // A term in which nobody was elected; its leader is an identifier that is given up here.
+        // A term in which no leader was elected; its leader is an identifier that is removed here.
         let vote_term = log.vote().map_or(0, |vote| vote.leader_id.term);
         let term = vote_term.max(log.last().map_or(0, |id| id.leader_id.term)) + 1;
         let author = self.removed.first().copied().unwrap_or_default();
@@ -334,8 +333,8 @@ mod tests {
         Entry { log_id: LogId::new(CommittedLeaderId::new(3, 1), index), payload }
     }
 
-    /// What node 2 of nodes 1, 2 and 3 has: a snapshot up to entry 4, and entries 5 and 6 behind it, one of
-    /// which admits node 4.
+    /// What node 2 of nodes 1, 2 and 3 has: a snapshot up to entry 4, and entries 5 and 6 after it, one of which admits
+    /// node 4.
     fn member(dir: &Path) -> Arc<DiskGuard> {
         let data_dir = DataDir::lock(dir).unwrap();
         let mut identity = NodeIdentity::new(FORMER, 2);

@@ -15,12 +15,12 @@ const RESERVE_PERCENT: u64 = 5;
 /// Free space this close above the reserve is measured again for every command.
 const NEAR_BYTES: u64 = 16 * 1024 * 1024;
 
-/// What a command is refused for when the disk is nearly full.
+/// How much of the reserve a command may use when the disk is nearly full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Importance {
     /// It must leave the whole reserve.
     Ordinary,
-    /// It may use half of the reserve: what comes and goes with the clients that a node has.
+    /// It may use half of the reserve: for commands caused by clients connecting and leaving.
     Essential,
 }
 
@@ -66,8 +66,8 @@ impl DiskGuard {
         self.free_bytes.load(Ordering::Relaxed)
     }
 
-    /// Measures again. When measuring fails the last value stays, because a failing `statvfs` says nothing about
-    /// space and a write will tell.
+    /// Measures again. When measuring fails the last value stays, because a failing `statvfs` says nothing about space
+    /// and the next write will show a real problem.
     pub(crate) fn refresh(&self) -> u64 {
         match self.probe.measure(&self.path) {
             Ok(space) => self.free_bytes.store(space.free_bytes, Ordering::Relaxed),

@@ -1,4 +1,4 @@
-//! Who this node is: the identity file, and the lock on the data directory.
+//! The identity of this node: the identity file, and the lock on the data directory.
 //!
 //! `<data_dir>/identity.json` says which cluster the directory belongs to, which Raft identifier it holds and how
 //! often it was opened. The identifier is bound to the directory, not to a name: a node with an empty directory is a
@@ -29,9 +29,9 @@ pub(crate) struct NodeIdentity {
     pub(crate) cluster_id: String,
     /// Raft identifier.
     pub(crate) node_id: u64,
-    /// How often the directory was opened by a process; tells the commands of two processes apart.
+    /// How often the directory was opened by a process; distinguishes the commands of two processes.
     pub(crate) incarnation: u64,
-    /// Whether the log has held a vote. From then on an empty log is a loss, not a beginning.
+    /// Whether the log has held a vote. From then on an empty log means data loss, not a new node.
     pub(crate) initialized: bool,
     /// Whether the node has certificates. From then on it is a loss if they are missing.
     #[serde(default)]
@@ -39,7 +39,7 @@ pub(crate) struct NodeIdentity {
 }
 
 impl NodeIdentity {
-    /// That of a node which has its place from now on.
+    /// The identity of a node that has just joined a cluster.
     pub(crate) fn new(cluster_id: &str, node_id: u64) -> NodeIdentity {
         NodeIdentity {
             format: IDENTITY_FORMAT,
@@ -51,7 +51,7 @@ impl NodeIdentity {
         }
     }
 
-    /// That of a node which founds a cluster.
+    /// The identity of a node that founds a cluster.
     pub(crate) fn found() -> NodeIdentity {
         NodeIdentity::new(&new_cluster_id(), FOUNDER_NODE_ID)
     }
@@ -169,7 +169,7 @@ impl DataDir {
     }
 }
 
-/// Which node of which cluster a directory holds, which may be in use. `None` if it has no place yet.
+/// Which node of which cluster a directory holds, which may be in use. `None` if it belongs to none yet.
 pub(crate) fn place_of(data_dir: &Path) -> Result<Option<PeerIdentity>, ClusterStartError> {
     let identity = read(data_dir)?;
     Ok(identity.map(|NodeIdentity { cluster_id, node_id, .. }| PeerIdentity { cluster_id, node_id }))
@@ -235,7 +235,7 @@ mod tests {
     #[test]
     fn a_new_directory_is_closed_to_others() {
         // Commands hold what must not be read by other users of the machine, hashes of passwords for example. In a
-        // parent that the operator had made with the usual mode, 0755, everybody could read the log and the snapshots.
+        // parent that the operator had made with the usual mode, 0755, every user could read the log and the snapshots.
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("raft");
         let _held = DataDir::lock(&path).unwrap();

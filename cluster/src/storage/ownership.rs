@@ -31,7 +31,7 @@ impl FileOwner {
     }
 
     /// As [`Self::of`], of a data directory with a storage in it. The top of a volume often belongs to root while the
-    /// node gets in by its group; then the storage says who the node is.
+    /// node gets in by its group; then the storage shows which user the node runs as.
     ///
     /// # Errors
     /// Those of the file system.
@@ -44,7 +44,7 @@ impl FileOwner {
     }
 
     /// Gives a file, or a directory with all that is in it, to the owner. Follows no links. Only root writes for
-    /// others, so for everybody else it does nothing.
+    /// others, so for other users it does nothing.
     ///
     /// # Errors
     /// Those of the file system.
@@ -62,7 +62,7 @@ impl FileOwner {
                 self.take(&entry?.path())?;
             }
         } else if found.nlink() > 1 {
-            // Nothing of ours has a second name; what has may be a trap for root.
+            // None of our files has a second hard link; a file that has one may be a trap for root.
             return Ok(());
         }
         match (found.uid(), found.gid()) == (self.user, self.group) {

@@ -1,5 +1,5 @@
-//! What a node has once it has a place in a cluster: identifier, certificates, snapshots. A node that is still looking
-//! for one runs without.
+//! What a node has once it belongs to a cluster: identifier, certificates, snapshots. A node that is still looking for
+//! a cluster runs without them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,12 +10,12 @@ use crate::pki::PeerCredentials;
 use crate::storage::identity::IdentityFile;
 use crate::storage::snapshot::store::SnapshotStore;
 
-/// A node's place in its cluster. It is set once and stays.
+/// A node's identity in its cluster. It is set once and never changes.
 pub(crate) struct ClusterPlace {
     pub(crate) cluster_id: String,
     /// Raft identifier.
     pub(crate) node_id: u64,
-    /// Which process of the node this is; 0, which none is, until [`ClusterPlace::number`].
+    /// Which process of the node this is; 0, which no process has, until [`ClusterPlace::number`].
     pub(crate) incarnation: AtomicU64,
     pub(crate) identity: IdentityFile,
     pub(crate) snapshots: Arc<SnapshotStore>,
@@ -24,14 +24,14 @@ pub(crate) struct ClusterPlace {
 }
 
 impl ClusterPlace {
-    /// Who this process is.
+    /// The identity of this process.
     pub(crate) fn origin(&self) -> ProcessId {
         ProcessId { node_id: self.node_id, incarnation: self.incarnation.load(Ordering::Acquire) }
     }
 
     /// Gives this process its incarnation: above the last one that the cluster has on record of this node. The
-    /// directory alone does not know that one if it was put back from a copy; then commands of this process would be
-    /// taken for repetitions, and its registration for a late one.
+    /// directory alone does not know that one if it was restored from a copy; then commands of this process would be
+    /// mistaken for duplicates, and its registration for a late one.
     ///
     /// # Errors
     /// When the identity cannot be written.

@@ -1,4 +1,4 @@
-//! Who may call this node.
+//! Which nodes may call this node.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -12,10 +12,10 @@ use tonic::{Request, Status};
 use super::refusal::PeerRefusal;
 use crate::pki::{PeerIdentity, SessionBinding};
 
-/// How long the connections of a node that was removed stay, for answers under way.
+/// How long the connections of a node that was removed stay open, for answers in flight.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
-/// What decides whether a node is heard; shared by the listener, its connections and the replicated state.
+/// What decides whether a node is admitted; shared by the listener, its connections and the replicated state.
 #[derive(Debug)]
 pub(crate) struct PeerAdmission {
     state: watch::Sender<State>,
@@ -34,7 +34,7 @@ struct State {
 /// What is known about the connection that a call came over; in the extensions of every request.
 #[derive(Debug, Clone)]
 pub(crate) struct PeerInfo {
-    /// Whom the client's certificate names; `None` if it came without one.
+    /// The node that the client's certificate names; `None` if it came without one.
     pub(crate) identity: Option<PeerIdentity>,
     /// What only the two ends of the connection know.
     pub(crate) binding: SessionBinding,
@@ -82,7 +82,7 @@ impl PeerAdmission {
         self.state.send_modify(|state| state.closed = true);
     }
 
-    /// Whether calls of the node are heard.
+    /// Whether calls of the node are accepted.
     pub(crate) fn check(&self, identity: &PeerIdentity) -> Result<(), Status> {
         let state = self.state.borrow();
         if state.cluster_id.as_ref() != Some(&identity.cluster_id) {

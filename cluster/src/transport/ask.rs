@@ -1,4 +1,4 @@
-//! Questions of the owner of one node to that of another.
+//! Requests from the owner of one node to the owner of another.
 
 use std::sync::Arc;
 use std::time::Duration;

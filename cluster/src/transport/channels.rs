@@ -49,7 +49,7 @@ struct State {
     tls: Option<Arc<ClientConfig>>,
     /// Where the members are, as the log has it.
     addresses: BTreeMap<u64, String>,
-    /// Where members were found that are not there.
+    /// Where members were found that are not at their address in the log.
     found: BTreeMap<u64, String>,
     kept: HashMap<(u64, Purpose), Channel>,
 }
@@ -128,7 +128,7 @@ impl Channels {
         Ok(channel)
     }
 
-    /// A channel to a member with a connection that nobody shares and that ends with the channel.
+    /// A channel to a member with a dedicated connection that ends with the channel.
     ///
     /// # Errors
     /// See [`ChannelError`].

@@ -69,8 +69,8 @@ pub(crate) fn lazy_channel(target: DialTarget) -> Channel {
     endpoint().connect_with_connector_lazy(connector)
 }
 
-/// A channel to whoever answers at `address`, and what binds the proofs of an introduction to its connection. The
-/// channel ends with the connection.
+/// A channel to whichever node answers at `address`, and what binds the proofs of an introduction to its connection.
+/// The channel ends with the connection.
 ///
 /// # Errors
 /// When there is no connection within a second.
@@ -92,8 +92,7 @@ pub(crate) async fn introduction_channel(
     Ok((channel, binding))
 }
 
-/// Which node the certificate names that is presented at `address`. That proves nothing yet: the certificate is not
-/// verified.
+/// The node named by the certificate presented at `address`. That proves nothing yet: the certificate is not verified.
 ///
 /// # Errors
 /// When there is no connection within a second, or no node of a cluster answers.

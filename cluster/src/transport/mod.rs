@@ -1,8 +1,8 @@
-//! Connections between nodes: who calls, who may, and how a node reaches another.
+//! Connections between nodes: authentication, admission and dialling.
 //!
-//! [`server`] accepts TLS connections and knows from their certificate who calls ([`authenticated`]); [`admission`]
-//! decides who may, [`refusal`] says no in a way that is acted on. [`dial`] connects, [`channels`] keeps the
-//! connections. [`ask`] carries questions of the owners of the nodes.
+//! [`server`] accepts TLS connections and knows from their certificate which node calls ([`authenticated`]);
+//! [`admission`] decides which may, [`refusal`] encodes refusals that the caller acts on. [`dial`] connects,
+//! [`channels`] keeps the connections. [`ask`] carries questions of the owners of the nodes.
 
 pub(crate) mod admission;
 pub(crate) mod ask;
@@ -21,13 +21,13 @@ use std::time::Duration;
 pub(crate) const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// An idle or stuck connection is probed this often, from both ends.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// A connection whose probe is not answered for this long is given up. Together with the interval well below a lease.
+/// A connection whose probe is not answered for this long is closed. Together with the interval well below a lease.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Bytes of one call that may be on their way; a full message of replication fits, and what a link has on the wire
-/// mostly.
+/// Bytes of one call that may be in flight; enough for a full replication message, and usually for what a link has in
+/// flight.
 const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 /// Largest frame that the listener accepts. A frame is written at once, and its payload not cut into pieces, so that
 /// TLS gets full records.
 const FRAME_BYTES_MAX: u32 = 1024 * 1024;
-/// Bytes of all calls of one connection that may be on their way.
+/// Bytes of all calls of one connection that may be in flight.
 const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;

@@ -1,4 +1,5 @@
-//! Refusals that the refused node acts on. A value beside the status names them: words are for people and may change.
+//! Refusals that the refused node acts on. A value beside the status names them: the message is for people and may
+//! change.
 
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};

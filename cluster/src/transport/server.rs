@@ -1,4 +1,4 @@
-//! The peer listener: TLS connections, from which it takes who calls, handed to the gRPC services.
+//! The peer listener: accepts TLS connections, identifies the caller, and hands them to the gRPC services.
 
 use std::io;
 use std::net::SocketAddr;
@@ -28,7 +28,7 @@ use super::{
 use crate::pki::tls::ServerTls;
 use crate::pki::{PeerIdentity, session_binding};
 
-/// A handshake that takes longer is given up.
+/// A handshake that takes longer times out.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Handshakes under way at the same time; further connections are closed at once.
 const HANDSHAKES_MAX: usize = 256;
@@ -93,7 +93,7 @@ impl PeerServer {
         Ok(PeerServer { tls, admission, address, tasks: [accepting, serving] })
     }
 
-    /// The certificate to present to connections that come from now on, and whom to believe.
+    /// The certificate to present to connections that come from now on, and the certificates to trust.
     pub(crate) fn set_tls(&self, tls: ServerTls) {
         *self.tls.write() = tls;
     }
@@ -160,7 +160,7 @@ impl Acceptor {
         let refused = self.admission.until_refused(identity.as_ref().map(|identity| identity.node_id));
         let lifetime = if identity.is_some() { Duration::MAX } else { UNKNOWN_LIFETIME };
         let refused = Box::pin(async move {
-            // Over by time or by refusal.
+            // Ends on the timeout or on refusal.
             let _over = tokio::time::timeout(lifetime, refused).await;
         });
         let binding = session_binding(stream.get_ref().1).map_err(io::Error::other)?;

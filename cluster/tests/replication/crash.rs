@@ -13,8 +13,8 @@ const FIRST_VARIABLE: &str = "ROOKERY_CLUSTER_CRASH_FIRST";
 const ROUNDS: u64 = 8;
 const PROPOSERS: u64 = 8;
 
-/// The process that is killed: proposes for ever and prints each number once it is acknowledged. Does nothing when it
-/// is run as a test.
+/// The process that is killed: proposes forever and prints each number once it is acknowledged. Does nothing when it is
+/// run as a test.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn victim() {
     let Ok(dir) = std::env::var(DIR_VARIABLE) else { return };

@@ -10,7 +10,7 @@ use crate::register::{command, options, start, until};
 
 const MIB: u64 = 1024 * 1024;
 
-/// Says what the test tells it to.
+/// Reports the free space that the test sets.
 struct Told(AtomicU64);
 
 impl DiskProbe for Told {

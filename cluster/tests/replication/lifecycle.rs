@@ -171,7 +171,7 @@ async fn lost_files_are_noticed() {
     }
     node.snapshot_now().await.unwrap();
     node.propose(command(10, 8)).await.unwrap();
-    // The log is cut behind the answer to the first, but before the second begins.
+    // The log is purged after the answer to the first snapshot, but before the second begins.
     node.snapshot_now().await.unwrap();
     node.shutdown().await;
 

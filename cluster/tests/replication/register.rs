@@ -11,8 +11,8 @@ use rookery_cluster::{
     ClusterNode, Effects, NoPeers, NodeChange, NodeOptions, NodeStatus, Replica, RestoreError, SnapshotView,
 };
 
-/// A command is 8 bytes, a number, and any filling. The state is how often and in which place of the whole order each
-/// number was applied.
+/// A command is 8 bytes, a number, and any filling. The state is how often and at which position of the whole order
+/// each number was applied.
 #[derive(Default)]
 pub struct Register {
     state: Mutex<State>,
@@ -51,7 +51,7 @@ impl Register {
 impl Replica for Register {
     fn node_changed(&self, _index: u64, _change: NodeChange) {}
 
-    /// The place of the command in the order of all.
+    /// The position of the command in the order of all.
     type Response = u64;
 
     fn apply(&self, _index: u64, commands: &[Bytes]) -> Vec<u64> {

@@ -23,7 +23,7 @@ use crate::transport::{Channels, PeerAdmission};
 
 const CLUSTER: &str = "links";
 
-/// Nobody waits longer than this for anything.
+/// The timeout of every wait.
 const PATIENCE: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(2);
 
@@ -46,7 +46,7 @@ pub(super) struct Reports {
     pub(super) changed: usize,
 }
 
-/// Notes everything.
+/// Records everything.
 pub(super) struct Recorder {
     pub(super) reports: Mutex<Reports>,
     /// A permit is taken for each delivery.
@@ -88,7 +88,7 @@ impl PeerService for Recorder {
     }
 }
 
-/// What the node with this identifier can prove, in the cluster of the tests.
+/// The credentials of the node with this identifier in the test cluster.
 fn credentials(id: u8) -> PeerCredentials {
     static AUTHORITY: OnceLock<(String, Zeroizing<String>)> = OnceLock::new();
     let (certificate, key) = AUTHORITY.get_or_init(|| {

@@ -243,7 +243,7 @@ async fn a_stream_ends_with_the_epoch_of_its_sender() {
     assert_eq!(accepted(&mut answers).await, Ok(0));
     two.applies(&[(2, 12)]);
     assert_eq!(accepted(&mut answers).await, Err(Code::FailedPrecondition));
-    // Not necessarily read by anybody.
+    // The receiver may never read this.
     let _ended = requests.send(chunks(1, &["late"]));
     assert!(two.recorder.reports.lock().delivered.is_empty());
 }

@@ -67,7 +67,7 @@ proptest! {
 
     #[test]
     fn the_election_is_not_waited_for_besides_the_lease(seed in any::<u64>()) {
-        // The log commits at once: a delay by chance has no bound.
+        // The log commits at once: a random delay has no bound.
         let mut world = World::new(seed, 3, Weather { delay_max: 20 * MS, commits: 1000, ..CALM });
         world.run(15_000 * MS);
         let leader = world.elections.last().unwrap().1.1;

@@ -1,7 +1,7 @@
 //! A cluster of clocks, votes and messages, in which everything goes wrong, against the rules of `grants`.
 //!
 //! The log is modelled as Raft guarantees it: one committed order; a leader commits only while a majority holds its
-//! vote; a new leader takes over what is committed and, by the whim of the network, some of what was not.
+//! vote; a new leader takes over what is committed and, at random, some of what was not.
 
 mod attacks;
 mod process;
@@ -21,7 +21,7 @@ use process::{Leading, Process};
 const MS: u64 = 1_000_000;
 const LEASE: u64 = 5_000 * MS;
 const STEP: u64 = 25 * MS;
-/// The least that passes between the end of a lease and that of its epoch, whatever the length of the lease.
+/// The minimum time between the end of a lease and the end of its epoch, whatever the length of the lease.
 const MARGIN: u64 = 650 * MS;
 
 /// A vote: term and node. The greater wins.
@@ -58,7 +58,7 @@ struct World {
     committed: Vec<Logged>,
     processes: Vec<Process>,
     messages: Vec<(u64, Message)>,
-    /// Every election: when, and whose.
+    /// Every election: its time and its winner.
     elections: Vec<(u64, Ballot)>,
     message_count: u64,
     evicted: Vec<(u64, u64)>,
@@ -250,7 +250,7 @@ impl World {
         }
     }
 
-    /// Makes the grants of a leader know what it knows now. `None` while it has not noticed that it leads.
+    /// Updates a leader's grants with its current state. `None` while it has not noticed that it leads.
     fn refreshed(&mut self, index: usize) -> Option<()> {
         let base = self.rng.random();
         let voters = [self.processes.iter().map(|process| process.node_id).collect::<BTreeSet<u64>>()];
@@ -278,7 +278,7 @@ impl World {
         Some(())
     }
 
-    /// Heartbeats: who has voted for nobody greater follows.
+    /// Heartbeats: a node follows unless it has given a greater vote.
     fn beat(&mut self, index: usize) {
         let Some(ballot) = self.processes[index].leading.as_ref().map(|leading| leading.ballot) else {
             return;
@@ -422,7 +422,7 @@ impl World {
             let delay = self.rng.random_range(0..=delay_max);
             self.messages.push((self.now + delay, message));
         } else if self.chance(300) {
-            // Nobody waits for it any more, and yet it comes.
+            // The request has timed out, but the message still arrives.
             let delay = self.rng.random_range(0..15_000) * MS;
             self.messages.push((self.now + delay, message));
         }

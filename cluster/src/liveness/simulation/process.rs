@@ -10,7 +10,7 @@ pub(super) struct Leading {
     pub(super) ballot: Ballot,
     pub(super) grants: Grants,
     pub(super) is_elected: bool,
-    /// Entries behind the committed ones, and how many were committed when the first of them was written.
+    /// Entries after the committed ones, and how many were committed when the first of them was written.
     pub(super) tail: Vec<Logged>,
     pub(super) tail_base: usize,
     pub(super) applied: usize,
@@ -35,14 +35,14 @@ pub(super) struct Process {
     pub(super) led_at: u64,
     pub(super) relinquished: Option<(Ballot, u64)>,
     pub(super) may_register: bool,
-    /// The request whose answer is waited for: number and moment of sending on the own clock.
+    /// The request that awaits its answer: its number, and when it was sent on this node's clock.
     pub(super) waiting: Option<(u64, u64)>,
     pub(super) next_request: u64,
     /// The leader that it was for.
     pub(super) asked: Ballot,
     pub(super) unreachable: BTreeSet<u64>,
     pub(super) leading: Option<Leading>,
-    /// The tail of the log on its disk, in case it comes back as the leader of its term.
+    /// Distinguishes the Raft cores of this node.
     pub(super) generation: u64,
     /// When it was elected, until it has noticed.
     pub(super) notices_at: u64,
@@ -91,7 +91,7 @@ impl Process {
         self.may_register = false;
     }
 
-    /// A leader that comes back while nobody else was elected goes on in its term, with the log on its disk.
+    /// A leader that comes back while no other node was elected continues in its term, with the log on its disk.
     pub(super) fn restart(&mut self, now: u64) {
         self.is_up = true;
         self.incarnation += 1;

@@ -26,7 +26,7 @@ fn propose_steadily(
         let mut submitted = 0;
         let mut seen = Answers::new();
         while !*stop.borrow_and_update() {
-            // A few dozen on their way at a time, over several batches.
+            // A few dozen in flight at a time, over several batches.
             while submitted < seen.len() as u64 + 50 {
                 let (number, answers) = (submitted, answers.clone());
                 proposer.try_submit(command(name, number, 64), move |answer| {

@@ -1,5 +1,5 @@
-//! Directories that are put back from copies: what a quorum acknowledged wins, and nobody serves another truth than the
-//! others.
+//! Directories that are restored from copies: what a quorum acknowledged wins, and no node serves a different state
+//! than the others.
 
 use super::testbed::{Machines, until};
 use super::*;
@@ -31,7 +31,7 @@ async fn the_old_volume_of_the_leader_loses_nothing() {
     machines.shutdown().await;
 }
 
-/// After a disaster all volumes came back from snapshots of different moments, and each node served another state.
+/// After a disaster all volumes came back from snapshots of different age, and each node served a different state.
 #[tokio::test(flavor = "multi_thread")]
 async fn of_copies_of_different_age_the_newest_wins() {
     for oldest in 0..3 {
@@ -104,8 +104,8 @@ async fn a_node_with_changes_that_the_others_lack_serves_nobody() {
     machines.shutdown().await;
 }
 
-/// A directory that was put back counted its processes anew. The cluster took the commands of such a process for
-/// repetitions, and its registration for a late one.
+/// A directory that was restored from a copy counted its processes anew. The cluster took the commands of such a
+/// process for duplicates, and its registration for a late one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_forgot_its_last_processes_is_heard() {
     let mut machines = Machines::three().await;

@@ -1,4 +1,4 @@
-//! Whom the peer listener refuses.
+//! Which callers the peer listener refuses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::pki::{ClusterAuthority, NodeKey, PeerCredentials, PeerIdentity, tls};
 use crate::transport::dial::introduction_channel;
 use crate::transport::{Channels, Purpose};
 
-/// A channel to node `node_id` of the machines by somebody with these credentials.
+/// A channel to node `node_id` of the machines from a caller with these credentials.
 fn channel(machines: &Machines, credentials: &PeerCredentials, node_id: u64) -> Channel {
     channel_to(machines.address(node_id), credentials, node_id)
 }

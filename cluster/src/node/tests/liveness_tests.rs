@@ -1,4 +1,4 @@
-//! Leases between real nodes: who is fenced, given up and comes back, when nodes die, are cut off, or end.
+//! Leases between real nodes: which are fenced, evicted and come back when nodes die, are cut off, or shut down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -102,7 +102,7 @@ impl Cluster {
         until("leader", || self.running.keys().find(leads).copied()).await
     }
 
-    /// Waits until `node_id` sees `subject` given up after `epoch`, and returns the text for operators.
+    /// Waits until `node_id` sees `subject` evicted after `epoch`, and returns the text for operators.
     async fn evicted(&self, node_id: u64, subject: u64, epoch: u64) -> String {
         let events = self.node(node_id).events();
         let is_it = |event: &&Arc<crate::ClusterEvent>| {
@@ -181,7 +181,7 @@ async fn when_the_leader_dies_the_others_wait_for_its_lease_and_serve_on() {
     let dead = cluster.running.remove(&leader).unwrap();
     let dead_lease = dead.node.lease();
     dead.node.die().await;
-    // Committed by the survivors; the dead node cannot have it in effect, and its reports come from nobody.
+    // Committed by the survivors; the dead node cannot have it in effect, and it sends no reports.
     cluster.node(survivor).propose(command(1, 1, 16)).await.unwrap();
     let index = cluster.node(survivor).shared.machine.applied_index().unwrap();
     let passed = waiter(cluster.node(survivor), index);
@@ -259,7 +259,7 @@ async fn a_node_that_hears_the_leader_but_is_not_heard_is_fenced_too() {
     cluster.proxies.cut(mute, leader);
     cluster.evicted(leader, mute, epochs[&mute]).await;
     assert!(!cluster.node(mute).lease().is_valid());
-    // It hears from the leader that it was given up.
+    // It hears from the leader that it was evicted.
     cluster.fenced(mute, "given up by the cluster at index").await;
     assert_eq!(cluster.epoch(leader), Some(epochs[&leader]));
     cluster.proxies.heal();
@@ -331,7 +331,7 @@ async fn a_node_that_makes_no_progress_is_evicted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_node_that_ends_in_order_keeps_nobody_waiting() {
-    // Nobody could wait so long.
+    // Far longer than the test could wait.
     let mut cluster = Cluster::three(Duration::from_secs(3600)).await;
     let epochs = cluster.all_serve().await;
     let leaving = cluster.leader().await % 3 + 1;
@@ -346,7 +346,7 @@ async fn a_node_that_ends_in_order_keeps_nobody_waiting() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn nobody_waits_for_a_process_whose_successor_has_the_directory() {
-    // Nobody could wait so long.
+    // Far longer than the test could wait.
     let lease = Duration::from_secs(3600);
     let mut cluster = Cluster::three(lease).await;
     let epochs = cluster.all_serve().await;
@@ -376,7 +376,7 @@ async fn a_leader_that_is_cut_off_does_not_take_its_state_for_the_newest() {
     let other = leader % 3 + 1;
     let old = cluster.node(leader).reader();
     cluster.proxies.isolate(leader);
-    // It does not know yet that nobody follows it.
+    // It does not know yet that no node follows it.
     assert_eq!(old.catch_up(Some(Duration::from_millis(100))).await, Err(crate::ReadError::NoLeader));
     while cluster.node(other).propose(command(1, 1, 16)).await.is_err() {}
     let written = cluster.node(other).shared.machine.applied_index();

@@ -117,7 +117,7 @@ impl Peer {
         self.counter.0.load(Ordering::SeqCst)
     }
 
-    /// Waits until the others have given the node up.
+    /// Waits until the others have evicted the node.
     async fn gives_up(&self, node_id: u64) {
         let is_gone = || self.node.shared.machine.nodes().epoch(node_id).is_none();
         until(&format!("{node_id} is given up"), is_gone).await;
@@ -241,7 +241,7 @@ async fn a_node_that_never_votes_is_no_founder_and_stays_a_learner() {
     assert!(refused.to_string().contains("stays a learner"), "{refused}");
     let second = join("b", dirs[1].path(), &edge).await;
     second.has_roles(&[1, 3], &[2]).await;
-    // It has thought better of it.
+    // It is restarted with other settings.
     edge.end().await;
     let edge = start("0", dirs[3].path(), listener().0, &addresses, None).await;
     edge.has_roles(&[1, 2, 3], &[]).await;
@@ -258,7 +258,7 @@ async fn a_founder_that_dies_at_once_is_joined_when_it_comes_back() {
     let b = start("b", dirs[1].path(), sockets.pop().unwrap(), &addresses, Some(3)).await;
     // The third comes late, and is the one that founds.
     let a = start("a", dirs[0].path(), sockets.pop().unwrap(), &addresses, Some(3)).await;
-    // Its place is on disk, and it has not served yet.
+    // Its identity is on disk, and it has not served yet.
     until("it has founded", || {
         let status = a.node.status().borrow().clone();
         status.node_id == 1 && status.state != NodeState::Joining
@@ -332,7 +332,7 @@ async fn leadership_moves_while_commands_flow_and_the_old_leader_can_be_removed(
     peers.remove(place).end().await;
     let by_id = |node_id: u64| peers.iter().find(|peer| peer.id() == node_id).unwrap();
     by_id(heir).gives_up(other).await;
-    // Of three voters one is gone: the second must stay, and the one that is gone leads nobody.
+    // Of three voters one is gone: the second must stay, and the one that is gone cannot become the leader.
     let refused = by_id(leader).node.remove(leader).await.unwrap_err();
     assert!(refused.to_string().contains("only 1 of 2 voters would be reachable"), "{refused}");
     let refused = by_id(leader).node.transfer_leader(other).await.unwrap_err();
@@ -358,7 +358,7 @@ async fn an_empty_directory_under_an_old_name_is_a_new_node() {
     let through = [peers[0].node.peer_address().unwrap().to_string()];
     let dir = tempfile::tempdir().unwrap();
     let new = start(&name, dir.path(), listener().0, &through, None).await;
-    // The old one is alive: the name is taken, and nobody is removed for it.
+    // The old one is alive: the name is taken, and no node is removed for it.
     until("the new node was refused", || dir.path().join("join.request").exists()).await;
     third.propose().await;
     peers[0].has_roles(&[1, 2, 3], &[]).await;

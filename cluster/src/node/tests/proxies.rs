@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 type Cuts = BTreeSet<(u64, u64)>;
 
-/// The proxies before all nodes.
+/// The proxies in front of all nodes.
 pub(super) struct Proxies {
     cuts: watch::Sender<Cuts>,
     addresses: BTreeMap<u64, SocketAddr>,
@@ -22,7 +22,7 @@ pub(super) fn home(node_id: u64) -> IpAddr {
 }
 
 impl Proxies {
-    /// A proxy before each of the nodes, which listen at these addresses.
+    /// A proxy in front of each of the nodes, which listen at these addresses.
     pub(super) async fn before(nodes: &BTreeMap<u64, SocketAddr>) -> Proxies {
         let cuts = watch::channel(Cuts::new()).0;
         let mut addresses = BTreeMap::new();
@@ -39,12 +39,12 @@ impl Proxies {
         self.addresses[&node_id].to_string()
     }
 
-    /// Calls of `from` get nowhere near `to`, not even those under way. The other direction is not affected.
+    /// Blocks all calls from `from` to `to`, including those in flight. The other direction is not affected.
     pub(super) fn cut(&self, from: u64, to: u64) {
         self.cuts.send_if_modified(|cuts| cuts.insert((from, to)));
     }
 
-    /// Nobody hears the node, and it hears nobody.
+    /// Cuts the node off in both directions.
     pub(super) fn isolate(&self, node_id: u64) {
         for other in self.addresses.keys().filter(|other| **other != node_id) {
             self.cut(node_id, *other);
@@ -52,7 +52,7 @@ impl Proxies {
         }
     }
 
-    /// Everybody reaches everybody again.
+    /// Restores all connections.
     pub(super) fn heal(&self) {
         self.cuts.send_replace(Cuts::new());
     }

@@ -9,7 +9,7 @@ use crate::reader::Leader;
 /// For reads that can never succeed.
 const MOMENT: Duration = Duration::from_millis(100);
 
-/// Waits until the node is as new as its cluster, and returns the last number that `proposer` wrote.
+/// Waits until the node has caught up with its cluster, and returns the last number that `proposer` wrote.
 async fn last(machines: &Machines, node_id: u64, proposer: u64) -> Option<u64> {
     machines.node(node_id).reader().catch_up(Some(PATIENCE)).await.unwrap();
     machines.journal(node_id).of(proposer).last().copied()

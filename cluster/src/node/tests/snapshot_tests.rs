@@ -1,4 +1,4 @@
-//! A node takes in a snapshot of its leader, and something happens at each step of that.
+//! A node installs a snapshot of its leader, and something happens at each step of that.
 
 use super::testbed::{Machines, until};
 use super::*;
@@ -99,7 +99,7 @@ async fn a_snapshot_is_taken_in_although_the_members_change() {
     let mut machines = Machines::three_that_keep(0).await;
     for (round, step) in STEPS.into_iter().enumerate() {
         let held = held_at(&mut machines, step).await;
-        // The Raft library ends all calls then and begins them anew.
+        // The Raft library ends all calls then and restarts them.
         let peer = RaftMember { address: "127.0.0.1:1".to_owned(), ..RaftMember::default() };
         machines.raft(held.leader).add_learner(10 + round as u64, peer, false).await.unwrap();
         held.snapshots.steps.release();

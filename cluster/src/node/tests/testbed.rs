@@ -39,7 +39,7 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(super) struct Journal {
     entries: Mutex<Vec<(u64, u64)>>,
-    /// How long it takes to take in a snapshot.
+    /// How long it takes to install a snapshot.
     restore_time: Duration,
 }
 
@@ -129,7 +129,7 @@ impl PeerService for Echo {
     }
 }
 
-/// A listener. A port that a node had before may be taken for a moment by a connection that somebody makes.
+/// A listener. A port that a node had before may be taken briefly by an outgoing connection.
 fn bind(address: &str) -> TcpListener {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -195,7 +195,7 @@ pub(super) struct Machines {
     addresses: BTreeMap<u64, String>,
     running: BTreeMap<u64, (ClusterNode<Journal>, Arc<Journal>)>,
     pub(super) kept_entries: u64,
-    /// How long the nodes that start take to take in a snapshot.
+    /// How long the nodes that start take to install a snapshot.
     pub(super) restore_time: Duration,
 }
 
@@ -205,7 +205,7 @@ impl Machines {
         Machines::three_that_keep(256).await
     }
 
-    /// [`Self::three`], which keep so many entries behind their snapshots.
+    /// [`Self::three`], which keep this many entries behind their snapshots.
     pub(super) async fn three_that_keep(kept_entries: u64) -> Machines {
         let founder =
             PeerCredentials::found(&PeerIdentity { cluster_id: CLUSTER.to_owned(), node_id: 1 }).unwrap();
@@ -264,7 +264,7 @@ impl Machines {
         copy
     }
 
-    /// Puts a copy in the place of the directory of a node that does not run.
+    /// Replaces the directory of a stopped node with a copy.
     pub(super) fn put_back(&self, node_id: u64, copy: &TempDir) {
         let directory = self.dir.path().join(node_id.to_string());
         std::fs::remove_dir_all(&directory).unwrap();
@@ -272,7 +272,7 @@ impl Machines {
         copy_files(copy.path(), &directory);
     }
 
-    /// Lets nodes that do not run change places: each gets the address of another.
+    /// Rotates the addresses of stopped nodes: each gets the address of another.
     pub(super) fn rotate_addresses(&mut self) {
         let mut addresses: Vec<String> = self.addresses.values().cloned().collect();
         addresses.rotate_left(1);
@@ -284,7 +284,7 @@ impl Machines {
         node.die().await;
     }
 
-    /// Ends a node in order.
+    /// Shuts a node down cleanly.
     pub(super) async fn stop(&mut self, node_id: u64) {
         let (node, _) = self.running.remove(&node_id).unwrap();
         node.shutdown().await;
@@ -388,7 +388,7 @@ pub(super) async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T
     }
 }
 
-/// Waits, but not for ever.
+/// Waits, but not forever.
 pub(super) async fn patiently<T>(future: impl Future<Output = T>) -> T {
     timeout(PATIENCE, future).await.expect("it comes in time")
 }

@@ -280,8 +280,8 @@ impl WriteGroup<'_> {
         self.batch.is_empty()
     }
 
-    /// Writes the group and syncs, whatever it holds: [`super::journal`] builds on it that no record follows one that
-    /// is not on disk.
+    /// Writes the group and syncs, whatever it holds: [`super::journal`] relies on no record following one that is not
+    /// on disk.
     pub(crate) fn commit(self) -> Result<(), DatabaseError> {
         #[cfg(test)]
         if self.database.fail_next.swap(false, Ordering::SeqCst) {

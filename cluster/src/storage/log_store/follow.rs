@@ -1,14 +1,14 @@
 //! Lets the log follow a snapshot.
 //!
 //! A snapshot of the leader is on disk before the log knows of it. When the node ends in between, the log may end
-//! before the snapshot, or hold other entries in its place, which were never committed. Such a log begins anew behind
-//! the snapshot, as it would have without the interruption.
+//! before the snapshot, or hold conflicting entries that were never committed. Such a log restarts after the snapshot,
+//! as it would have without the interruption.
 
 use super::database::{Database, DatabaseError, OpenedLog};
 use super::mark::Mark;
 use crate::entries::raft::LogId;
 
-/// Removes all entries and lets the log begin behind `covered`, unless it holds that entry or begins behind it already.
+/// Removes all entries and lets the log begin after `covered`, unless it holds that entry or already begins after it.
 pub(super) fn follow(
     database: &Database,
     recovered: &mut OpenedLog,
@@ -25,7 +25,7 @@ pub(super) fn follow(
         if found.first().is_some_and(|entry| entry.log_id == *covered) {
             return Ok(());
         }
-        // Taken back before the entries go, so that a crash in between cannot leave it ahead of the log.
+        // Lowered before the entries are removed, so that a crash in between cannot leave the mark ahead of the log.
         mark.set(covered.index + 1);
     }
     tracing::info!(index = covered.index, "the log begins anew behind the snapshot");
@@ -58,7 +58,7 @@ mod tests {
         indexes.map(|index| Entry { log_id: log_id(term, index), payload: EntryPayload::Blank }).collect()
     }
 
-    /// Opens the log behind `covered` and returns the indexes that it holds.
+    /// Opens the log after `covered` and returns the indexes that it holds.
     async fn held(log: &Path, covered: LogId) -> Vec<u64> {
         let mut store = LogStore::open(log, Some(&covered), Arc::new(|_| true), Arc::new(|_| {})).unwrap();
         let held = store.try_get_log_entries(..).await.unwrap();
@@ -85,7 +85,7 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let log = dir.path().join("log");
             let mut store = LogStore::open_alone(&log).unwrap();
-            // A leader of term 2 wrote them and nobody else got them; what is covered has another term.
+            // A leader of term 2 wrote them and no other node got them; what is covered has another term.
             store.blocking_append(entries(2, 0..10)).await.unwrap();
             store.close();
             assert!(held(&log, covered).await.is_empty(), "{covered}");

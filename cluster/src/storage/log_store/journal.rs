@@ -1,22 +1,22 @@
-//! Looks at the engine's journals before the engine does.
+//! Checks the engine's journals before the engine opens them.
 //!
-//! After a power loss the last record may be half on disk, in any of its pages. The engine refuses to open when such
-//! a record looks complete but has a wrong checksum, and silently cuts everything off when its structure is broken,
-//! even if good records follow. Neither is right here, and one fact tells the two cases apart: a record is written
-//! only after the one before was synced. So a bad record with nothing behind it was never confirmed and is cut off;
-//! a bad record with a good one behind it is damage, and the log is refused without changing a byte. It is also refused
-//! when `log.mark` knows of entries that would go ([`mark`]): then the record was confirmed, or a later engine wrote
+//! After a power loss the last record may be half on disk, in any of its pages. The engine refuses to open when such a
+//! record looks complete but has a wrong checksum, and silently cuts everything off when its structure is broken, even
+//! if good records follow. Neither is right here, and one fact distinguishes the two cases: a record is written only
+//! after the one before was synced. So a bad record with nothing after it was never confirmed and is cut off; a bad
+//! record with a good one after it is damage, and the log is refused without changing a byte. It is also refused when
+//! `log.mark` knows of entries that would be lost ([`mark`]): then the record was confirmed, or a later engine wrote
 //! it.
 //!
-//! The bad record holds what clients have sent, and that may look like a good record. So the search begins behind the
-//! end that the bad record's own lengths give, as far as they can be read, and only a record with items counts whose
-//! sequence follows. Clients cannot know that number.
+//! The bad record holds what clients have sent, and that may look like a good record. So the search begins after the
+//! end that the bad record's own lengths give, as far as they can be read, and a record counts only if it has items and
+//! its sequence follows. Clients cannot know that number.
 //!
 //! What is read (all numbers little-endian): a record is a start (`01`, 32-bit count of items, 64-bit sequence), that
 //! many items, and an end (`03`, 64-bit XXH3 of the items' bytes, `FJL` `03`). An item is `02`, kind, compression,
 //! 64-bit keyspace, 16-bit key length, 32-bit value length, 32-bit stored length, key, stored value; or `04` and the
-//! 64-bit keyspace that is cleared. Zeros up to the end of the file are room that was not used yet. A test compares
-//! this with what the engine writes.
+//! 64-bit keyspace that is cleared. Zeros up to the end of the file are unused space. A test compares this with what
+//! the engine writes.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
@@ -46,7 +46,7 @@ const SEQUENCES_SKIPPED_MAX: u64 = 64;
 /// Longer values are of no interest here; they are only hashed.
 const VALUE_BYTES_MAX: u32 = 64;
 const CHUNK: usize = 64 * 1024;
-/// Of what is cut off so much is kept.
+/// At most this many of the bytes that are cut off are kept.
 const CUT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Checks all journals of the log in `log` and cuts a torn record off the newest one.
@@ -95,11 +95,11 @@ fn refuse_loss(log: &Path, end: &End) -> Result<(), ClusterStartError> {
     Err(ClusterStartError::LogTruncated { path: log.to_owned(), expected: next - 1, found })
 }
 
-/// Keeps what is cut off for a person in need, in the place of what was cut off before.
+/// Saves the bytes that are cut off for manual recovery, replacing those saved before.
 fn keep(log: &Path, rest: &[u8]) {
     let path = log.with_extension("cut");
     if let Err(error) = std::fs::write(&path, &rest[..rest.len().min(CUT_BYTES_MAX)]) {
-        // Space is no reason not to start.
+        // A lack of space must not prevent the start.
         tracing::warn!(path = %path.display(), %error, "cannot keep what is cut off the log");
     }
 }
@@ -153,13 +153,12 @@ fn inspect(path: &Path, end: &mut End) -> io::Result<JournalFinding> {
     Ok(JournalFinding::Broken { offset, followed, rest })
 }
 
-/// Whether a good record stands behind the bad one at the beginning of `rest`. `before` is the sequence of the last
-/// good one.
+/// Whether a good record follows the bad one at the beginning of `rest`. `before` is the sequence of the last good one.
 fn is_followed(rest: &[u8], before: Option<u64>) -> io::Result<bool> {
     let follows = |sequence: u64, before: Option<u64>, bytes: usize| {
         let records = (bytes / RECORD_BYTES_MIN) as u64;
         before.is_none_or(|before| {
-            // What does not grow becomes a huge number.
+            // A sequence that does not grow wraps around to a huge number.
             sequence.wrapping_sub(before.wrapping_add(1)) <= records + SEQUENCES_SKIPPED_MAX
         })
     };
@@ -240,7 +239,7 @@ struct Item {
 }
 
 impl Item {
-    /// `header` begins behind the tag.
+    /// `header` begins after the tag.
     fn of(header: &[u8]) -> Item {
         let key_bytes = u16::from_le_bytes([header[10], header[11]]);
         let stored_bytes = u32::from_le_bytes([header[16], header[17], header[18], header[19]]);
@@ -306,13 +305,13 @@ fn read<const N: usize>(source: &mut impl Read) -> io::Result<[u8; N]> {
     Ok(bytes)
 }
 
-/// What stands behind `offset`, without the zeros at the end.
+/// The bytes after `offset`, without the trailing zeros.
 fn rest(path: &Path, offset: u64) -> io::Result<Vec<u8>> {
     let mut file = File::open(path)?;
     let mut rest = Vec::new();
     let mut position = offset;
     let mut chunk = vec![0; CHUNK];
-    // Unused room is a hole in the file; where the file system tells, it need not be read.
+    // Unused space is a hole in the file; if the file system reports holes, they need not be read.
     while let Ok(data) = rustix::fs::seek(&file, rustix::fs::SeekFrom::Data(position)) {
         file.seek(SeekFrom::Start(data))?;
         let count = file.read(&mut chunk)?;

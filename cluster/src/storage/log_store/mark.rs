@@ -4,9 +4,9 @@
 //! that record had been confirmed. This file does: it is written after each sync and compared when the log is opened,
 //! so that a log whose confirmed end was damaged is refused instead of being continued as if nothing had happened.
 //!
-//! Layout, 24 bytes: magic `RKMARK1\0`, next index as 64-bit little-endian (all smaller ones were on disk), the first
-//! 8 bytes of the SHA-256 of both. Going forward the file is not synced itself: after a power loss it may be older than
-//! the log, never newer, and then it only notices less. Before the end of the log is taken back it is.
+//! Layout, 24 bytes: magic `RKMARK1\0`, next index as 64-bit little-endian (all smaller ones were on disk), the first 8
+//! bytes of the SHA-256 of both. The file is not synced when the index grows: after a power loss it may be older than
+//! the log, never newer, and then it only detects less. It is synced before the log is truncated.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -56,7 +56,7 @@ impl Mark {
     }
 
     /// Notes that all entries before `next` are on disk and none from it on is. A failing write is only logged: the
-    /// mark is a second look, not a promise.
+    /// mark is an extra check, not a guarantee.
     pub(crate) fn set(&mut self, next: u64) {
         if next == self.next {
             return;

@@ -1,13 +1,13 @@
 //! The Raft log, vote and purge position on disk.
 //!
-//! One writer thread ([`writer`]) performs every write in the order of the calls and syncs once per group. Entries
-//! are readable as soon as `append` returns, from [`tail`] until the writer has them on disk and from [`database`]
+//! One writer thread ([`writer`]) performs every write in the order of the calls and syncs once per group. Entries are
+//! readable as soon as `append` returns, from [`tail`] until the writer has them on disk and from [`database`]
 //! afterwards. [`mark`] remembers the last index that was on disk, so that a log that comes back shorter is noticed.
-//! [`journal`] tells a torn record from damage before the engine opens its files, and [`rebuild`] copies a log whose
-//! journal is in doubt after a failed sync. The beginning of the log is removed only behind a snapshot on disk; a log
-//! that did not get so far as the snapshot follows it when it is opened ([`follow`]).
+//! [`journal`] distinguishes a torn record from damage before the engine opens its files, and [`rebuild`] copies a log
+//! whose journal is in doubt after a failed sync. The beginning of the log is removed only up to a snapshot on disk; a
+//! log that ends before the snapshot is moved up to it when it is opened ([`follow`]).
 //!
-//! After [`LogStore::close`] the database files are closed whoever still holds a handle; the handles answer errors.
+//! After [`LogStore::close`] the database files are closed even if handles still exist; those return errors.
 
 mod database;
 mod follow;
@@ -42,7 +42,7 @@ pub(crate) use offline::OfflineLog;
 /// Bytes of entries returned by one read for a peer.
 const READ_BYTES_MAX: usize = 1024 * 1024;
 
-/// A handle to the log of one node; clones share everything.
+/// A handle to the log of one node; clones share their state.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     inner: Arc<Inner>,
@@ -73,8 +73,8 @@ struct State {
 }
 
 impl LogStore {
-    /// Opens or creates the log in `path`, which goes on behind what the newest snapshot has `covered`; `covers`
-    /// follows the snapshots from now on, `syncs` hears of each write that waited for the disk. Blocks on disk.
+    /// Opens or creates the log in `path`, which continues after what the newest snapshot has `covered`; `covers`
+    /// follows the snapshots from now on, `syncs` is called for each write that waited for the disk. Blocks on disk.
     ///
     /// # Errors
     /// When the files are damaged, from a newer version, or shorter than they once were.
@@ -108,7 +108,7 @@ impl LogStore {
         LogStore::open(path, None, Arc::new(|_| true), Arc::new(|_| {}))
     }
 
-    /// Becomes `Some(reason)` when a write has failed. The log takes no further write until it is opened anew.
+    /// Becomes `Some(reason)` when a write has failed. The log takes no further write until it is reopened.
     pub(crate) fn failure(&self) -> watch::Receiver<Option<String>> {
         self.inner.failure.subscribe()
     }

@@ -20,7 +20,7 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// Adds an entry behind the last one.
+    /// Adds an entry after the last one.
     pub(crate) fn push(&mut self, entry: Entry, bytes: usize) {
         self.bytes += bytes;
         self.entries.push_back((entry, bytes));

@@ -2,7 +2,7 @@
 //!
 //! Requests are carried out in the order they were sent. Whatever waits is written as one group with one sync; the
 //! confirmations follow the sync. After the first failed write every request is answered with an error, because the
-//! engine refuses all writes until it is opened anew.
+//! engine refuses all writes until it is reopened.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ use super::tail::Tail;
 use crate::entries::raft::{LogId, TypeConfig, Vote};
 use crate::interface::options::SyncObserver;
 
-/// Requests written as one group at most.
+/// Maximum number of requests written as one group.
 const GROUP_REQUESTS_MAX: usize = 64;
 /// After this time without a request a commit position is worth a sync of its own.
 const QUIET: Duration = Duration::from_millis(100);
@@ -31,7 +31,7 @@ type Done = oneshot::Sender<Result<(), String>>;
 
 /// A write to carry out.
 enum WriteRequest {
-    /// Encoded entries in order, and whom to tell once they are on disk.
+    /// Encoded entries in order, and the callback to notify once they are on disk.
     Append {
         entries: Vec<(u64, Vec<u8>)>,
         flushed: Flushed,
@@ -47,7 +47,7 @@ enum WriteRequest {
         end: u64,
         done: Done,
     },
-    /// Removes the entries of `start..end` from the beginning of the log, which then begins behind `upto`.
+    /// Removes the entries of `start..end` from the beginning of the log, which then begins after `upto`.
     Purge {
         start: u64,
         end: u64,
@@ -175,8 +175,8 @@ impl Worker {
         }
     }
 
-    /// The next request. A commit position that no group has taken along is written when it gets quiet: it is what
-    /// shows later that this node knows more than the others.
+    /// The next request. A commit position that no group has included is written when the writer is idle: it shows
+    /// later that this node knows more than the others.
     fn next(&mut self, requests: &Receiver<WriteRequest>) -> Option<WriteRequest> {
         if self.committed.is_some() {
             match requests.recv_timeout(QUIET) {
@@ -240,7 +240,7 @@ impl Worker {
         true
     }
 
-    /// Takes back the mark before the entries go, so that a crash in between cannot leave it ahead of the log.
+    /// Lowers the mark before the entries are removed, so that a crash in between cannot leave it ahead of the log.
     fn truncate<'a>(&mut self, database: &'a Database, start: u64, end: u64) -> WriteGroup<'a> {
         self.mark.set(start);
         let mut group = database.group();
@@ -296,7 +296,7 @@ impl Confirmations {
             flushed.log_io_completed(Ok(()));
         }
         for done in self.done {
-            // Whoever asked may have stopped waiting.
+            // The caller may have stopped waiting.
             let _gone = done.send(Ok(()));
         }
     }

@@ -1,9 +1,9 @@
 //! A snapshot that another node sends.
 //!
-//! It is complete, verified and one of this node's own snapshots before the Raft core hears of it, because the core
-//! removes the log that it replaces at once, and restores it later. So a node that ends at any moment has a snapshot
+//! It is complete, verified and one of this node's own snapshots before the Raft core is notified, because the core
+//! removes the log that it replaces at once, and restores it later. So a node that stops at any point has a snapshot
 //! and a log that continues it; the log follows when it is opened ([`crate::storage::log_store`]). What a snapshot
-//! holds was committed, whoever sends it, so it may be kept even if the Raft core then refuses it.
+//! holds was committed, whichever node sends it, so it may be kept even if the Raft core then refuses it.
 
 use std::fs::File;
 use std::io::{self, Write};

@@ -20,7 +20,7 @@ use crate::interface::replica::SnapshotView;
 use crate::storage::disk::DiskGuard;
 use crate::storage::files::{io_error, sync_parent};
 
-/// Complete snapshots kept: the newest and, for a person in need, the one before.
+/// Complete snapshots kept: the newest and, for manual recovery, the one before.
 const KEPT: usize = 2;
 
 /// The snapshots of one node.
@@ -188,13 +188,13 @@ impl SnapshotStore {
         written
     }
 
-    /// Lets the caller change the directory while it holds the answer. An error when the store is closed.
+    /// Lets the caller change the directory while it holds the returned guard. An error when the store is closed.
     pub(super) fn writing(&self) -> io::Result<RwLockReadGuard<'_, bool>> {
         let closed = self.closed.read();
         if *closed { Err(io::Error::other(format::Stopped)) } else { Ok(closed) }
     }
 
-    /// Ends writing for good: what is being written is given up and waited for, and nothing in the directory is touched
+    /// Ends writing for good: running writes are aborted and waited for, and nothing in the directory is touched
     /// afterwards, so that another process may use it. Blocks on disk.
     pub(crate) fn close(&self) {
         self.closing.store(true, Ordering::Release);
@@ -233,8 +233,8 @@ impl SnapshotStore {
         Ok((File::create(&path)?, path))
     }
 
-    /// Makes a complete snapshot of another node one of this store's, on disk when this returns. One that is already
-    /// stays.
+    /// Makes a complete snapshot of another node one of this store's, on disk when this returns. Does nothing if it
+    /// already is one.
     pub(crate) fn adopt(&self, meta: SnapshotMeta, file: &SnapshotFile) -> io::Result<Snapshot> {
         let _open = self.writing()?;
         let is_here = file.path.parent() == Some(&self.directory);
