@@ -1,7 +1,7 @@
 //! The engine of Rookery: all that a connection or a message passes through. It knows no configuration file, no API and
 //! no command line.
 //!
-//! The modules stand in reading order; each imports modules of lower rank only (see ARCHITECTURE.md).
+//! The modules are in reading order; each imports modules of lower rank only (see ARCHITECTURE.md).
 //!
 //! Log events name their target, `rookery::<module>`: the filters of operators must not depend on how the code is
 //! divided into packages.

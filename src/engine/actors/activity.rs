@@ -1,6 +1,6 @@
-//! What devices did lately, reported to the actors of their registries once per tick: the source of monitoring data.
+//! Recent activity of devices, reported to the actors of their registries once per tick: the source of monitoring data.
 //!
-//! On the way of a message this costs one flag; each thread has a list of the connections with something to report.
+//! On the message path this costs one flag; each thread has a list of the connections with something to report.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -64,8 +64,8 @@ impl Reporter {
     }
 }
 
-/// Reports all activity of this thread since the last call. A report for an actor that has ended is dropped: the next
-/// one of the device goes to its successor.
+/// Reports all activity of this thread since the last call. A report for an actor that has ended is dropped: the
+/// device's next report goes to its successor.
 #[expect(clippy::mutable_key_type, reason = "an address is hashed by its identity, which does not change")]
 pub fn report() {
     let active = ACTIVE.take();

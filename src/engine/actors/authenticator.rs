@@ -1,9 +1,9 @@
-//! Who is it: the decision on a CONNECT.
+//! Authentication: the decision on a CONNECT.
 //!
-//! The password outranks the certificate. What can be decided at once is (certificates, and passwords verified of
-//! late); a password hash is left to the verifier's own threads. Only the newest state refuses a client: if the catalog
-//! of this node speaks against it, the node first catches up with its cluster and looks again, because a refused device
-//! may stay away for long.
+//! The password takes precedence over the certificate. Certificates and recently verified passwords are decided at
+//! once; a password hash is left to the verifier's own threads. A client is refused only on the newest state: if this
+//! node's catalog would refuse it, the node first catches up with its cluster and checks again, because a refused
+//! device may not retry for a long time.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -31,7 +31,7 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(3);
 /// The certificate whose key the peer has proven to hold; it is looked up only when CONNECT has no password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerCertificate {
-    /// What it is looked up by.
+    /// The key by which it is looked up.
     pub digest: CertificateDigest,
     /// What logs and the API call it.
     pub fingerprint: Fingerprint,
@@ -42,11 +42,11 @@ pub struct PeerCertificate {
 pub struct TokenLogin {
     /// The token.
     pub token: TokenId,
-    /// Whom the session is of.
+    /// The principal that owns the session.
     pub principal: Principal,
 }
 
-/// What a client shows in its CONNECT and in its TLS handshake.
+/// What a client presents in its CONNECT and in its TLS handshake.
 pub struct LoginAttempt {
     /// The user name.
     pub username: Option<String>,
@@ -54,10 +54,10 @@ pub struct LoginAttempt {
     pub password: Option<Zeroizing<Vec<u8>>>,
     /// The certificate whose key it has.
     pub certificate: Option<PeerCertificate>,
-    /// What the API has found out about it; then nothing else counts.
+    /// The token login that the API has checked; if set, nothing else counts.
     pub token: Option<TokenLogin>,
-    /// Whether a web page speaks whose origin is not trusted. Browsers show certificates without being asked by anybody,
-    /// so one alone says nothing about who wrote the page.
+    /// Whether the client is a web page of an untrusted origin. Browsers present certificates without asking the user,
+    /// so a certificate alone says nothing about who wrote the page.
     pub is_of_foreign_page: bool,
     /// Where it comes from.
     pub peer: SocketAddr,
@@ -92,20 +92,21 @@ pub struct LoginRefusal {
     pub code: Reason,
     /// For the log.
     pub reason: &'static str,
-    /// The same for programs.
+    /// The reason in machine-readable form.
     pub why: Refusal,
     /// Whose log the line belongs to, if the id is known.
     pub known_entity: Option<String>,
 }
 
 impl LoginRefusal {
-    /// Of a proven identity that must not have a session.
+    /// The refusal for an authenticated client that must not have a session.
     pub fn not_admitted(identity: &ClientIdentity, why: NotAdmitted) -> Self {
         let (code, reason, why) = match why {
             NotAdmitted::CredentialRemoved => {
                 (Reason::NotAuthorized, "credential was removed", Refusal::CredentialRemoved)
             }
-            // Not the same as for a wrong credential: after that some clients give up until somebody enters a new one.
+            // Not the code for a wrong credential: after that one some clients stop retrying until they get a new
+            // credential.
             NotAdmitted::RegistryDisabled => {
                 (Reason::Banned, "registry is disabled", Refusal::RegistryDisabled)
             }
@@ -114,7 +115,7 @@ impl LoginRefusal {
     }
 }
 
-/// The end of the decision.
+/// The result of the decision.
 pub type LoginDecision = Result<ClientIdentity, LoginRefusal>;
 
 /// The decision, or its future.
@@ -125,7 +126,7 @@ pub enum LoginVerdict {
     Later(Pin<Box<dyn Future<Output = LoginDecision>>>),
 }
 
-/// Whose login it is, and the passwords that are right for it; both are empty if the login does not exist.
+/// The owner of a login and its valid passwords; both are empty if the login does not exist.
 #[derive(Default)]
 struct Candidates {
     principal: Option<Principal>,
@@ -150,7 +151,7 @@ fn refusal(code: Reason, reason: &'static str, why: Refusal, known_entity: Optio
     LoginRefusal { code, reason, why, known_entity: known_entity.map(Into::into) }
 }
 
-/// Clients are not told which of the two it is, and logs say the same.
+/// Neither clients nor logs reveal whether the login or the password was wrong.
 fn wrong(why: Refusal, known_entity: Option<&str>) -> LoginRefusal {
     refusal(Reason::BadUserNameOrPassword, "wrong login or password", why, known_entity)
 }
@@ -187,7 +188,7 @@ impl Authenticator {
         }
     }
 
-    /// Decides by the catalog; a refusal only by its newest state.
+    /// Decides by the catalog; refuses only on its newest state.
     fn by_newest_state(&self, decide: impl Fn(&Self) -> LoginDecision + 'static) -> LoginVerdict {
         match decide(self) {
             Ok(identity) => LoginVerdict::Now(Ok(identity)),

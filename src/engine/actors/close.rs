@@ -36,7 +36,7 @@ pub enum CloseReason {
     /// U-M13.
     #[error("protocol violation: {0}")]
     Violation(Violation),
-    /// The client does not use the stream below MQTT as it must.
+    /// The client misuses the transport below MQTT.
     #[error("{}", .0.problem)]
     Misused(Cause),
     /// U-M8.
@@ -66,15 +66,15 @@ pub enum CloseReason {
     /// The node stops or drains.
     #[error("server is shutting down")]
     ShuttingDown,
-    /// The cluster has given this node up, and with it all its sessions. The node may not publish then, so the wills of
-    /// its clients are lost, as they are when it loses power (MQTT-3.1.2-8 permits it for a failure of the server).
+    /// The cluster has evicted this node, ending all its sessions. The node may not publish then, so the wills of its
+    /// clients are lost, as they are when it loses power (MQTT-3.1.2-8 permits it for a failure of the server).
     #[error("server was given up by its cluster")]
     NodeGone,
     /// The node has not heard from a quorum for too long. It may not publish, so wills are lost.
     #[error("server has lost its cluster")]
     Fenced,
-    /// The node was so far behind its cluster that it was sent a snapshot, and the session may have missed messages, or
-    /// has been ended meanwhile.
+    /// The node was so far behind its cluster that it was sent a snapshot, and the session may have missed messages or
+    /// been ended meanwhile.
     #[error("server was behind its cluster")]
     Behind,
     /// Whether a change of subscriptions has taken effect is not known, so neither answer would be true.
@@ -83,14 +83,14 @@ pub enum CloseReason {
     /// An operator ended the session.
     #[error("closed by the administrator")]
     Kicked,
-    /// A part of the server failed (it says so in its own log).
+    /// A part of the server failed (it logs the cause itself).
     #[error("internal error")]
     Internal,
 }
 
 impl CloseReason {
-    /// What a client of MQTT 5 is told in a DISCONNECT; `None` if it gets none, because it has gone by itself or has its
-    /// answer already.
+    /// The reason code of the DISCONNECT for an MQTT 5 client; `None` if it gets no DISCONNECT, because it has left by
+    /// itself or already has its answer.
     pub fn reason(&self) -> Option<Reason> {
         Some(match self {
             Self::Disconnected
@@ -102,7 +102,7 @@ impl CloseReason {
             | Self::Refused { .. } => return None,
             Self::PublishNotAllowed { .. } | Self::CredentialsRevoked => Reason::NotAuthorized,
             Self::MessageTooLarge | Self::AnswerTooLarge => Reason::PacketTooLarge,
-            // Nothing is said to a peer that does not speak the protocol, or has just said goodbye.
+            // Nothing is sent to a peer that does not speak the protocol or has just disconnected.
             Self::Violation(
                 Violation::RemainingLengthTooLong
                 | Violation::TrailingBytes { packet_type: PacketType::Pingreq | PacketType::Pingresp, .. }
@@ -118,7 +118,7 @@ impl CloseReason {
         })
     }
 
-    /// The same for programs, with what comes with it.
+    /// The reason in machine-readable form, with its detail.
     pub fn end(&self) -> (End, String) {
         let end = match self {
             Self::PublishNotAllowed { topic } => return (End::PublishNotAllowed, topic.clone()),
@@ -143,19 +143,19 @@ impl CloseReason {
         (end, String::new())
     }
 
-    /// Whether a client that has no session yet is told to look for another node: it asked in time.
+    /// Whether a client without a session yet is refused so that it tries another node: its CONNECT came in time.
     pub fn sends_away(&self) -> bool {
         matches!(self, Self::ConnectTimeout | Self::ShuttingDown | Self::NodeGone | Self::Fenced)
     }
 
-    /// Whether a live connection waits with its end until the node has a lease: only then its will may be published. A
-    /// lease runs out whenever the election of a leader takes a little longer. A node that stops waits for nothing.
+    /// Whether a live connection delays closing until the node has a lease: only then may its will be published. A
+    /// lease runs out whenever the election of a leader takes a little longer. A stopping node does not wait.
     pub fn waits_for_lease(&self) -> bool {
         self.fires_will() && !matches!(self, Self::ShuttingDown)
     }
 
     /// Whether the will is published: on every end but the client's DISCONNECT (MQTT-3.1.2-8, MQTT-3.14.4-3), and not
-    /// for one whose right to speak was taken away. A node without a lease publishes none at all.
+    /// for a client whose access was revoked. A node without a lease publishes none at all.
     pub fn fires_will(&self) -> bool {
         !matches!(
             self,

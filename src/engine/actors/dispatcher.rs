@@ -1,5 +1,5 @@
-//! Messages that a shard does not deliver by itself: those from elsewhere than a connection, and those that are stored,
-//! which go to the log first and then to their subscribers (U-T22).
+//! Messages that a shard does not deliver by itself: those that do not come from a connection, and those that are
+//! stored, which go to the log first and then to their subscribers (U-T22).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,12 +24,12 @@ use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 use crate::store::{Barrier, CatalogHandle, StoreError};
 
-/// A message that goes through the log, or comes from elsewhere than a connection.
+/// A message that goes through the log, or does not come from a connection.
 #[derive(Debug, Clone)]
 pub struct OwnedMessage {
     /// The payload.
     pub payload: Bytes,
-    /// What came with it, in the encoding of MQTT 5.
+    /// Its properties, in the encoding of MQTT 5.
     pub properties: Bytes,
     /// The QoS with which it was published.
     pub qos: QoS,
@@ -52,9 +52,9 @@ pub struct Dispatcher {
     pub catalog: CatalogHandle,
     /// Subscriptions.
     pub spaces: Arc<Spaces>,
-    /// The way to subscribers on this node.
+    /// The path to subscribers on this node.
     pub shards: Shards,
-    /// The way to other nodes.
+    /// The path to other nodes.
     pub forwarding: Arc<Forwarding>,
     /// Waits until an entry is in effect on all nodes.
     pub barrier: Barrier,
@@ -75,8 +75,9 @@ impl Dispatcher {
         self.catalog.read(|catalog| routes::matching(space, topic.clone(), topic.as_str(), catalog))
     }
 
-    /// Proposes a message that is to be stored for its topic. `done` is called, on any thread, when the message is stored and on
-    /// its way to its subscribers, or with the reason why it cannot be stored; perhaps before this function returns.
+    /// Proposes a message that is to be stored for its topic. `done` is called, on any thread, when the message is
+    /// stored and on its way to its subscribers, or with the reason why it cannot be stored; perhaps before this
+    /// function returns.
     pub fn store(
         self: &Arc<Self>,
         space: &Space,
@@ -94,7 +95,7 @@ impl Dispatcher {
             qos,
             at: clock::now(),
             origin,
-            // Permanent topics belong to an entity, whoever publishes there.
+            // Permanent topics belong to an entity, regardless of the publisher.
             publisher: publisher.device().filter(|_| topic.is_free()).cloned(),
         };
         let counting = Arc::clone(self);
@@ -106,9 +107,9 @@ impl Dispatcher {
         });
     }
 
-    /// As [`Self::store`], for a message that no client waits for. If it cannot be stored it is still delivered to
-    /// those who subscribe now: traffic goes on when the disk is full. `done` is then given the nodes that have still
-    /// to take it.
+    /// As [`Self::store`], for a message that no client waits for. If it cannot be stored it is still delivered to the
+    /// current subscribers: traffic goes on when the disk is full. `done` is then given the nodes that have not
+    /// acknowledged it yet.
     pub fn store_or_deliver(
         self: &Arc<Self>,
         space: &Arc<Space>,

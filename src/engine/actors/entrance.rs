@@ -1,7 +1,8 @@
 //! Whether a client that connects is let in, has to wait, or is sent to another node.
 //!
-//! A node without a lease is mostly between two leaders, and serves again in a moment. Clients wait for that, because
-//! small ones pause for long after a refusal. They cost no thread, only the memory of their CONNECT, which is bounded.
+//! A node without a lease is usually between two leaders, and serves again shortly. Clients wait for that, because
+//! small ones back off for a long time after a refusal. They cost no thread, only the memory of their CONNECT, which is
+//! bounded.
 
 use std::sync::Arc;
 
@@ -10,16 +11,16 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use super::own_node::OwnNode;
 use crate::store::Lease;
 
-/// Maximum number of bytes of all clients that wait; beyond it CONNECT is answered with code 3.
+/// Maximum number of bytes held for all waiting clients; beyond it CONNECT is answered with code 3.
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// What a client that waits takes beside its CONNECT packet.
+/// Bytes that a waiting client uses in addition to its CONNECT packet.
 const WAITING_BYTES_MIN: usize = 1024;
 
-/// What becomes of a CONNECT now.
+/// What to do with a CONNECT now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Admittance {
-    /// It is decided.
+    /// It is decided now.
     Open {
         /// This node's identifier.
         node: u32,
@@ -28,14 +29,14 @@ pub enum Admittance {
     },
     /// It waits: the node has no lease at the moment.
     Later,
-    /// The client has to look for another node.
+    /// The client has to try another node.
     Shut,
 }
 
-/// The memory of a client that waits, given back when this is dropped.
+/// The memory reserved for a waiting client, released when this is dropped.
 pub type Place = OwnedSemaphorePermit;
 
-/// The entrance of the node.
+/// Decides whether the node admits clients.
 pub struct Entrance {
     own_node: OwnNode,
     lease: Lease,
@@ -52,13 +53,13 @@ struct Closed {
 }
 
 impl Entrance {
-    /// Of the given node.
+    /// The entrance of the given node.
     pub fn new(own_node: OwnNode, lease: Lease) -> Self {
         let places = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
         Self { own_node, lease, closed: watch::channel(Closed::default()).0, places }
     }
 
-    /// What becomes of a CONNECT now.
+    /// What to do with a CONNECT now.
     pub fn admittance(&self) -> Admittance {
         let closed = *self.closed.borrow();
         // A node that has still to join a cluster serves no clients until it has.
@@ -70,7 +71,7 @@ impl Entrance {
         }
     }
 
-    /// Takes memory for a client that waits with a CONNECT of `bytes`, if there is enough.
+    /// Reserves memory for a client that waits with a CONNECT of `bytes`, if there is enough.
     pub fn place(&self, bytes: usize) -> Option<Place> {
         let bytes = u32::try_from(bytes + WAITING_BYTES_MIN).ok()?;
         Arc::clone(&self.places).try_acquire_many_owned(bytes).ok()
@@ -88,12 +89,12 @@ impl Entrance {
         }
     }
 
-    /// Whether the node takes no further sessions, because it is to go.
+    /// Whether the node is draining and accepts no new sessions.
     pub fn is_draining(&self) -> bool {
         self.closed.borrow().is_draining
     }
 
-    /// From now on, or no longer, the node is to go.
+    /// Starts or stops draining.
     pub fn set_draining(&self, is_draining: bool) {
         self.change(|closed| closed.is_draining = is_draining);
     }
@@ -108,7 +109,7 @@ impl Entrance {
         self.change(|closed| (closed.is_draining, closed.is_stopping) = (true, true));
     }
 
-    /// The node has been without its cluster for so long that no client should wait for it; or it serves again.
+    /// Sets whether the node has been without its cluster for so long that no client should wait for it.
     pub fn set_cut_off(&self, is_cut_off: bool) {
         self.change(|closed| closed.is_cut_off = is_cut_off);
     }

@@ -35,9 +35,9 @@ pub struct ConnectionSettings {
     pub connect_bytes_max: usize,
     /// Largest payload, in bytes.
     pub payload_bytes_max: usize,
-    /// What comes with a message beside topic and payload (MQTT 5), in bytes, at most.
+    /// Maximum size of a message's properties (MQTT 5), in bytes.
     pub properties_bytes_max: usize,
-    /// Publishes of one connection that wait for the disk or for other nodes, at most.
+    /// Maximum number of publishes of one connection that wait for the disk or for other nodes.
     pub storing_messages_max: usize,
     /// How often one connection of a device may publish (U-M11).
     pub device_rate: Option<Rate>,
@@ -45,7 +45,7 @@ pub struct ConnectionSettings {
     pub broker_rate: Option<Rate>,
 }
 
-/// What there is before the storage is opened: opening it applies entries, which the [`Observer`] follows.
+/// The parts that exist before the storage is opened: opening it applies entries, which the [`Observer`] follows.
 #[derive(Clone)]
 pub struct Foundation {
     /// Which node this is.
@@ -68,7 +68,7 @@ impl Foundation {
         Self { own_node, shards, forwarding, spaces, space_actors: Arc::new(SpaceActors::new(arbiters)) }
     }
 
-    /// What has to follow the catalog of this node.
+    /// The observer of this node's catalog.
     pub fn observer(&self, effects: &Arc<Effects>, topics: TopicOptions) -> Observer {
         Observer {
             own_node: self.own_node.clone(),
@@ -105,7 +105,7 @@ pub struct Environment {
     pub spaces: Arc<Spaces>,
     /// The actors that run for them.
     pub space_actors: Arc<SpaceActors>,
-    /// What these work with.
+    /// The services that these actors use.
     pub space_services: Arc<SpaceServices>,
     /// Sends messages from any thread.
     pub dispatcher: Arc<Dispatcher>,

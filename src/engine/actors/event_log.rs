@@ -23,29 +23,30 @@ use crate::store::CatalogHandle;
 /// Maximum number of refused filters that one line of the log names.
 const FILTERS_NAMED_MAX: usize = 100;
 
-/// Texts of clients may hold line feeds; a line of the log stays one line, so that no client forges another.
+/// Text from clients may contain line feeds; a line of the log stays one line, so that no client can forge a second
+/// one.
 fn one_line(text: impl fmt::Display) -> String {
     plain_text::one_line(&text.to_string()).into_owned()
 }
 
 /// What one record says.
 struct EventRecord {
-    /// To people.
+    /// The text for people.
     message: String,
-    /// To programs.
+    /// The event for programs.
     event: Option<ConnectionEvent>,
-    /// What it happened with.
+    /// What the event concerns.
     subject: String,
 }
 
-/// What no program asks for.
+/// A record without a machine-readable event.
 impl From<String> for EventRecord {
     fn from(message: String) -> Self {
         Self { message, event: None, subject: String::new() }
     }
 }
 
-/// What a client that is refused has shown; what did not come is empty.
+/// What a refused client has presented; missing fields are empty.
 #[derive(Debug, Clone, Copy)]
 pub struct Shown<'a> {
     /// The user name.
@@ -56,7 +57,7 @@ pub struct Shown<'a> {
     pub certificate: &'a [u8],
 }
 
-/// Writes down what happens to connections.
+/// Logs what happens to connections.
 #[derive(Clone)]
 pub struct EventLog {
     catalog: CatalogHandle,
@@ -70,7 +71,7 @@ impl EventLog {
         Self { catalog, records }
     }
 
-    /// Writes one event down for the operator, and for the entity if the options of its registry or broker permit it.
+    /// Logs one event for the operator, and for the entity if the options of its registry or broker permit it.
     fn note(&self, level: Level, entity: &str, entry: impl Into<EventRecord>) {
         let entry = entry.into();
         let message = &entry.message;
@@ -82,7 +83,7 @@ impl EventLog {
         self.keep(level, entity, entry);
     }
 
-    /// Writes one event down for the entity alone, if the options permit it.
+    /// Logs one event for the entity alone, if the options permit it.
     fn keep(&self, level: Level, entity: &str, entry: EventRecord) {
         let level_of_options = match level {
             Level::Info => LogLevel::Info,
@@ -139,8 +140,8 @@ impl EventLog {
         self.note(Level::Warn, identity.principal.id(), message);
     }
 
-    /// Filters were granted that nothing can reach: the client waits for ever, and looks well. Clients repeat them with
-    /// each connection, so the log of the node has a line as rarely as for refused ones.
+    /// Filters were granted that no message can match: the client waits for ever and looks healthy. Clients repeat them
+    /// on each connection, so the node's log has a line as rarely as for refused filters.
     pub fn subscriptions_in_vain(&self, principal: &Principal, address: Option<IpAddr>, filters: &[&str]) {
         let remedy = match principal.device() {
             Some(_) => "a device reads $me/device/commands/#, $me/device/config/# and its aliases",
@@ -207,7 +208,8 @@ impl EventLog {
         };
         match &refusal.known_entity {
             Some(entity) => {
-                // A server without room refuses everybody, and would forget all who have to do something about it.
+                // An overloaded server refuses every client; recording these would push out the refusals that need
+                // action.
                 if refusal.why != Refusal::ServerUnavailable {
                     refused_clients::remember(now, &attempt);
                 }
@@ -221,7 +223,7 @@ impl EventLog {
     }
 }
 
-/// Filters as a list for people.
+/// Filters as a human-readable list.
 fn named(filters: &[&str]) -> String {
     let quoted = |filter: &&str| format!("\"{}\"", one_line(filter));
     let mut list = filters.iter().take(FILTERS_NAMED_MAX).map(quoted).collect::<Vec<_>>().join(", ");

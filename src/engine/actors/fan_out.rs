@@ -54,7 +54,7 @@ impl<'a> Encoder<'a> {
     }
 }
 
-/// The packet that a message came in, if these subscribers get the same with this QoS.
+/// The packet that a message came in, if these subscribers get the same bytes at this QoS.
 #[inline]
 fn received<'a>(
     message: &'a OutgoingMessage<'_>,
@@ -76,7 +76,7 @@ fn retain(message: &OutgoingMessage<'_>, options: &PacketOptions) -> bool {
 /// Sends a message along its route, from the shard of its publisher: into the outboxes of this node, and into the
 /// buffers for the others.
 ///
-/// Returns how many other nodes have still to take it; `pending`, if any, is settled once by each of them.
+/// Returns how many other nodes have yet to acknowledge it; `pending`, if any, is settled once by each of them.
 pub fn deliver(
     shard: &mut ShardState,
     route: &Route,
@@ -195,8 +195,8 @@ pub fn collect(
     }
 }
 
-/// Hands a message to the shards of its route on this node only, from a thread that is no shard. The caller bounds its
-/// own rate.
+/// Hands a message to the shards of its route on this node only, from a thread that is not a shard. The caller bounds
+/// its own rate.
 pub fn deliver_on_this_node(shards: &Shards, route: &Route, message: &OutgoingMessage<'_>) {
     if route.names.is_empty() {
         return;

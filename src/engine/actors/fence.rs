@@ -1,5 +1,5 @@
-//! What becomes of the clients of a node that has lost its cluster: they wait, and after a while they are dropped, so
-//! that they look for another node.
+//! What happens to the clients of a node that has lost its cluster: they wait, and after a while they are dropped, so
+//! that they try another node.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use crate::store::{Lease, LeaseState};
 
 const LOG_TARGET: &str = "rookery::actors::fence";
 
-/// How often the lease is looked at.
+/// How often the lease is checked.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Drops all clients when the node has not served for `drop_after`; runs as long as the node.

@@ -1,4 +1,4 @@
-//! A message on its way out, before it is known in which packets it leaves.
+//! An outgoing message, before it is encoded into packets.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::mqtt::qos::QoS;
 /// Payloads up to this size are copied into the connections' buffers; larger ones are shared and written vectored.
 pub const COPIED_PAYLOAD_BYTES_MAX: usize = 2048;
 
-/// The payload of a publish on its way out: borrowed from the read buffer while it is small, shared when it is not.
+/// The payload of an outgoing message: borrowed from the read buffer while it is small, shared when it is not.
 #[derive(Debug, Clone)]
 pub enum OutgoingPayload<'a> {
     /// A small payload.
@@ -40,8 +40,8 @@ impl<'a> OutgoingPayload<'a> {
     }
 }
 
-/// A PUBLISH as a client has sent it, if it is what subscribers get, too, who know the topic by the same name: nothing has
-/// to be encoded for them.
+/// A PUBLISH as the client sent it, if subscribers that use the same topic name get the same bytes: nothing has to be
+/// encoded for them.
 #[derive(Debug, Clone, Copy)]
 pub struct ReceivedPacket<'a> {
     /// All of it.
@@ -80,12 +80,12 @@ impl<'a> ReceivedPacket<'a> {
     }
 }
 
-/// A message on its way out.
+/// An outgoing message.
 #[derive(Debug, Clone)]
 pub struct OutgoingMessage<'a> {
     /// Its payload.
     pub payload: OutgoingPayload<'a>,
-    /// What came with it, for those who speak MQTT 5.
+    /// Its properties, for MQTT 5 subscribers.
     pub properties: Properties<'a>,
     /// The QoS with which it was published.
     pub qos: QoS,
@@ -98,7 +98,7 @@ pub struct OutgoingMessage<'a> {
 }
 
 impl<'a> OutgoingMessage<'a> {
-    /// A message without RETAIN, and from elsewhere than a connection of this node.
+    /// A message without RETAIN that does not come from a connection of this node.
     #[inline]
     pub fn new(payload: &'a [u8], properties: Properties<'a>, qos: QoS) -> Self {
         let payload = OutgoingPayload::new(payload);

@@ -3,15 +3,15 @@
 //! Called under the catalog's write lock, in the order of the log. That is what makes a stored message reach a
 //! subscriber exactly once (see `space_actor::subscriptions`).
 //!
-//! The observer keeps the subscription indices. What stands in an index is not kept a second time: the
-//! patterns of a subscription are computed from its principal, its filter and the options of this process when it comes
-//! and again when it goes. These three never change while it lasts, and nothing else has a part in it
-//! ([`resolve::granted`]), so both times give the same. Nodes with different options differ in the permanent kinds of
-//! wildcards at most, and messages of these are never sent from node to node.
+//! The observer keeps the subscription indices. The content of an index is not stored a second time: the patterns of a
+//! subscription are computed from its principal, its filter and the options of this process when it is added and again
+//! when it is removed. These three never change while it lasts, and nothing else affects the result
+//! ([`resolve::granted`]), so both times give the same patterns. Nodes with different options differ in the permanent
+//! kinds of wildcards at most, and messages of these are never sent from node to node.
 //!
 //! What a device may read of the free topics of its registry does change, with the rules. So the index remembers these
-//! patterns ([`Space::select_free`]), and those of all sessions concerned are cut anew in the entry that changes their
-//! rights, or in the background if they are many ([`super::reindex`]).
+//! patterns ([`Space::select_free`]), and those of all sessions concerned are recomputed in the entry that changes
+//! their rights, or in the background if they are many ([`super::reindex`]).
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ use crate::mqtt::properties::Properties;
 use crate::store::Effects;
 use crate::store::replica::ApplyObserver;
 
-/// Up to this many sessions follow new rules under the lock of the catalog: about a millisecond of work.
+/// Up to this many sessions are updated to new rules under the lock of the catalog: about a millisecond of work.
 const INLINE_SESSIONS_MAX: u64 = 128;
 
 /// Keeps the indices, delivers permanent messages to the sessions of this node, and closes its connections whose
@@ -137,7 +137,7 @@ impl ApplyObserver for Observer {
     }
 }
 
-/// Has the subscriptions of one device, or of all devices of a registry, follow the rights of this moment.
+/// Updates the subscriptions of one device, or of all devices of a registry, to the current rights.
 fn select_free(space: &Space, catalog: &Catalog, registry: &RegistryId, device: Option<&DeviceId>) {
     for session in catalog.device_sessions(registry, device) {
         space.select_free(session.id, catalog.free_selection(session));
@@ -196,7 +196,7 @@ impl Observer {
         }
     }
 
-    /// Makes all indices anew.
+    /// Rebuilds all indices.
     fn rebuild(&self, catalog: &Catalog) {
         let mut by_space: HashMap<SpaceId, Vec<(SessionId, Interest, Grant)>> = HashMap::new();
         for session in catalog.all_sessions().filter(|session| !session.subscriptions.is_empty()) {
@@ -219,9 +219,9 @@ impl Observer {
         }
     }
 
-    /// Closes connections of this node whose session is not in the new state. So it does with those whose session is
-    /// and receives messages through the log: the entries that the snapshot stands for may have delivered some, which are
-    /// lost to them, and a session gets everything while it lasts.
+    /// Closes connections of this node whose session is not in the new state. Also closes those whose session remains
+    /// and receives messages through the log: the entries that the snapshot replaces may have carried messages that
+    /// they missed, and a session must get everything while it lasts.
     fn close_what_has_ended(&self, catalog: &Catalog) {
         let Some(own_node) = self.own_node.get() else { return };
         let is_kept = |session: &Session| {
@@ -240,7 +240,7 @@ impl Observer {
             .map(|session| (OutboxSlot::from(session.id), session.epoch))
             .collect();
         let kept = Arc::new(kept);
-        // The snapshot stands for every entry behind the last one in effect here: none may count before this is done.
+        // The snapshot covers every entry after the last one in effect here: none may take effect before this is done.
         let first = self.effects.effective() + 1;
         for shard in self.shards.iter() {
             let guard = self.effects.hold(first);

@@ -1,12 +1,12 @@
 //! The one way to put a message into an actor's mailbox.
 //!
-//! actix's own `do_send` ignores the capacity of a mailbox and loses the message silently when the actor is gone, so
-//! it is banned by lint. A mailbox carries control only; volume goes through shards.
+//! actix's own `do_send` ignores the capacity of a mailbox and loses the message silently when the actor is gone, so it
+//! is banned by lint. A mailbox carries control only; MQTT messages go through shards.
 
 use actix::dev::ToEnvelope;
 use actix::prelude::{Actor, Addr, Handler, Message, Recipient, SendError};
 
-/// Why a message was not taken.
+/// Why a message was not accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PostError {
     /// The mailbox is full; worth another try later.
@@ -67,6 +67,6 @@ where
     M: Message + Send + 'static,
     M::Result: Send,
 {
-    // Who has ended meanwhile needs no answer.
+    // A recipient that has ended needs no answer.
     let _ = recipient.try_send(message);
 }

@@ -1,4 +1,5 @@
-//! The API's way into the message path: the same resolution, permission, storage and delivery as a PUBLISH (U-P6).
+//! The API's entry point to the message path: the same resolution, permission, storage and delivery as a PUBLISH
+//! (U-P6).
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ pub struct ExternalMessage<'a> {
     pub topic: &'a str,
     /// The payload.
     pub payload: Bytes,
-    /// What comes with it, in the encoding of MQTT 5.
+    /// Its properties, in the encoding of MQTT 5.
     pub properties: Bytes,
     /// 0 or 1.
     pub qos: QoS,
@@ -40,14 +41,14 @@ pub enum PublisherError {
     /// The topic is permanent and the message could not be stored.
     #[error("message could not be stored: {0}")]
     NotStored(StoreError),
-    /// Too much is on the way to another node with subscribers already, or the broker exceeds its rate.
+    /// Too much is already in flight to another node with subscribers, or the broker exceeds its rate.
     #[error("too many messages wait for another node, or come at once")]
     Congested,
-    /// The node has no part in its cluster now, or lost it before the message was known to be with all its subscribers'
-    /// sessions. They may get it all the same.
+    /// The node has no lease, or lost it before the message was known to have reached all subscribed sessions. They may
+    /// still get it.
     #[error("the node has lost its cluster")]
     Fenced,
-    /// Another node did not take the message in time. Its sessions may get it all the same.
+    /// Another node did not acknowledge the message in time. Its sessions may still get it.
     #[error("another node did not take the message within {} s", TAKEN_WITHIN.as_secs())]
     NotTaken,
     /// The node stops.
@@ -55,15 +56,15 @@ pub enum PublisherError {
     Closing,
 }
 
-/// How long the API waits for other nodes. A node that is silent for longer is given up by the cluster, which ends the
+/// How long the API waits for other nodes. A node that is silent for longer is evicted by the cluster, which ends the
 /// waiting too.
 const TAKEN_WITHIN: Duration = Duration::from_secs(15);
 
 /// How long the API waits while the node has no lease.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
 
-/// Publishes on behalf of an existing principal: answers when the message is with its subscribers' sessions on all
-/// nodes, and on disk if it is stored. With QoS 0 a node to which too much is on the way does not get it.
+/// Publishes on behalf of an existing principal: answers when the message has reached its subscribers' sessions on all
+/// nodes, and on disk if it is stored. With QoS 0 a node with too much in flight does not get it.
 ///
 /// # Errors
 /// [`PublisherError`]; nothing was delivered then, unless the error says so.
@@ -73,7 +74,7 @@ pub async fn publish(
     message: ExternalMessage<'_>,
 ) -> Result<(), PublisherError> {
     let ExternalMessage { topic, payload, properties, qos, retain } = message;
-    // Before the route is looked up: what was found under no lease may be old.
+    // Before the route is looked up: a route found without a lease may be stale.
     let epoch = epoch(environment).await.ok_or(PublisherError::Fenced)?;
     let space = environment.spaces.space(&principal.space());
     let route = routes::compute(&environment.catalog, &space, principal, topic)?;
@@ -103,7 +104,7 @@ pub async fn publish(
 
 /// The epoch in which the node serves. While a leader is being replaced it waits for the next one.
 async fn epoch(environment: &Environment) -> Option<u64> {
-    // After that time the answer is that there is none.
+    // After the timeout the result is that there is no epoch.
     let _ = tokio::time::timeout(LEADER_WAIT, environment.entrance.until_decided()).await;
     environment.lease.epoch()
 }

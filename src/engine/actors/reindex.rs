@@ -1,12 +1,12 @@
 //! After a change of topic rules: brings the subscriptions of a large registry up to date, on a thread of its own.
 //!
-//! For 50,000 sessions that takes some tenths of a second. Under the lock of the catalog it would stop every client of the
-//! node. So a *pass* indexes the free topics anew from a copy of the catalog, and locks the index only to swap them in.
-//! Changing it in small slices would not do: each route that a connection thread computes would wait for a slice.
+//! For 50,000 sessions that takes some tenths of a second. Under the lock of the catalog it would stop every client of
+//! the node. So a *pass* reindexes the free topics from a copy of the catalog, and locks the index only to swap them
+//! in. Changing it in small slices would not do: each route that a connection thread computes would wait for a slice.
 //!
-//! Until it is through, the index may select more than the rules allow, and routes check the rights of each subscriber
-//! ([`Reindexing::is_running`]). So a right that goes is gone at once, one that stays is never interrupted, and a new one
-//! counts when the pass ends.
+//! Until the pass ends, the index may select more than the rules allow, and routes check the rights of each subscriber
+//! ([`Reindexing::is_running`]). So a revoked right is gone at once, an unchanged one is never interrupted, and a new
+//! one counts when the pass ends.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,7 +25,7 @@ pub struct Reindexing {
     passes: Mutex<Passes>,
 }
 
-/// Each with the sessions that have changed after its catalog was copied: it must leave them alone.
+/// Each pass has the sessions that changed after its catalog was copied: it must leave them alone.
 #[derive(Debug, Default)]
 struct Passes {
     running: Option<HashSet<SessionId>>,
@@ -38,7 +38,8 @@ impl Reindexing {
         self.is_running.load(Ordering::Acquire)
     }
 
-    /// Asks for a pass over this state, in place of one that has not begun. Returns whether the caller must start a worker.
+    /// Asks for a pass over this state, in place of one that has not begun. Returns whether the caller must start a
+    /// worker.
     pub fn request(&self, catalog: &Catalog) -> bool {
         let mut passes = self.passes.lock();
         passes.waiting = Some((Box::new(catalog.clone()), HashSet::new()));
@@ -69,8 +70,8 @@ impl Reindexing {
         *self.passes.lock() = Passes::default();
     }
 
-    /// Calls `write` with the sessions that the running pass must leave alone, unless it was cancelled. No further one
-    /// changes until `write` returns.
+    /// Calls `write` with the sessions that the running pass must leave alone, unless it was cancelled. No other
+    /// session changes until `write` returns.
     pub fn commit(&self, write: impl FnOnce(&HashSet<SessionId>)) {
         if let Some(changed) = &self.passes.lock().running {
             write(changed);
@@ -82,7 +83,7 @@ impl Reindexing {
 mod tests {
     use super::*;
 
-    /// The nodes of those of three sessions whose results are written.
+    /// Of three sessions, the nodes of those whose results are written.
     fn written(reindexing: &Reindexing) -> Vec<u32> {
         let mut nodes = Vec::new();
         reindexing.commit(|changed| {

@@ -9,9 +9,8 @@ use super::post::answer;
 use super::shard::{Control, ShardHandle, Shards};
 use super::slot::{LocalSlot, OutboxSlot};
 
-/// The right and duty to answer a connection, which reads nothing until then. If this is dropped the connection is
-/// closed. So it does not wait for ever, whatever becomes of its request: an actor may end by a defect, and a node may
-/// stop.
+/// The obligation to answer a connection, which reads nothing until then. Dropping this closes the connection, so it
+/// never waits for ever, whatever happens to its request: an actor may end because of a bug, and a node may stop.
 pub struct Reply<M>
 where
     M: Message + Send + 'static,
@@ -34,13 +33,13 @@ where
         Self { connection, shard, target: slot.into(), is_given: false }
     }
 
-    /// Gives the answer.
+    /// Sends the answer.
     pub fn send(mut self, message: M) {
         self.is_given = true;
         answer(&self.connection, message);
     }
 
-    /// Gives the duty back: the request was not taken.
+    /// Cancels the obligation: the request was not accepted.
     pub fn release(mut self) {
         self.is_given = true;
     }

@@ -12,7 +12,7 @@ use crate::mqtt::packet::publish::put_subscription_identifier;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
 
-/// The way of all messages to one topic. [`super::routes`] finds it, [`super::fan_out`] sends messages along it.
+/// The path of all messages to one topic. [`super::routes`] finds it, [`super::fan_out`] sends messages along it.
 #[derive(Debug)]
 pub struct Route {
     /// The topic as the publisher wrote it.
@@ -29,12 +29,13 @@ pub struct Route {
     pub(super) remotes: Box<[Remote]>,
 }
 
-/// What the packets of a message differ in, beside its name and QoS: subscribers with the same options get the same bytes.
+/// What the packets of a message differ in, beside its name and QoS: subscribers with the same options get the same
+/// bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct PacketOptions {
     /// Whether they have properties: MQTT 5.
     pub has_properties: bool,
-    /// The numbers of the subscriptions that have selected the message, encoded.
+    /// The identifiers of the subscriptions that matched the message, encoded.
     pub identifiers: Box<[u8]>,
     /// Whether they have the RETAIN flag with which the message was published.
     pub retain_as_published: bool,
@@ -43,7 +44,7 @@ pub struct PacketOptions {
 }
 
 impl PacketOptions {
-    /// For a subscriber that speaks this version and has asked for nothing particular but perhaps a number.
+    /// For a subscriber that speaks this version and has asked for no options except perhaps a subscription identifier.
     pub fn new(version: Version, identifiers: impl IntoIterator<Item = u32>) -> Self {
         let mut encoded = Vec::new();
         if version.has_properties() {
@@ -87,7 +88,7 @@ pub(super) struct ShardTargets {
 }
 
 impl ShardTargets {
-    /// Of the subscribers with each QoS.
+    /// From the subscribers for each QoS.
     pub fn new(shard: u16, by_qos: &[Vec<LocalSlot>; 3]) -> Self {
         let granted = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce].into_iter().zip(by_qos);
         let lists = granted.filter(|(_, targets)| !targets.is_empty());
@@ -106,7 +107,7 @@ impl ShardTargets {
 pub struct Remote {
     /// Its Raft identifier.
     pub node_id: u64,
-    /// All that its sessions were granted.
+    /// The union of what its sessions were granted.
     pub granted: Grant,
     /// The number of the topic in the chunk in which it was last written.
     pub(super) numbered: Cell<NumberedTopic>,
@@ -140,7 +141,7 @@ impl Route {
         &*self.published_as == topic && self.epochs == space.epochs()
     }
 
-    /// Whether a message takes the way through the log, which stores it.
+    /// Whether a message goes through the log, which stores it.
     #[inline]
     pub fn is_stored(&self, retain: bool) -> bool {
         self.topic.is_permanent() || retain && self.retains

@@ -1,7 +1,7 @@
 //! Finds the [`Route`] of a topic, and remembers it.
 //!
 //! A route is computed from the catalog (names) and the space's index (subscriptions) and kept per thread while the
-//! space's epochs stand still. On a hit a publish costs one comparison and two atomic loads; nothing is locked.
+//! space's epochs are unchanged. On a hit a publish costs one comparison and two atomic loads; nothing is locked.
 
 use std::cell::RefCell;
 use std::collections::hash_map::Entry;
@@ -30,7 +30,7 @@ thread_local! {
     static CACHE: RefCell<HashMap<RouteKey, Rc<Route>>> = RefCell::new(HashMap::new());
 }
 
-/// The publisher implies its space. An entry of a space that is gone fails its epochs.
+/// The publisher implies its space. An entry of a space that is gone fails the epoch check.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct RouteKey {
     publisher: Principal,
@@ -160,7 +160,7 @@ fn by_options(
     }
 }
 
-/// What a session has asked for with the filters that select this name. A message comes under the name that its own
+/// The options that a session has set on the filters that select this name. A message comes under the name that its own
 /// filters match, so these are found by matching.
 fn options(session: SessionId, granted: Grant, name: &str, catalog: &Catalog) -> PacketOptions {
     let subscriptions = catalog.session(session).map(|session| session.subscriptions.iter());

@@ -1,7 +1,7 @@
 //! How the sessions of this node begin and end in the log.
 //!
 //! A session is opened by a command, and lasts until a command ends it: this node's own, when the connection has ended,
-//! or one of another, which takes it over, revokes it or gives this node up. A connection may end while its session is
+//! or another node's, which takes it over, revokes it or evicts this node. A connection may end while its session is
 //! still being opened, and the end may find the log full or without a leader; neither leaves a session behind.
 
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ const RETRY_MIN: Duration = Duration::from_millis(250);
 /// Longest wait between two attempts.
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// How many are tried again at a time.
+/// Maximum number of sessions retried at a time.
 const RETRY_SESSIONS_MAX: usize = 1000;
 
 /// A session that a connection has asked for, shared by the connection and the command that opens it.
@@ -73,7 +73,7 @@ pub struct SessionLeases {
 #[derive(Debug, Clone, Copy)]
 struct Closing {
     epoch: u64,
-    /// The log did not take it; it is to be tried again.
+    /// The log refused it; it must be retried.
     is_refused: bool,
 }
 
@@ -104,7 +104,7 @@ impl SessionLeases {
                 {
                     this.close(session_lease.id, session_lease.epoch);
                 } else {
-                    // Not only the entry of this session may have ended an older one: that one's successor may have
+                    // An older session may have been ended by another entry than this session's: its successor may have
                     // ended meanwhile, before the oldest connection was known to be closed.
                     let after = if takes_over { this.spaces.last_end() } else { 0 };
                     this.barrier.wait(after, move || done(Ok(())));
@@ -129,8 +129,8 @@ impl SessionLeases {
         }
     }
 
-    /// The connection of an open session has ended, and its will is on its way. The session leaves the log when the
-    /// returned function is called. A client that comes back before takes the session over, and so waits for the will.
+    /// The connection of an open session has ended, and its will is in flight. The session leaves the log when the
+    /// returned function is called. A client that reconnects earlier takes the session over, and so waits for the will.
     pub fn leave_later(self: &Arc<Self>, session_lease: &SessionLease) -> impl FnOnce() + use<> {
         session_lease.stage.store(OVER, Ordering::Release);
         let (this, id, epoch) = (Arc::clone(self), session_lease.id, session_lease.epoch);
@@ -138,7 +138,7 @@ impl SessionLeases {
         move || this.close(id, epoch)
     }
 
-    /// Whether the end of the session is on its way to the log.
+    /// Whether the command that ends the session is pending.
     pub fn is_closing(&self, id: SessionId) -> bool {
         self.closing.lock().contains_key(&id)
     }
@@ -168,14 +168,14 @@ impl SessionLeases {
         });
     }
 
-    /// Tries again to close what the log did not take, for as long as the node runs.
+    /// Retries the closes that the log refused, for as long as the node runs.
     pub async fn retry(self: Arc<Self>) {
         let (mut wait, mut before) = (RETRY_MIN, 0);
         loop {
             tokio::time::sleep(wait).await;
             let left = self.closing_count();
             let refused = self.take_refused();
-            // Slower only while the log takes nothing.
+            // Back off only while the log accepts nothing.
             let is_stuck = !refused.is_empty() && left >= before;
             wait = if is_stuck { (wait * 2).min(RETRY_MAX) } else { RETRY_MIN };
             before = left;

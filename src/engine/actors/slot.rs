@@ -45,7 +45,7 @@ impl From<OutboxSlot> for LocalSlot {
     }
 }
 
-/// A PUBACK that a connection has still to be sent, or a will that is waited for in the same way.
+/// A PUBACK still to be sent to a connection, or a will that is waited for in the same way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PendingSlot {
     /// The connection.

@@ -29,11 +29,11 @@ const LOG_TARGET: &str = "rookery::actors::space";
 pub struct SpaceEpochs {
     /// Changes with every change of the subscription index.
     pub index: u64,
-    /// Changes whenever a device, alias or rule of the space comes, changes or goes.
+    /// Changes whenever a device, alias or rule of the space is added, changed or removed.
     pub names: u64,
 }
 
-/// Longer than last-seen times wait before they are proposed to the catalog.
+/// In seconds; longer than last-seen times wait before they are proposed to the catalog.
 const REPEAT_S: u64 = 10;
 
 /// The state of the catalog right after a change of subscriptions; empty until the change is applied. `None` if the
@@ -46,7 +46,7 @@ pub type SnapshotOfChange = Arc<OnceLock<Option<Box<Catalog>>>>;
 pub struct Space {
     /// Whose space it is.
     pub id: SpaceId,
-    /// What its clients on this node do.
+    /// The traffic of its clients on this node.
     pub traffic: Arc<Traffic>,
     own_node: OwnNode,
     index: RwLock<SubscriptionIndex<SessionId>>,
@@ -100,8 +100,8 @@ impl Space {
         }
     }
 
-    /// Changes the subscriptions of a session: first those that go, then those that come. For the observer only, which
-    /// holds the catalog's lock: that lock is always taken before the one of the index.
+    /// Changes the subscriptions of a session: removals first, then additions. For the observer only, which holds the
+    /// catalog's lock: that lock is always taken before the one of the index.
     pub fn change(&self, session: SessionId, removed: &[Interest], added: &[(Interest, Grant)]) {
         // Every change makes all cached routes of the space stale: no client may cause that by asking for nothing.
         if removed.is_empty() && added.is_empty() {
@@ -179,7 +179,8 @@ impl Space {
         self.names_epoch.fetch_add(1, Ordering::Release);
     }
 
-    /// Who subscribes to the topic, on any node, under which names. The caller holds the lock of the catalog.
+    /// The subscribers of the topic on all nodes, and the names they get it under. The caller holds the lock of the
+    /// catalog.
     pub fn matches(&self, topic: &CanonicalTopic, catalog: &Catalog) -> Matches<SessionId> {
         let aliases = topic.device().map(|device| catalog.aliases_of(device)).unwrap_or_default();
         let may_be_outdated = topic.is_free() && self.reindexing.is_running();

@@ -11,8 +11,8 @@ use super::space::Space;
 use crate::domain::principal::SpaceId;
 
 /// The spaces. They are made when they are first used, by a session on any node, and stay: one without sessions costs
-/// about a kilobyte. They do not depend on their actors: an actor that ends by a defect takes no subscription with it,
-/// and its successor goes on with the same space.
+/// about a kilobyte. They do not depend on their actors: an actor that ends because of a bug takes no subscription with
+/// it, and its successor goes on with the same space.
 pub struct Spaces {
     own_node: OwnNode,
     /// Index of the last entry that ended a session whose connection may still be there.
@@ -26,7 +26,7 @@ impl Spaces {
         Self { own_node, last_end: AtomicU64::new(0), by_id: RwLock::default() }
     }
 
-    /// An entry has ended a session against the will of its connection. For the observer only.
+    /// An entry has ended a session that its connection did not close itself. For the observer only.
     pub fn note_end(&self, index: u64) {
         self.last_end.fetch_max(index, Ordering::AcqRel);
     }

@@ -1,8 +1,8 @@
 //! How often clients may take over from each other: two clients with one identifier that both reconnect at once when
-//! they are thrown out would otherwise keep the log of the whole cluster busy.
+//! they are disconnected would otherwise keep the log of the whole cluster busy.
 //!
-//! Each device and client identifier has a bucket of [`BURST`] takeovers that fills up again by one in
-//! [`REFILL`]. What goes beyond is refused, so the session that there is lives on. Each node counts for itself.
+//! Each device and client identifier has a bucket of [`BURST`] takeovers that refills by one every [`REFILL`]. Further
+//! takeovers are refused, so the existing session lives on. Each node counts for itself.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use smol_str::SmolStr;
 
 use crate::domain::id::DeviceId;
 
-/// Takeovers at once.
+/// The size of a bucket, in takeovers.
 pub const BURST: u32 = 20;
 
-/// Time until there is one more: two per second.
+/// Time to refill one takeover: two per second.
 pub const REFILL: Duration = Duration::from_millis(500);
 
-/// Clients that are remembered at a time: those that were admitted a moment ago, and those whose bucket is not full. At
-/// the limit a takeover is refused, and a session without a rival is admitted without being remembered.
+/// Maximum number of clients remembered: those that were just admitted, and those whose bucket is not full. At the
+/// limit a takeover is refused, and a session without a rival is admitted without being remembered.
 const CLIENTS_MAX: usize = 65_536;
 
 type Client = (DeviceId, SmolStr);
@@ -101,7 +101,7 @@ impl Drop for TakeoverPermit {
         let mut buckets = takeovers.buckets.lock();
         let Some(bucket) = buckets.get_mut(&client) else { return };
         bucket.opening = bucket.opening.saturating_sub(1);
-        // One that was never used needs not be remembered; the others are swept when there are many.
+        // An unused bucket need not be remembered; the others are swept when there are many.
         if bucket.is_idle(crate::clock::monotonic()) {
             buckets.remove(&client);
         }

@@ -1,4 +1,4 @@
-//! What a topic space has to do on this node: connections and bytes, for the metrics.
+//! The load of a topic space on this node: connections and bytes, for the metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

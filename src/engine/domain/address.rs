@@ -22,7 +22,7 @@ pub const ME: &str = "$me";
 /// Third and last level of a monitoring topic.
 pub const MONITORING_LEVEL: &str = "json";
 
-/// Longest subtopic, in characters, counted after the slash behind the kind (U-T3).
+/// Longest subtopic, in characters, counted after the slash after the kind (U-T3).
 pub const SUBTOPIC_CHARACTERS_MAX: usize = 1024;
 
 /// What a canonical topic addresses.
@@ -198,7 +198,7 @@ fn kind_of(level: &str, subtopic: Option<&str>) -> Result<Kind, AddressError> {
     Ok(kind)
 }
 
-/// Checks the length of what stands behind `<kind>/` in a topic or filter (U-T3).
+/// Checks the length of what follows `<kind>/` in a topic or filter (U-T3).
 ///
 /// # Errors
 /// [`AddressError::SubtopicTooLong`] above [`SUBTOPIC_CHARACTERS_MAX`].

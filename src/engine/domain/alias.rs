@@ -9,7 +9,7 @@ use super::kind::Kind;
 use super::permission::{Side, reads};
 use crate::mqtt::topic::{TOPIC_LEVELS_MAX, level_count};
 
-/// Most aliases of one device, as in the original service.
+/// Maximum number of aliases of one device, as in the original service.
 pub const ALIASES_PER_DEVICE_MAX: usize = 5;
 
 /// Longest alias, in characters (U-T13).

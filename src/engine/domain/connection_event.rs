@@ -1,4 +1,4 @@
-//! What happens to connections, as words for programs. The connection log keeps them beside its texts, which are for
+//! What happens to connections, as codes for programs. The connection log keeps them beside its texts, which are for
 //! people.
 
 /// Why a client was refused, and what its owner can do.
@@ -8,7 +8,7 @@ pub struct Cause {
     pub problem: &'static str,
     /// What to do about it.
     pub remedy: &'static str,
-    /// The same as a word that never changes, for programs.
+    /// The cause as a stable code, for programs.
     pub code: &'static str,
 }
 
@@ -26,7 +26,7 @@ pub enum ConnectionEvent {
 const CONNECTED: &str = "connected";
 
 impl ConnectionEvent {
-    /// The word that stands for it in files and between nodes. It never changes.
+    /// The code that stands for it in files and between nodes. It never changes.
     pub const fn code(self) -> &'static str {
         match self {
             Self::Connected => CONNECTED,
@@ -35,7 +35,7 @@ impl ConnectionEvent {
         }
     }
 
-    /// What a word stands for; `None` if a newer release has written it.
+    /// What a code stands for; `None` if a newer release has written it.
     pub fn parse(code: &str) -> Option<Self> {
         if code == CONNECTED {
             return Some(Self::Connected);
@@ -43,7 +43,7 @@ impl ConnectionEvent {
         End::parse(code).map(Self::Ended).or_else(|| Refusal::parse(code).map(Self::Refused))
     }
 
-    /// What a text of the connection log tells, and with what: records of the first releases have no more.
+    /// The event and subject in a text of the connection log: records of the first releases have only the text.
     pub fn of_text(text: &str) -> Option<(Self, &str)> {
         if text.starts_with("connected, ") {
             return Some((Self::Connected, ""));
@@ -66,12 +66,12 @@ macro_rules! coded {
             /// All, in order.
             pub const ALL: &[Self] = &[$(Self::$case,)*];
 
-            /// The word that stands for it. It never changes.
+            /// The code that stands for it. It never changes.
             pub const fn code(self) -> &'static str {
                 match self { $(Self::$case => $code,)* }
             }
 
-            /// What a word stands for.
+            /// What a code stands for.
             pub fn parse(code: &str) -> Option<Self> {
                 match code { $($code => Some(Self::$case),)* _ => None }
             }
@@ -82,13 +82,13 @@ macro_rules! coded {
 coded!(
     /// Why a session ended.
     End {
-        /// The client said goodbye.
+        /// The client sent DISCONNECT.
         Disconnected = "disconnected",
-        /// The client closed its stream without a word.
+        /// The client closed its stream without DISCONNECT.
         StreamEnded = "stream-ended",
         /// The stream failed.
         ConnectionLost = "connection-lost",
-        /// Nothing was heard of the client for too long.
+        /// Nothing was received from the client for too long.
         KeepAliveTimeout = "keep-alive-timeout",
         /// The client published to a topic that it may not use. Comes with the topic.
         PublishNotAllowed = "publish-not-allowed",
@@ -120,23 +120,23 @@ coded!(
 coded!(
     /// Why a client was refused.
     Refusal {
-        /// The login exists and the password is another.
+        /// The login exists and the password is wrong.
         WrongPassword = "refused-wrong-password",
-        /// Nobody has this login.
+        /// No entity has this login.
         UnknownLogin = "refused-unknown-login",
-        /// Nobody has this certificate.
+        /// No entity has this certificate.
         UnknownCertificate = "refused-unknown-certificate",
-        /// Neither a password nor a certificate was shown.
+        /// Neither a password nor a certificate was presented.
         NothingShown = "refused-nothing-shown",
         /// The credential was removed.
         CredentialRemoved = "refused-credential-removed",
         /// The registry is disabled.
         RegistryDisabled = "refused-registry-disabled",
-        /// A web page whose origin is not trusted showed a certificate only.
+        /// A web page whose origin is not trusted presented a certificate only.
         ForeignPage = "refused-foreign-page",
         /// Clients with one identity and client identifier take over from each other too often.
         TakeoversTooOften = "refused-takeovers-too-often",
-        /// The server has no room, or no cluster.
+        /// The server is at capacity, or has no cluster.
         ServerUnavailable = "refused-server-unavailable",
         /// A version of MQTT that the server does not speak.
         OtherVersion = "refused-other-version",

@@ -78,7 +78,7 @@ impl fmt::Display for Fingerprint {
     }
 }
 
-/// A certificate of an entity. Whoever proves possession of its key is that entity.
+/// A certificate of an entity. A client that proves possession of its key is that entity.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Certificate {
     /// What it is looked up by.

@@ -117,7 +117,7 @@ impl Form {
     /// The form of alias filters and of filters of broker clients, which are not narrowed.
     pub(super) const PLAIN: Self = Self(0);
 
-    /// The form of a filter of the family that `rename` stands for, from the levels behind the first.
+    /// The form of a filter of the family that `rename` stands for, from the levels after the first.
     pub(super) fn new(rename: Rename, second: Slot<'_>, third: Slot<'_>, tail: Option<&str>) -> Self {
         let tail_is_hash = u8::from(tail == Some("#"));
         Self(rename as u8 | second.number() << 2 | third.number() << 4 | tail_is_hash << 6)
@@ -187,7 +187,7 @@ impl AliasReader {
 /// A filter after resolution and narrowing: the unit that the subscription index stores.
 ///
 /// Depends on the principal, the filter and the options only. Later changes of devices and aliases need no new
-/// interest: patterns cover new devices and alias filters are compared with the alias names of the moment (U-T6).
+/// interest: patterns cover new devices and alias filters are compared with the current alias names (U-T6).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interest {
     pub(super) filter: SmolStr,

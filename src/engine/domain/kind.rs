@@ -9,9 +9,9 @@ pub enum Kind {
     Events,
     /// Telemetry of which the last message is kept.
     State,
-    /// Orders, from the registry to its devices.
+    /// Commands, from the registry to its devices.
     Commands,
-    /// Orders of which the last message is kept.
+    /// Commands of which the last message is kept.
     Config,
 }
 

@@ -6,7 +6,7 @@ use smol_str::SmolStr;
 
 use super::id::is_value_character;
 
-/// Most pairs on one resource.
+/// Maximum number of pairs on one resource.
 pub const LABELS_MAX: usize = 64;
 
 /// Longest key and longest value, in characters.

@@ -12,7 +12,7 @@ pub const DESTINATION_CHARACTERS_MAX: usize = 64;
 pub struct LogOptions {
     /// Whether logging is off.
     pub disabled: bool,
-    /// Where the log goes, if said.
+    /// Where the log goes, if set.
     pub destination: Option<LogDestination>,
     /// The lowest level that is logged.
     pub min_level: LogLevel,
@@ -43,7 +43,7 @@ pub enum LogDestination {
 /// Level of a log entry, with the numbers of the API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub enum LogLevel {
-    /// Not said.
+    /// Not set.
     #[default]
     Unspecified = 0,
     /// Finest.

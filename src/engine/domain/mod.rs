@@ -1,6 +1,6 @@
 //! The rules of the product, as pure values: ids, principals, topics, permissions, credentials, the catalog.
 //!
-//! Invariants: this room knows no `async`, no actor, no socket, no disk, no wire format and no log. Time, ids and
+//! Invariants: this module knows no `async`, no actor, no socket, no disk, no wire format and no log. Time, ids and
 //! randomness come in as arguments, so that every node of a cluster computes the same result from the same input.
 
 pub mod id;

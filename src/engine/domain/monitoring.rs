@@ -1,4 +1,4 @@
-//! What is known about the life of a device, and the monitoring message that tells it.
+//! What is known about the life of a device, and the monitoring message that reports it.
 
 use std::net::IpAddr;
 
@@ -35,7 +35,7 @@ pub enum Access {
     Subscribe,
     /// PINGREQ.
     Ping,
-    /// The connection ended, whoever ended it: no sign of life by itself.
+    /// The connection ended, from either side: no sign of life by itself.
     Disconnect,
 }
 

@@ -20,6 +20,6 @@ pub trait Names {
     /// The rules of a registry that has some; without rules it has no free topics.
     fn rules_of(&self, registry: &RegistryId) -> Option<&Rules>;
 
-    /// What rules look at in a device of the registry.
+    /// The values that rules match on for a device of the registry.
     fn traits_of(&self, registry: &RegistryId, device: &DeviceId) -> Option<Traits<'_>>;
 }

@@ -2,7 +2,7 @@
 //!
 //! Needs no catalog: the same principal, filter and options always give the same interest, at SUBSCRIBE and later at
 //! UNSUBSCRIBE. Whether the filter is granted at all is decided in `resolve`. Only the free topics that a device may
-//! read depend on the rules of the moment; what is selected of them is apart from the interest ([`free_selection`]).
+//! read depend on the current rules; what is selected of them is kept separate from the interest ([`free_selection`]).
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -69,7 +69,7 @@ pub enum SubscribeRefusal {
 }
 
 impl SubscribeRefusal {
-    /// Whether the text itself is bad, whoever sends it.
+    /// Whether the text itself is bad, for any principal.
     pub fn is_malformed(&self) -> bool {
         matches!(self, Self::Malformed(_) | Self::TooLong { .. })
     }
@@ -146,12 +146,12 @@ fn check_length(text: &str, limit: usize) -> Result<(), SubscribeRefusal> {
     }
 }
 
-/// The levels of a filter behind the first one, as far as narrowing looks at them.
+/// The levels of a filter after the first one, as far as narrowing looks at them.
 #[derive(Clone, Copy)]
 struct Levels<'a> {
     second: Slot<'a>,
     third: Slot<'a>,
-    /// Everything behind the third level; `#` if a `#` covers it.
+    /// Everything after the third level; `#` if a `#` covers it.
     tail: Option<&'a str>,
 }
 
@@ -277,7 +277,7 @@ impl Reader<'_> {
     }
 }
 
-/// The device that a second level names: `Some(None)` for every device, `None` for a level that is no id.
+/// The device that a second level names: `Some(None)` for every device, `None` for a level that is not an id.
 #[expect(clippy::option_option, reason = "no id, any id and one id are three different answers")]
 fn one_device(second: Slot<'_>) -> Option<Option<DeviceId>> {
     match second {
@@ -290,11 +290,12 @@ fn one_device(second: Slot<'_>) -> Option<Option<DeviceId>> {
 /// with all that was granted for it.
 ///
 /// Of a session as a whole, because its filters overlap here: `#` and `cmd/#` are cut down to the same pattern. So no
-/// filter has to be told from another below a pattern, and the end of one leaves the session what the others select.
+/// filter has to be distinguished from another below a pattern, and the end of one leaves the session what the others
+/// select.
 pub type FreeSelection = Box<[(SmolStr, Grant)]>;
 
 /// Cuts the subscriptions of a device's session down to what it may read of the free topics. `None` if it has no such
-/// rights: the registry has no rules, or is itself the one who reads.
+/// rights: the registry has no rules, or is itself the reader.
 pub fn free_selection<'a, G: Into<Grant>>(
     principal: &Principal,
     subscriptions: impl Iterator<Item = (&'a str, G)>,

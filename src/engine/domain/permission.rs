@@ -26,8 +26,8 @@ pub fn decide(principal: &Principal, topic: &CanonicalTopic, action: Action, nam
     }
 }
 
-/// What `principal` may do with the free topics of its space at this moment: clients of a broker everything, and where
-/// a registry has rules, its own login everything and a device what they give it.
+/// What `principal` may do with the free topics of its space now: clients of a broker everything, and where a registry
+/// has rules, its own login everything and a device what they give it.
 pub fn free_rights<'a>(principal: &Principal, names: &'a impl Names) -> Rights<'a> {
     let (registry, device) = match principal {
         Principal::Broker(_) => return Rights::Everything,

@@ -1,7 +1,8 @@
-//! Texts of clients, made fit to be looked at by people.
+//! Texts of clients, made safe to display.
 //!
-//! A client identifier, topic or message may hold characters that command a terminal, turn the rest of a line round, end the
-//! line, or show as nothing, so that two names look alike. Whatever shows such texts to people shows these as escapes.
+//! A client identifier, topic or message may hold characters that control a terminal, reverse the rest of a line, end
+//! the line, or show as nothing, so that two names look alike. Whatever shows such texts to people shows these as
+//! escapes.
 
 use std::borrow::Cow;
 
@@ -27,7 +28,7 @@ pub fn lines(text: &str) -> Cow<'_, str> {
     escaped(text, stays, |character, out| out.extend(character.escape_default()))
 }
 
-/// The text with other characters than those that stay written by `escape`.
+/// The text with every character that does not stay written by `escape`.
 pub fn escaped(text: &str, stays: impl Fn(char) -> bool, escape: impl Fn(char, &mut String)) -> Cow<'_, str> {
     if text.chars().all(&stays) {
         return Cow::Borrowed(text);

@@ -28,7 +28,7 @@ impl Principal {
         }
     }
 
-    /// The topic space in which everything that this principal says or hears happens.
+    /// The topic space in which this principal publishes and subscribes.
     pub fn space(&self) -> SpaceId {
         match self {
             Self::Registry(id) | Self::Device { registry: id, .. } => SpaceId::Registry(id.clone()),

@@ -1,10 +1,10 @@
-//! How often something may happen: a bucket of tokens, told by a single number.
+//! How often something may happen: a token bucket, represented by a single number.
 
 const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
 
-/// So many times per second, and as often at once after a second of rest.
+/// N times per second, with a burst of N after an idle second.
 ///
-/// What a caller keeps for each limited party is one number, at first 0: the moment at which its bucket would be full
+/// What a caller keeps for each limited party is one number, at first 0: the time at which its bucket would be full
 /// again (the generic cell rate algorithm).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rate {
@@ -17,8 +17,8 @@ impl Rate {
         (times > 0).then(|| Self { interval_ns: NANOSECONDS_PER_SECOND / u64::from(times) })
     }
 
-    /// Takes one token at `now_ns`, on any clock that does not go back. Returns the number to keep instead of `full_at_ns`,
-    /// or `None` if the bucket is empty.
+    /// Takes one token at `now_ns`, on any clock that does not go back. Returns the number to keep instead of
+    /// `full_at_ns`, or `None` if the bucket is empty.
     pub fn admit(self, full_at_ns: u64, now_ns: u64) -> Option<u64> {
         let full_at_ns = full_at_ns.max(now_ns) + self.interval_ns;
         (full_at_ns - now_ns <= NANOSECONDS_PER_SECOND).then_some(full_at_ns)
@@ -29,7 +29,7 @@ impl Rate {
 mod tests {
     use super::*;
 
-    /// How many of `asked` are admitted at this moment.
+    /// How many of `asked` are admitted at `now`.
     fn admitted(rate: Rate, full_at: &mut u64, now: u64, asked: usize) -> usize {
         let mut ask = || rate.admit(*full_at, now).map(|next| *full_at = next).is_some();
         (0..asked).filter(|_| ask()).count()

@@ -1,7 +1,7 @@
 //! Resolution: from what a client wrote to what is meant, and whether it is allowed.
 //!
-//! The only door to canonical topics for publishes ([`publish`]) and to interests for subscriptions ([`filter`]); MQTT,
-//! wills and the API all pass here.
+//! The only entry point to canonical topics for publishes ([`publish`]) and to interests for subscriptions
+//! ([`filter`]); MQTT, wills and the API all pass here.
 
 use super::address::{
     AddressError, CanonicalTopic, DEVICES, ME, MONITORING, REGISTRIES, SUBTOPIC_CHARACTERS_MAX, TopicClass,
@@ -17,8 +17,8 @@ use super::permission::{Action, decide};
 use super::principal::Principal;
 use crate::mqtt::topic::{TopicNameError, has_wildcard, validate_topic_name};
 
-/// Why a publish is refused. MQTT closes the connection; the API tells malformed topics (INVALID_ARGUMENT) from the
-/// others (PERMISSION_DENIED, U-P6).
+/// Why a publish is refused. MQTT closes the connection; the API distinguishes malformed topics (INVALID_ARGUMENT) from
+/// the others (PERMISSION_DENIED, U-P6).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PublishRefusal {
     /// Not a valid MQTT topic name.
@@ -47,7 +47,7 @@ pub enum PublishRefusal {
 }
 
 impl PublishRefusal {
-    /// Whether the text itself is bad, whoever sends it.
+    /// Whether the text itself is bad, for any principal.
     pub fn is_malformed(&self) -> bool {
         matches!(self, Self::Malformed(_) | Self::TooLong { .. })
     }
@@ -72,7 +72,7 @@ pub fn publish(
         return Err(PublishRefusal::Forbidden);
     }
     let known = match (principal, canonical.class()) {
-        // A publisher that was deleted a moment ago may still be connected: nothing more is taken from it.
+        // A publisher that was just deleted may still be connected: nothing more is accepted from it.
         (Principal::Device { device, registry }, _) => names.device_in_registry(registry, device.as_str()),
         (Principal::Registry(registry), TopicClass::Device { device, .. }) => {
             names.device_in_registry(registry, device.as_str())
@@ -127,9 +127,9 @@ pub fn filter(
     }
 }
 
-/// What a subscription asks for that was granted, now or long ago, whatever has become of the devices and aliases that it
-/// names. Without a target of its alias, so it is good for the index and not for stored messages. `None` only if the
-/// options were others when it was granted.
+/// What a subscription asks for that was granted, now or long ago, whatever has become of the devices and aliases that
+/// it names. Without a target of its alias, so it is good for the index and not for stored messages. `None` only if the
+/// options were different when it was granted.
 pub fn granted(principal: &Principal, filter: &str, options: TopicOptions) -> Option<Interest> {
     narrow(principal, filter, options).ok()
 }
@@ -181,7 +181,7 @@ fn session_topic(
 }
 
 /// Whether a topic without `$` is a further name of a built-in one (U-T24). With rules, `devices/…` is one only if a
-/// device of the registry follows: many fleets have topics of their own that begin so.
+/// device of the registry follows: many fleets have topics of their own with that prefix.
 fn is_dollar_less(registry: &RegistryId, topic: &str, names: &impl Names) -> bool {
     let mut levels = topic.split('/');
     match (levels.next(), levels.next()) {

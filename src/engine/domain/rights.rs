@@ -16,12 +16,12 @@ use crate::mqtt::topic::{levels, levels_match};
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Rules {
     list: Vec<Rule>,
-    /// Places in the list: rules that name an id; others that name a name; all others. So a device is compared with
+    /// Positions in the list: rules that name an id; others that name a name; all others. So a device is compared with
     /// those few that can concern it.
     by_id: BTreeMap<SmolStr, Vec<usize>>,
     by_name: BTreeMap<SmolStr, Vec<usize>>,
     general: Vec<usize>,
-    /// Literal beginnings of all patterns, each with one pattern that begins so.
+    /// Literal beginnings of all patterns, each with one pattern that has it.
     beginnings: BTreeMap<SmolStr, SmolStr>,
 }
 
@@ -54,7 +54,7 @@ impl Rules {
         self.list.is_empty()
     }
 
-    /// The rules that concern a device, in order, with their places.
+    /// The rules that concern a device, in order, with their positions.
     fn concerning(&self, device: &Traits<'_>) -> impl Iterator<Item = (usize, &Rule)> {
         let named = [self.by_id.get(device.id), self.by_name.get(device.name)];
         let mut places: Vec<usize> =
@@ -71,13 +71,13 @@ impl Rules {
         behind.next().filter(|(beginning, _)| beginning.starts_with(alias)).map(|(_, pattern)| pattern)
     }
 
-    /// The literal beginnings of all patterns, each with one that begins so.
+    /// The literal beginnings of all patterns, each with one pattern that has it.
     pub fn beginnings(&self) -> impl Iterator<Item = (&str, &SmolStr)> {
         self.beginnings.iter().map(|(beginning, pattern)| (beginning.as_str(), pattern))
     }
 }
 
-/// What somebody wants to do with a topic.
+/// What a principal wants to do with a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Action {
     /// Send a message to it.
@@ -111,12 +111,12 @@ pub struct DeviceRights<'a> {
 pub struct Right<'a> {
     /// With the device's own values in it: a topic filter.
     pub pattern: Cow<'a, str>,
-    /// The place of the rule in the list, from 0.
+    /// The position of the rule in the list, from 0.
     pub place: usize,
 }
 
 impl Rights<'_> {
-    /// Whether a free topic may be used so.
+    /// Whether a free topic may be used for this action.
     pub fn allow(&self, action: Action, topic: &str) -> bool {
         match self {
             Self::Nothing => false,

@@ -14,16 +14,17 @@ use super::labels::Labels;
 use super::name::{NameError, check_description};
 use crate::mqtt::topic::{TopicFilterError, validate_topic_filter};
 
-/// Most rules of one registry.
+/// Maximum number of rules of one registry.
 pub const RULES_MAX: usize = 1_000;
 
-/// Most rules of one registry that name neither the id nor the name of a device: they are compared for every device.
+/// Maximum number of rules of one registry that name neither the id nor the name of a device: they are compared for
+/// every device.
 pub const GENERAL_RULES_MAX: usize = 100;
 
-/// Most patterns of one rule.
+/// Maximum number of patterns of one rule.
 pub const PATTERNS_PER_RULE_MAX: usize = 32;
 
-/// Most bytes of all texts in the rules of one registry.
+/// Maximum bytes of all texts in the rules of one registry.
 pub const RULES_BYTES_MAX: usize = 256 * 1024;
 
 /// Longest pattern, in characters: as long as a free topic.
@@ -124,8 +125,7 @@ fn is_plain(value: &str) -> bool {
     !value.is_empty() && value.bytes().all(is_allowed)
 }
 
-/// What every topic of a pattern begins with, for every device. `dt/#` selects `dt` too, which this leaves out of
-/// account.
+/// What every topic of a pattern begins with, for every device. `dt/#` selects `dt` too, which this ignores.
 pub(super) fn literal_beginning(pattern: &str) -> &str {
     pattern.split(['{', '+', '#']).next().unwrap_or_default()
 }
@@ -180,7 +180,7 @@ pub enum RuleError {
         /// What was found, from the brace on.
         found: String,
     },
-    /// With values put in, the pattern is no topic filter.
+    /// With values put in, the pattern is not a topic filter.
     #[error(transparent)]
     NoFilter(#[from] TopicFilterError),
     /// The pattern is longer than any topic.
@@ -203,7 +203,7 @@ pub enum RuleError {
 /// A mistake in a list of rules, and where it is: `rules[2].publish[0]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuleMistake {
-    /// The place.
+    /// Where it is.
     pub place: String,
     /// What is wrong there.
     pub error: RuleError,
@@ -214,7 +214,7 @@ pub fn check_rules(rules: &[Rule]) -> Vec<RuleMistake> {
     let mut mistakes = Vec::new();
     let mut add = |place: String, error| mistakes.push(RuleMistake { place, error });
     if rules.len() > RULES_MAX {
-        // What is wrong with thousands of them is nobody's first question.
+        // With thousands of rules, their number is the first mistake to report.
         return vec![RuleMistake {
             place: "rules".to_owned(),
             error: RuleError::TooMany { rules: rules.len() },

@@ -1,7 +1,7 @@
 //! Sessions of clients, as every node of a cluster knows them.
 //!
 //! A session lasts as long as its connection. It belongs to the node that holds the connection, and to that node's
-//! *epoch*: when the epoch ends, all sessions in it end, whether the node can still say so or not.
+//! *epoch*: when the epoch ends, all sessions in it end, whether the node can still report that or not.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -14,17 +14,17 @@ use super::subscription::{Grant, Subscriptions};
 use super::timestamp::Timestamp;
 use crate::mqtt::version::Version;
 
-/// Names a session among all that the cluster has ever had, as long as its node counts its generations on: the place of
-/// the connection on its node. Ordered by node first, so that the sessions of a node are neighbours.
+/// Names a session among all that the cluster has ever had, as long as its node keeps counting its generations: the
+/// slot of the connection on its node. Ordered by node first, so that the sessions of a node are neighbours.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SessionId {
     /// The node's Raft identifier.
     pub node: u32,
     /// The shard, that is the thread of the node that serves the connection.
     pub shard: u16,
-    /// The place within the shard.
+    /// The position within the shard.
     pub index: u32,
-    /// Counts the users of the place.
+    /// Counts the users of the position.
     pub generation: u32,
 }
 
@@ -71,8 +71,7 @@ pub struct Session {
     pub epoch: u64,
     /// Who it is.
     pub principal: Principal,
-    /// The client identifier as sent; may be empty. Of a device there is at most one session with the same that is not
-    /// empty (U-M6).
+    /// The client identifier as sent; may be empty. A device has at most one session per non-empty identifier (U-M6).
     pub client_id: SmolStr,
     /// What it logged in with; its removal ends the session (U-A11).
     pub credential: CredentialReference,

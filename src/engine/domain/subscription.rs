@@ -14,7 +14,7 @@ pub struct SubscriptionOptions {
     pub no_local: bool,
     /// Whether messages keep the RETAIN flag with which they were published.
     pub retain_as_published: bool,
-    /// The number that comes with the messages.
+    /// The subscription identifier that comes with the messages.
     pub identifier: Option<u32>,
 }
 
@@ -34,7 +34,7 @@ impl SubscriptionOptions {
         flag(self.no_local, Self::NO_LOCAL) | flag(self.retain_as_published, Self::RETAIN_AS_PUBLISHED)
     }
 
-    /// The options behind what [`Self::flags`] has made. `None` if it cannot have made them.
+    /// The options from a value of [`Self::flags`]. `None` if that cannot have produced it.
     pub fn new(qos: QoS, flags: u8, identifier: Option<u32>) -> Option<Self> {
         let options = Self {
             qos,
@@ -76,7 +76,7 @@ impl Grant {
         self.has_properties
     }
 
-    /// Whether the session has asked for more than a QoS; what it is, the list of its subscriptions tells.
+    /// Whether the session has asked for more than a QoS; the details are in the list of its subscriptions.
     #[inline]
     pub const fn is_particular(self) -> bool {
         self.is_particular
@@ -107,11 +107,11 @@ impl fmt::Debug for Grant {
 }
 
 /// The subscriptions of a session: topic filters as sent, each once, with what was granted, in the order in which they
-/// came to be. Kept in one piece of memory, because there are as many of these as there are connections in the cluster.
+/// were made. Kept in one piece of memory, because there are as many of these as there are connections in the cluster.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Subscriptions {
-    /// For each the digit of its QoS, the filter, and [`END`]. With more options [`PARTICULAR`] stands in front, and
-    /// their flags and identifier, in hexadecimal digits of fixed number, behind the digit.
+    /// For each the digit of its QoS, the filter, and [`END`]. With more options [`PARTICULAR`] comes first, and their
+    /// flags and identifier, as a fixed number of hexadecimal digits, follow the digit.
     packed: Box<str>,
 }
 

@@ -27,7 +27,7 @@ impl Timestamp {
         (self.nanoseconds % NANOSECONDS_PER_SECOND) as u32
     }
 
-    /// This much later, or at the end of all time.
+    /// This much later, saturating at the maximum.
     #[must_use]
     pub const fn plus_seconds(self, seconds: u64) -> Self {
         let later = seconds.saturating_mul(NANOSECONDS_PER_SECOND);

@@ -39,7 +39,7 @@ pub enum ApiAction {
     PublishAsDevice,
     /// Publishes on behalf of a registry.
     PublishAsRegistry,
-    /// Changes registries, devices and brokers, reads their messages, publishes on behalf of anybody.
+    /// Changes registries, devices and brokers, reads their messages, publishes on behalf of any entity.
     Change,
     /// Changes sessions, nodes, the cluster and tokens.
     Administer,
@@ -60,7 +60,7 @@ impl Role {
 }
 
 impl ApiAction {
-    /// The role that allows it and the least beside it.
+    /// The least privileged role that allows it.
     pub const fn role(self) -> Role {
         match self {
             Self::Inspect => Role::Auditor,
@@ -135,7 +135,7 @@ impl ApiToken {
         self.allows(action) || self.roles_in(folder).any(|role| role.allows(action))
     }
 
-    /// Whether it has a role in a folder. Its bearer is not told what others have in them.
+    /// Whether it has a role in a folder. Its bearer does not learn what is in other folders.
     pub fn reaches(&self, folder: &FolderId) -> bool {
         self.role.is_some() || self.roles_in(folder).next().is_some()
     }

@@ -8,11 +8,11 @@ use std::collections::VecDeque;
 /// The limits of a window. Where they come from: the configuration (`limits.*`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WindowLimits {
-    /// Messages sent and not yet acknowledged, at most. 1 to 65,535.
+    /// Maximum number of messages sent and not yet acknowledged. 1 to 65,535.
     pub in_flight_messages_max: u16,
-    /// Messages in flight and waiting together, at most.
+    /// Maximum number of messages in flight and waiting, together.
     pub messages_max: usize,
-    /// Their bytes together, at most.
+    /// Maximum number of their bytes, together.
     pub bytes_max: usize,
 }
 
@@ -33,7 +33,7 @@ pub trait WindowMessage {
     fn is_exactly_once(&self) -> bool;
 }
 
-/// What a client says of a message that it was sent.
+/// A client's acknowledgement of a message that it was sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answer {
     /// PUBACK.
@@ -46,7 +46,7 @@ pub enum Answer {
     Completed,
 }
 
-/// The answer is not the one to this message.
+/// The answer does not fit this message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unexpected;
 
@@ -167,7 +167,7 @@ impl<F: WindowMessage> Window<F> {
     #[inline]
     fn entry(&mut self, packet_identifier: u16) -> Option<(u16, &mut InFlight<F>)> {
         let first = self.in_flight.front()?;
-        // Identifiers in flight follow one another without gaps, so the place is the distance from the first.
+        // Identifiers in flight follow one another without gaps, so the position is the distance from the first.
         let first = first.packet_identifier;
         let place = if packet_identifier >= first {
             packet_identifier - first
@@ -178,8 +178,8 @@ impl<F: WindowMessage> Window<F> {
         (entry.packet_identifier == packet_identifier).then_some((place, entry))
     }
 
-    /// The next waiting message that the window has room for now, if any: its identifier and itself. Those that are too
-    /// late by now are dropped.
+    /// The next waiting message that the window has room for now, if any: its identifier and itself. Expired ones are
+    /// dropped.
     pub fn next_to_send(
         &mut self,
         tick: u32,

@@ -11,8 +11,9 @@ use super::{key, text};
 /// Largest file that is read as a text, certificate or key: a bundle of all public authorities has a quarter of it.
 const BYTES_MAX: u64 = 1024 * 1024;
 
-/// The path that is meant. A shell leaves `~` as it is behind `=`, and nothing replaces it in a configuration file; a profile
-/// with the line ends of Windows puts a carriage return behind each value. Where something has that very name, it is meant.
+/// The path that is meant. A shell leaves `~` as it is after `=`, and nothing replaces it in a configuration file; a
+/// profile with the line ends of Windows puts a carriage return after each value. If a file with the literal name
+/// exists, that one is used.
 pub fn expand(path: &Path) -> PathBuf {
     let written = path.to_string_lossy();
     if written.contains('\r') && !path.exists() {

@@ -1,6 +1,7 @@
 //! Host names as people copy them: out of a browser, or with the port.
 
-/// The hosts that a text names: several may be separated by commas or spaces, each may have a scheme, a port and a path.
+/// The hosts that a text names: several may be separated by commas or spaces, each may have a scheme, a port and a
+/// path.
 pub fn hosts(text: &str) -> impl Iterator<Item = &str> {
     text.split([',', ';', ' ', '\t', '\r', '\n']).map(host).filter(|host| !host.is_empty())
 }
@@ -24,7 +25,7 @@ mod tests {
 
     #[test]
     fn a_host_is_found_in_what_people_copy() {
-        // `https://mqtt.example.com` went into the certificate as it stands, and no client could verify the server.
+        // `https://mqtt.example.com` went into the certificate unchanged, and no client could verify the server.
         for (text, expected) in [
             ("mqtt.example.com", &["mqtt.example.com"][..]),
             ("https://mqtt.example.com/", &["mqtt.example.com"]),

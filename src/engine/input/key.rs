@@ -132,7 +132,7 @@ enum BinaryFormat {
 }
 
 fn form(content: &[u8]) -> Option<BinaryFormat> {
-    /// Version 3 and a sequence: so every PKCS#12 file begins, behind its length in one of several forms.
+    /// Version 3 and a sequence: every PKCS#12 file begins with these, after its length in one of several forms.
     const PKCS12: &[u8] = &[2, 1, 3, 0x30];
     const SEQUENCE: u8 = 0x30;
 

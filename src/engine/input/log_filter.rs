@@ -1,6 +1,6 @@
 //! Filters of the log with the words that people know from other programs.
 //!
-//! The library takes a word that is no level for the name of a module: then nothing else is logged, errors included.
+//! The library takes a word that is not a level for the name of a module: then nothing else is logged, errors included.
 
 use strsim::damerau_levenshtein;
 
@@ -39,7 +39,7 @@ const LEVELS: [(&str, &str); 26] = [
 pub struct Understood {
     /// The filter, with the levels as the log calls them.
     pub filter: String,
-    /// The first word that is no level, but nearly one, and the level that it was taken for.
+    /// The first word that is not a level, but nearly one, and the level that it was taken for.
     pub misspelled: Option<(String, &'static str)>,
 }
 

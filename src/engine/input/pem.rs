@@ -1,5 +1,5 @@
-//! PEM texts as people have them: with comments, the output of `openssl x509 -text`, attributes of PKCS#12, or a private key
-//! beside the certificate.
+//! PEM texts as people have them: with comments, the output of `openssl x509 -text`, attributes of PKCS#12, or a
+//! private key beside the certificate.
 //!
 //! No error repeats any part of a text: it may hold a key.
 
@@ -38,9 +38,9 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 pub struct Section<'a> {
     /// What it says that it is, such as `CERTIFICATE`.
     pub label: &'a str,
-    /// What stands between its two lines; `None` if the second one is missing or belongs to another section.
+    /// What is between its two lines; `None` if the second one is missing or belongs to another section.
     pub body: Option<&'a str>,
-    /// Where it stands, both lines included.
+    /// Where it is, both lines included.
     pub place: Range<usize>,
 }
 
@@ -163,7 +163,7 @@ pub fn certificates(text: &str) -> Result<Certificates<'_>, PemError> {
 /// The PEM form of what is a certificate, or whatever the label says.
 pub fn encode(label: &str, der: &[u8]) -> String {
     let digits = Zeroizing::new(BASE64.encode(der));
-    // Long enough from the start: a key must not stay behind where the text was before it grew.
+    // Allocated at full size: a reallocation would leave a copy of a key in freed memory.
     let mut text = String::with_capacity(digits.len() + digits.len() / LINE + 2 * (label.len() + 20));
     text.extend([BEGIN, label, DASHES, "\n"]);
     let mut rest = digits.as_str();
@@ -176,8 +176,8 @@ pub fn encode(label: &str, der: &[u8]) -> String {
     text
 }
 
-/// Whether the bytes have the outer form of a certificate, which no form of a private key has: a sequence of two sequences and
-/// a bit string, and nothing behind it.
+/// Whether the bytes have the outer form of a certificate, which no form of a private key has: a sequence of two
+/// sequences and a bit string, and nothing after it.
 fn is_certificate(der: &[u8]) -> bool {
     let Some((Tag::Sequence, mut rest, [])) = element(der) else { return false };
     for expected in [Tag::Sequence, Tag::Sequence, Tag::BitString] {
@@ -189,7 +189,7 @@ fn is_certificate(der: &[u8]) -> bool {
     rest.is_empty()
 }
 
-/// Tag and content of the first element of DER, and what stands behind it.
+/// Tag and content of the first element of DER, and what follows it.
 pub(super) fn element(der: &[u8]) -> Option<(Tag, &[u8], &[u8])> {
     let (rest, any) = Any::from_der(der).ok()?;
     Some((any.tag(), any.data, rest))

@@ -13,13 +13,13 @@ const UTF_16_BIG_MARK: &[u8] = b"\xfe\xff";
 /// Longest line that is read: many times the longest password.
 const LINE_BYTES_MAX: u64 = 4096;
 
-/// The bytes are no text that can be read.
+/// The bytes are not readable text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum NotText {
     /// An older encoding, or no text at all.
     #[error("must be UTF-8 text (it is in another encoding, or no text at all); save it as UTF-8")]
     Encoding,
-    /// It begins as UTF-16, and goes on otherwise.
+    /// It begins as UTF-16, but the rest is not valid.
     #[error("must be UTF-8 text (it is damaged UTF-16); save it as UTF-8")]
     DamagedUtf16,
 }
@@ -29,8 +29,8 @@ pub fn has_mark(bytes: &[u8]) -> bool {
     [UTF_8_MARK, UTF_16_LITTLE_MARK, UTF_16_BIG_MARK].iter().any(|mark| bytes.starts_with(mark))
 }
 
-/// Reads UTF-8 and UTF-16, and leaves a byte-order mark out. UTF-16 without one is noticed if it holds ASCII only: then every
-/// second byte is zero, and in no other text it is.
+/// Reads UTF-8 and UTF-16, and leaves a byte-order mark out. UTF-16 without one is noticed if it holds ASCII only: then
+/// every second byte is zero, and in no other text it is.
 ///
 /// # Errors
 /// [`NotText`].

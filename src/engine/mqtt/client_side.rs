@@ -21,8 +21,8 @@ pub use crate::mqtt::packet::acknowledge::{encode_acknowledgement, encode_puback
 pub use crate::mqtt::packet::publish::encode_publish;
 pub use server_packet::{FilterReasons, ServerPacket, decode_server_packet};
 
-/// Appends CONNECT. A password is written without a user name if the caller says so, which servers of versions before 5 refuse
-/// (MQTT-3.1.2-22).
+/// Appends CONNECT. A password is written without a user name if the caller says so, which servers of versions before 5
+/// refuse (MQTT-3.1.2-22).
 ///
 /// # Errors
 /// [`EncodeError::FieldTooLong`]; nothing was appended then.
@@ -93,8 +93,8 @@ fn put_will_properties(out: &mut Vec<u8>, will: &WillRef<'_>) {
     prepend_length(out, start);
 }
 
-/// Appends SUBSCRIBE. The caller gives at least one filter (MQTT-3.8.3-3) and valid ones. `identifier` is the Subscription
-/// Identifier, 1 to 268,435,455; it and the options of the requests are written in version 5 only.
+/// Appends SUBSCRIBE. The caller gives at least one filter (MQTT-3.8.3-3) and valid ones. `identifier` is the
+/// Subscription Identifier, 1 to 268,435,455; it and the options of the requests are written in version 5 only.
 ///
 /// # Errors
 /// [`EncodeError`]; nothing was appended then.

@@ -72,7 +72,7 @@ impl<'a> FieldReader<'a> {
         Ok(value as u32)
     }
 
-    /// So many bytes.
+    /// The given number of bytes.
     #[inline]
     pub(in crate::mqtt) fn bytes(
         &mut self,
@@ -84,14 +84,14 @@ impl<'a> FieldReader<'a> {
         Ok(data)
     }
 
-    /// Binary data behind a two-byte length.
+    /// Binary data after a two-byte length.
     #[inline]
     pub(in crate::mqtt) fn binary(&mut self, field: &'static str) -> Result<&'a [u8], Violation> {
         let length = usize::from(self.two_bytes(field)?);
         self.bytes(length, field)
     }
 
-    /// A string behind a two-byte length; U+0000 is still allowed, see [`Self::string`].
+    /// A string after a two-byte length; U+0000 is still allowed, see [`Self::string`].
     #[inline]
     pub(in crate::mqtt) fn utf8(&mut self, field: &'static str) -> Result<&'a str, Violation> {
         std::str::from_utf8(self.binary(field)?).map_err(|_| Violation::IllFormedUtf8 { field })
@@ -105,8 +105,9 @@ impl<'a> FieldReader<'a> {
         if contains_nul(string) { Err(Violation::NulCharacter { field }) } else { Ok(string) }
     }
 
-    /// As [`Self::string`], for names that a client gives: it identifies itself and topics with them. The standard permits
-    /// to refuse control characters in them. Clients of MQTT 5 may have none; to others that was never said.
+    /// As [`Self::string`], for names that a client gives: it identifies itself and topics with them. The standard
+    /// permits to refuse control characters in them. Clients of MQTT 5 may have none; earlier versions have no such
+    /// rule.
     #[inline]
     pub(in crate::mqtt) fn name(
         &mut self,
@@ -156,8 +157,8 @@ pub(in crate::mqtt) fn check_name(
     Ok(())
 }
 
-/// Whether the bytes have one of U+0001 to U+001F or U+007F, or the first byte of U+0080 to U+009F; without early exit, as
-/// [`contains_nul`].
+/// Whether the bytes have one of U+0001 to U+001F or U+007F, or the first byte of U+0080 to U+009F; without early exit,
+/// as [`contains_nul`].
 #[inline]
 fn may_contain_control(string: &str) -> bool {
     string.bytes().fold(false, |found, byte| found | (byte < 0x20) | (byte == 0x7f) | (byte == 0xc2))
@@ -169,7 +170,7 @@ pub(in crate::mqtt) fn field_length(bytes: usize) -> Result<u16, EncodeError> {
     u16::try_from(bytes).map_err(|_| EncodeError::FieldTooLong { bytes, max: FIELD_BYTES_MAX })
 }
 
-/// Appends a string or binary data behind its two-byte length. On error nothing was appended.
+/// Appends a string or binary data after its two-byte length. On error nothing was appended.
 #[inline]
 pub(in crate::mqtt) fn put_field(out: &mut Vec<u8>, data: &[u8]) -> Result<(), EncodeError> {
     out.extend_from_slice(&field_length(data.len())?.to_be_bytes());

@@ -24,7 +24,7 @@ pub struct FixedHeader {
 }
 
 impl FixedHeader {
-    /// Takes the first byte apart.
+    /// Parses the first byte.
     ///
     /// # Errors
     /// [`Violation::ReservedPacketType`], [`Violation::ReservedFlags`].
@@ -62,8 +62,8 @@ pub struct Frame<'a> {
 }
 
 impl Frame<'_> {
-    /// Refuses a remaining length that has a shorter form. That is a rule of MQTT 5; MQTT 3.1.1 permits longer forms, which
-    /// clients use that reserve a fixed number of bytes for it.
+    /// Refuses a remaining length that has a shorter form. That is a rule of MQTT 5; MQTT 3.1.1 permits longer forms,
+    /// which clients use that reserve a fixed number of bytes for it.
     ///
     /// # Errors
     /// [`Violation::RemainingLengthNotMinimal`].
@@ -150,7 +150,7 @@ pub const fn variable_integer_size(value: usize) -> usize {
     }
 }
 
-/// Appends a fixed header and the length of the field behind it.
+/// Appends a fixed header and the length of the field after it.
 ///
 /// # Errors
 /// [`EncodeError::PacketTooLong`]; nothing was appended then.

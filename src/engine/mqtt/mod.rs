@@ -3,11 +3,11 @@
 //! Protocol name `MQTT` is spoken with level 4 and 5, and `MQIsdp` level 3 as a superset (U-M1). Every violation
 //! carries the number of the normative clause it breaks, and nothing here panics on any input.
 //!
-//! Invariants of absence:
+//! Invariants:
 //! * knows nothing of devices, registries, aliases, permissions, sockets, actors or time;
 //! * decoding never allocates; encoding only appends to the buffer it is given;
-//! * limits that depend on who speaks (payload size, filters per session, client identifier rules) are
-//!   the caller's: this module offers the checks, the session applies them.
+//! * limits that depend on the client (payload size, filters per session, client identifier rules) are the caller's:
+//!   this module offers the checks, the session applies them.
 //!
 //! A connection reads like this: [`frame::next_frame`] cuts one complete packet out of the received bytes,
 //! [`packet::connect::decode_first`] accepts the first one, [`packet::decode_client_packet`] all others.

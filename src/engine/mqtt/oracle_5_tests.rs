@@ -1,5 +1,5 @@
-//! Our codec of MQTT 5 against `mqtt-protocol-core`, as [`super::oracle_tests`] does it for MQTT 3.1.1: the other reads what we
-//! write, and we read what it writes for that.
+//! Our codec of MQTT 5 against `mqtt-protocol-core`, as [`super::oracle_tests`] does it for MQTT 3.1.1: the other reads
+//! what we write, and we read what it writes for that.
 
 use mqtt_protocol_core::mqtt::packet::v5_0 as oracle;
 use proptest::prelude::{Just, Strategy, any, prop, prop_assert, prop_assert_eq, proptest};

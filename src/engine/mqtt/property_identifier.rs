@@ -1,4 +1,4 @@
-//! Which properties exist, what they hold, and where they may stand (MQTT 5, table 2-4).
+//! Which properties exist, what they hold, and where they may appear (MQTT 5, table 2-4).
 
 use std::fmt;
 
@@ -155,13 +155,13 @@ identifiers! {
 }
 
 impl PropertyIdentifier {
-    /// Whether the property may stand in `place`.
+    /// Whether the property may appear in `place`.
     pub const fn is_allowed_in(self, place: PropertyOwner) -> bool {
         self.places() & place.bit() != 0
     }
 
-    /// Whether the property may stand there more than once. A PUBLISH has one Subscription Identifier for each subscription
-    /// that it matches.
+    /// Whether the property may appear there more than once. A PUBLISH has one Subscription Identifier for each
+    /// subscription that it matches.
     pub(in crate::mqtt) fn may_repeat_in(self, place: PropertyOwner) -> bool {
         match self {
             Self::UserProperty => true,

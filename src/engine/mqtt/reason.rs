@@ -118,7 +118,7 @@ impl Reason {
         }
     }
 
-    /// Whether a packet of this type may give this reason (MQTT 5, table 2-6). Who sends it is not looked at.
+    /// Whether a packet of this type may give this reason (MQTT 5, table 2-6). The direction is not checked.
     pub const fn is_allowed_in(self, packet_type: PacketType) -> bool {
         match packet_type {
             PacketType::Connack => matches!(
@@ -184,7 +184,7 @@ impl ConnectReturnCode {
         })
     }
 
-    /// What says the same in version 5; [`Reason::return_code`] leads back.
+    /// The equivalent in version 5; [`Reason::return_code`] leads back.
     pub const fn reason(self) -> Reason {
         match self {
             Self::Accepted => Reason::Success,

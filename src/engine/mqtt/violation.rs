@@ -90,7 +90,8 @@ pub enum Violation {
         /// The field in question.
         field: &'static str,
     },
-    /// MQTT 5, 4.7.3-1: a topic filter has at least one character. Earlier versions answer it like any other malformed one.
+    /// MQTT 5, 4.7.3-1: a topic filter has at least one character. Earlier versions answer it like any other malformed
+    /// one.
     #[error("topic filter is empty")]
     TopicFilterEmpty,
     /// MQTT 5, 4.7.1-1: `#` is the last character of a topic filter.
@@ -187,7 +188,7 @@ pub enum Violation {
     PropertyNotAllowed {
         /// The property.
         property: PropertyIdentifier,
-        /// Where it stood.
+        /// Where it appeared.
         place: PropertyOwner,
     },
     /// MQTT 5, 2.2.2.2: of all properties only User Property may be repeated.
@@ -336,8 +337,8 @@ impl Violation {
         }
     }
 
-    /// What a peer that speaks version 5 is told in DISCONNECT or CONNACK. Where the standard leaves the choice between a
-    /// malformed packet and a protocol error, it is that of Mosquitto, whose tests are the widest.
+    /// The reason code that a version 5 peer gets in DISCONNECT or CONNACK. Where the standard leaves the choice
+    /// between a malformed packet and a protocol error, it is that of Mosquitto, whose tests are the widest.
     pub const fn reason(&self) -> Reason {
         match self {
             Self::PacketTooLarge { .. } => Reason::PacketTooLarge,

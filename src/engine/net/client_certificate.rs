@@ -1,10 +1,10 @@
 //! Proof of possession for client certificates, and nothing else.
 //!
-//! A client may show any certificate or none, and the original service takes them all:
-//! expired, not yet valid, X.509 v1, without a SAN, `CA:TRUE`, signed by any CA. Identity is
-//! decided later, at CONNECT, by looking the whole certificate up. The handshake only has to prove
-//! that the peer holds the private key, so this module takes the public key out of the certificate
-//! and verifies the CertificateVerify signature with it. No chain is built and no name is read.
+//! A client may present any certificate or none, and the original service takes them all: expired, not yet valid, X.509
+//! v1, without a SAN, `CA:TRUE`, signed by any CA. Identity is decided later, at CONNECT, by looking the whole
+//! certificate up. The handshake only has to prove that the peer holds the private key, so this module takes the public
+//! key out of the certificate and verifies the CertificateVerify signature with it. No chain is built and no name is
+//! read.
 //!
 //! What can be verified (U-A2):
 //!
@@ -42,7 +42,7 @@ pub const LEAF_BYTES_MAX: usize = certificate::DER_BYTES_MAX;
 /// rustls itself refuses handshake messages above 64 KiB before this check.
 pub const CHAIN_BYTES_MAX: usize = 16 * 1024;
 
-/// Most certificates accepted in one handshake, leaf included.
+/// Maximum number of certificates accepted in one handshake, leaf included.
 pub const CHAIN_CERTIFICATES_MAX: usize = 8;
 
 /// Which protocol version a signature was made for: TLS 1.3 binds the curve and forbids PKCS#1.

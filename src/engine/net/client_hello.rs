@@ -1,12 +1,13 @@
 //! What a client's first TLS message says that the TLS library does not report, or does not accept.
 //!
-//! * **How large records may be** (`max_fragment_length`, RFC 6066 section 4). The library cannot agree to it, but whoever
-//!   asks has a small receive buffer: BearSSL (ESP8266) does whenever its buffer is smaller than 16 KiB. Smaller records are
-//!   always allowed, so it gets them.
-//! * **A server name that is none** (`server_name`), such as `host:8883`. Nothing here needs the name, but the library ends
-//!   the handshake. So it is shown the extension under a number that it does not know and leaves alone. The client has signed
-//!   and hashed what it sent, see [`super::transcript`] for the way back. (Who offers only keys of groups that the server
-//!   does not have is asked for a second ClientHello. That one the library reads itself, so such a name ends it there.)
+//! * **How large records may be** (`max_fragment_length`, RFC 6066 section 4). The library cannot agree to it, but a
+//!   client that asks has a small receive buffer: BearSSL (ESP8266) does whenever its buffer is smaller than 16 KiB.
+//!   Smaller records are always allowed, so it gets them.
+//! * **An invalid server name** (`server_name`), such as `host:8883`. Nothing here needs the name, but the library ends
+//!   the handshake. So the extension is renumbered to one that the library ignores. The client has signed and hashed
+//!   what it sent, see [`super::transcript`] for how that is restored. (A client that offers only keys of groups that
+//!   the server does not have is asked for a second ClientHello. The library reads that one itself, so an invalid name
+//!   ends the handshake there.)
 
 use std::borrow::Cow;
 use std::io;
@@ -35,7 +36,7 @@ const FIXED_BYTES: usize = 2 + 32;
 const SERVER_NAME: usize = 0;
 const MAX_FRAGMENT_LENGTH: usize = 1;
 
-/// Of the numbers for private use. The library knows no extension of that number.
+/// From the range for private use. The library knows no extension of that number.
 const HIDDEN_SERVER_NAME: usize = 0xff5e;
 
 /// The beginning of a client's bytes.
@@ -50,7 +51,7 @@ pub struct Opening {
 }
 
 impl Opening {
-    /// Reads the first record, or as much as there is of one, and nothing behind it.
+    /// Reads the first record, or as much as there is of one, and nothing after it.
     ///
     /// # Errors
     /// Those of the stream.
@@ -94,7 +95,7 @@ fn set_kind(extension: &mut [u8], kind: usize) {
     extension[..2].copy_from_slice(&(kind as u16).to_be_bytes());
 }
 
-/// Whether the body of the extension holds one name that the TLS library takes, or an address, which it passes over.
+/// Whether the body of the extension holds one name that the TLS library takes, or an address, which it ignores.
 fn is_server_name(body: &[u8]) -> bool {
     // Length of the list, type of the name (0: host name), length of the name.
     let name = body.get(5..).unwrap_or_default();
@@ -118,7 +119,7 @@ fn extensions(messages: &[u8]) -> impl Iterator<Item = Extension<'_>> {
     let length = number(messages, 1, 3).filter(|_| is_hello).unwrap_or(0);
     let hello = &messages[..messages.len().min(MESSAGE_HEADER_BYTES + length)];
     let after = |at: usize, size: usize| Some(at + size + number(hello, at, size)?);
-    // Behind session identifier, cipher suites, compression methods and the length of all extensions.
+    // After session identifier, cipher suites, compression methods and the length of all extensions.
     let first = after(MESSAGE_HEADER_BYTES + FIXED_BYTES, 1).and_then(|at| after(after(at, 2)?, 1));
     let mut next = first.map_or(hello.len(), |at| at + 2);
     std::iter::from_fn(move || {
@@ -129,7 +130,7 @@ fn extensions(messages: &[u8]) -> impl Iterator<Item = Extension<'_>> {
     })
 }
 
-/// The number of `size` bytes that stands at `at`.
+/// The number of `size` bytes at offset `at`.
 fn number(bytes: &[u8], at: usize, size: usize) -> Option<usize> {
     let digits = bytes.get(at..at + size)?;
     Some(digits.iter().fold(0, |number, byte| number << 8 | usize::from(*byte)))

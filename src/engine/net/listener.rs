@@ -1,12 +1,12 @@
 //! The accept loop of one listener, TCP or TLS.
 //!
-//! Accepts, applies socket options, shakes hands (TLS) in its own task, and hands the finished
-//! connection to an [`Accept`]. Run it on a multi-thread runtime that serves neither connections nor
-//! consensus: a storm of handshakes keeps its threads busy.
+//! Accepts, applies socket options, runs the TLS handshake in its own task, and hands the finished connection to an
+//! [`Accept`]. Run it on a multi-thread runtime that serves neither connections nor consensus: a storm of handshakes
+//! keeps its threads busy.
 //!
-//! Limits: open connections ([`ListenerSettings::connections`]; at the limit a newcomer is closed at
-//! once), unfinished handshakes ([`super::pending`]), time to shake hands ([`super::tls`]). All are
-//! counted in [`ListenerCounters`].
+//! Limits: open connections ([`ListenerSettings::connections`]; at the limit a new connection is closed at once),
+//! unfinished handshakes ([`super::pending`]), handshake time ([`super::tls`]). All are counted in
+//! [`ListenerCounters`].
 
 use std::io;
 use std::net::SocketAddr;
@@ -40,8 +40,8 @@ const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A connection that is ready to be served.
 #[derive(Debug)]
 pub struct Accepted {
-    /// The byte stream; attach it on the thread that will serve it. It holds the connection's place
-    /// in the limit of open connections until it is dropped.
+    /// The byte stream; attach it on the thread that will serve it. It holds the connection's slot in the limit of open
+    /// connections until it is dropped.
     pub transport: ParkedStream,
     /// The address of the peer, as its load balancer gives it if there is one.
     pub peer: SocketAddr,
@@ -77,7 +77,7 @@ impl ConnectionLimit {
         Self { free: Arc::new(Semaphore::new(connections_max)), connections_max }
     }
 
-    /// Connections that are open now, those that still shake hands included.
+    /// Connections that are open now, including those still in their handshake.
     pub fn open(&self) -> usize {
         self.connections_max - self.free.available_permits()
     }
@@ -96,12 +96,12 @@ pub struct ListenerSettings {
     pub socket: SocketSettings,
     /// The limit of open connections.
     pub connections: ConnectionLimit,
-    /// Most connections that shake hands at a time. Default 8192; one costs about 10 kB. Policy at
-    /// the limit: see [`super::pending`].
+    /// Maximum number of concurrent handshakes. Default 8192; one costs about 10 kB. Policy at the limit: see
+    /// [`super::pending`].
     pub pending_handshakes_max: usize,
-    /// Age from which a pending handshake may be closed for a newcomer. Default 3 s.
+    /// Age from which a pending handshake may be closed for a new connection. Default 3 s.
     pub pending_patience: Duration,
-    /// Load balancers that say for whom they connect. Default none.
+    /// Load balancers that send a PROXY header with the client's address. Default none.
     pub proxies: Arc<Proxies>,
     /// Whether an IPv6 address serves IPv6 alone: another listener has the port for IPv4. Default false.
     pub is_only_v6: bool,
@@ -131,17 +131,17 @@ pub struct ListenerCounters {
     pub refused: AtomicU64,
     /// Errors of the `accept` call.
     pub accept_errors: AtomicU64,
-    /// Handshakes that failed: not TLS, no common ground, bad proof of possession, peer gone.
+    /// Handshakes that failed: not TLS, no common parameters, bad proof of possession, peer gone.
     pub handshakes_failed: AtomicU64,
     /// Handshakes that took too long.
     pub handshakes_timed_out: AtomicU64,
-    /// Slow handshakes closed for newcomers.
+    /// Slow handshakes closed for new connections.
     pub handshakes_evicted: AtomicU64,
     /// Connections of load balancers closed because of their PROXY header.
     pub proxy_headers_refused: AtomicU64,
     /// Handshakes that resumed an earlier session.
     pub handshakes_resumed: AtomicU64,
-    /// How long the handshakes took that succeeded, from accept to end.
+    /// Duration of successful handshakes, from accept to end.
     pub handshake_times: Histogram,
 }
 
@@ -185,14 +185,14 @@ impl Listener {
         Arc::clone(&self.pending)
     }
 
-    /// Accepts until the future is dropped, which closes the listening socket and the connections
-    /// that still shake hands, and nothing else.
+    /// Accepts until the future is dropped, which closes the listening socket and the connections still in their
+    /// handshake, and nothing else.
     pub async fn run(self, accept: Arc<dyn Accept>) {
         let mut handshakes = JoinSet::new();
         let mut pause = ACCEPT_PAUSE_MIN;
         loop {
-            // A connection that begins with TLS or a PROXY header needs a slot; waiting for one leaves newcomers in the
-            // kernel's backlog.
+            // A connection that begins with TLS or a PROXY header needs a slot; waiting for one leaves new connections
+            // in the kernel's backlog.
             let slot = match self.tls.is_some() || !self.settings.proxies.networks.is_empty() {
                 true => Some(self.pending.enter().await),
                 false => None,
@@ -271,7 +271,7 @@ struct Fresh {
     permit: OwnedSemaphorePermit,
     counters: Arc<ListenerCounters>,
     accept: Arc<dyn Accept>,
-    /// Whether a load balancer speaks for itself: it may go away at any time, having seen that somebody listens.
+    /// Whether this is a load balancer's own connection, a health check: it may close at any time.
     is_proxy: bool,
 }
 
@@ -289,7 +289,7 @@ impl Fresh {
         }
     }
 
-    /// Learns from a load balancer who the client is, and goes on with the client.
+    /// Reads the client's address from the load balancer's PROXY header, and continues with the client.
     async fn introduce(
         mut self,
         tls: Option<Arc<ServerTls>>,
@@ -311,7 +311,7 @@ impl Fresh {
             Ok(None) => self.is_proxy = true,
             Err(error) => {
                 tracing::debug!(target: LOG_TARGET, listener, %proxy, %error, "connection of a load balancer refused");
-                // Balancers connect and go away to see whether somebody listens.
+                // Balancers connect and disconnect to check that the port is open.
                 if !matches!(error, HeaderError::Connection(_)) {
                     self.counters.proxy_headers_refused.fetch_add(1, Ordering::Relaxed);
                 }

@@ -1,10 +1,10 @@
-//! Bounds the connections that are still shaking hands, so that clients that never finish
-//! (half-open handshakes, one byte every few seconds) cost other clients nothing.
+//! Bounds the connections still in their handshake, so that clients that never finish (half-open handshakes, one byte
+//! every few seconds) cost other clients nothing.
 //!
-//! Policy at the limit: the oldest pending connection is closed for the newcomer once it is older
-//! than the patience; while all are younger, the node is merely busy (a reconnect storm), so
-//! the accept loop waits and the kernel's backlog holds the newcomers. Handshakes are served in order
-//! of arrival, and a storm never throws away handshakes that are about to finish.
+//! Policy at the limit: the oldest pending connection is closed for the new one once it is older than the patience;
+//! while all are younger, the node is merely busy (a reconnect storm), so the accept loop waits and the kernel's
+//! backlog holds the new connections. Handshakes are served in order of arrival, and a storm never throws away
+//! handshakes that are about to finish.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,11 +34,11 @@ struct HandshakeTable {
 #[derive(Debug)]
 struct UnfinishedHandshake {
     since: Instant,
-    /// Dropping it tells the owner of the slot to give up.
+    /// Dropping it signals the owner of the slot to abort.
     _evict: oneshot::Sender<()>,
 }
 
-/// The right to shake hands; dropping it makes room for the next connection.
+/// A permit for one handshake; dropping it makes room for the next connection.
 #[derive(Debug)]
 pub struct HandshakeSlot {
     id: u64,
@@ -57,7 +57,7 @@ impl PendingHandshakes {
         })
     }
 
-    /// Connections that are shaking hands now.
+    /// Connections that are in their handshake now.
     pub fn count(&self) -> usize {
         self.table.lock().pending.len()
     }
@@ -116,7 +116,7 @@ impl HandshakeSlot {
         self
     }
 
-    /// Completes when the connection must be given up for a newer one; never otherwise.
+    /// Completes when the connection must be closed for a newer one; never otherwise.
     pub async fn evicted(&mut self) {
         // The sender is only ever dropped, so the result is always an error and carries nothing.
         let _ = (&mut self.evicted).await;
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn a4_waiting_for_a_connection_does_not_count_as_a_slow_handshake() {
         // The accept loop takes a slot before it accepts. Its age was counted from there: on a quiet listener that was
-        // then flooded, the honest client that came first was thrown out before the clients that never finish.
+        // then flooded, the legitimate client that came first was closed before the clients that never finish.
         let pending = PendingHandshakes::new(2, PATIENCE);
         let start = Instant::now();
         let ready = pending.try_enter(start).unwrap();

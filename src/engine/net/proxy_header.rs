@@ -1,4 +1,4 @@
-//! The PROXY protocol, versions 1 and 2: a load balancer says for whom it connects, before anything else.
+//! The PROXY protocol, versions 1 and 2: a load balancer sends the client's address before anything else.
 //!
 //! Only the address counts. What a header says of TLS and certificates proves nothing here.
 
@@ -17,13 +17,13 @@ use crate::domain::connection_event::{Cause, Refusal};
 /// The longest header. The specification permits 64 KiB; balancers send a few hundred bytes.
 const HEADER_BYTES_MAX: usize = 4 * 1024;
 
-/// What both versions have at the least.
+/// The minimum length of a header in both versions.
 const BEGINNING_BYTES: usize = 12;
 
 /// Signature, version, family and length of version 2.
 const FIXED_BYTES: usize = 16;
 
-/// So many bytes tell a header from everything else that clients begin with.
+/// This many bytes distinguish a header from anything else that clients send first.
 const LOOKED_AT_BYTES: usize = 5;
 
 /// How a header of version 1 begins.
@@ -32,7 +32,7 @@ const TEXT_BEGINNING: &[u8] = b"PROXY ";
 /// The longest line of version 1.
 const TEXT_BYTES_MAX: usize = 107;
 
-/// Somebody else sends a header.
+/// A peer that is not a configured load balancer sends a header.
 pub const UNEXPECTED: Cause = Cause {
     problem: "it begins with a PROXY header, and its address is not in listen.proxies",
     remedy: "if it is your load balancer, add its address there",
@@ -46,7 +46,7 @@ const MISSING: Cause = Cause {
     code: Refusal::ProxyHeader.code(),
 };
 
-/// Whose connections begin with a header.
+/// The peers whose connections begin with a header.
 #[derive(Clone, Debug)]
 pub struct Proxies {
     /// The addresses of the load balancers.
@@ -73,7 +73,7 @@ impl Proxies {
 /// Why a connection of a load balancer is closed.
 #[derive(Debug, Error)]
 pub enum HeaderError {
-    /// It ended or broke before the header was complete, as when the balancer only looks whether somebody listens.
+    /// It ended or broke before the header was complete, as when the balancer only checks that the port is open.
     #[error("connection lost before its PROXY header was complete: {0}")]
     Connection(#[from] io::Error),
     /// Something else came.
@@ -105,7 +105,8 @@ pub fn begins(bytes: &[u8]) -> bool {
     })
 }
 
-/// Reads the header and nothing behind it. `None`: the balancer speaks for itself, or does not say for whom.
+/// Reads the header and nothing after it. `None`: the connection is the balancer's own, or the header has no client
+/// address.
 ///
 /// # Errors
 /// [`HeaderError`]; the connection is of no use then.
@@ -138,7 +139,7 @@ async fn read_binary(stream: &mut TcpStream, header: &mut Vec<u8>) -> Result<(),
     Ok(())
 }
 
-/// Looks before it reads, so that it leaves alone what follows the line.
+/// Peeks before it reads, so that it does not consume what follows the line.
 async fn read_line(stream: &mut TcpStream, header: &mut Vec<u8>) -> Result<(), HeaderError> {
     while !header.ends_with(b"\n") {
         let mut seen = [0; TEXT_BYTES_MAX];

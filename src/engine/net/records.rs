@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::server::TlsStream;
 
-/// Most bytes of application data in one record.
+/// Maximum bytes of application data in one record.
 pub const RECORD_BYTES_MAX: usize = 4096;
 
 /// Maximum number of pieces in a record; with more, it is sent before it is full.
@@ -35,7 +35,7 @@ pub fn poll_write<S: AsyncRead + AsyncWrite + Unpin>(
         match Pin::new(&mut *stream).poll_flush(task) {
             Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
             Poll::Pending if written == 0 => return Poll::Pending,
-            // It was full of earlier records, which have left now.
+            // It was full of earlier records, which have now been sent.
             Poll::Ready(Ok(())) if written == 0 => {}
             _ => return Poll::Ready(Ok(written)),
         }

@@ -60,8 +60,8 @@ pub fn listen(
     tokio::net::TcpListener::from_std(socket.into())
 }
 
-/// Sees to it that an accepted connection has the options. Linux has copied those of the listening socket, so there one
-/// system call does instead of six.
+/// Ensures that an accepted connection has the options. Linux has copied those of the listening socket, so there one
+/// system call is enough instead of six.
 pub fn configure(stream: &tokio::net::TcpStream, settings: &SocketSettings) -> io::Result<()> {
     let socket = SockRef::from(stream);
     let has_inherited = cfg!(target_os = "linux") && socket.tcp_keepalive_time()? == settings.keep_alive_idle;

@@ -1,20 +1,18 @@
 //! The TLS side of the MQTT listener: configuration and handshake.
 //!
 //! TLS 1.2 and 1.3 (U-A1), forward-secret AEAD suites only (what rustls offers: ECDHE with AES-GCM or
-//! ChaCha20-Poly1305, for ECDSA and RSA server keys), no renegotiation, no compression; the server name that
-//! a client wants is ignored, whatever it is.
-//! The client chooses the suite, except that AES-128 is taken of clients that put AES-256 first and offer both; who
-//! wants AES-256 for certain offers nothing shorter.
-//! A client certificate is requested and never required, see [`super::client_certificate`]. Browsers of the Chromium
-//! family are not asked unless [`TlsSettings::asks_browsers`] is set: they open no WebSocket to a server that asks, until
-//! their user has chosen a certificate on a page of that server.
+//! ChaCha20-Poly1305, for ECDSA and RSA server keys), no renegotiation, no compression; the server name that a client
+//! wants is ignored, whatever it is. The client chooses the suite, except that AES-128 is chosen for clients that put
+//! AES-256 first and offer both; a client that requires AES-256 must offer nothing shorter. A client certificate is
+//! requested and never required, see [`super::client_certificate`]. Browsers of the Chromium family are not asked
+//! unless [`TlsSettings::asks_browsers`] is set: they open no WebSocket to a server that asks, until their user has
+//! chosen a certificate on a page of that server.
 //!
-//! **Resumption is on.** Session tickets (one per handshake, encrypted with keys that live in this
-//! process and rotate every 6 hours) save a device the costly asymmetric half of the handshake. A
-//! ticket carries the client's certificate, so a resumed connection has the identity of the first one;
-//! and identity is looked up anew at every CONNECT, so a revoked certificate stays revoked. Nothing
-//! about a session is stored on the server, so tickets cannot fill its memory. A ticket
-//! from another node or from before a restart leads to a full handshake, never to a failure. Early
+//! **Resumption is on.** Session tickets (one per handshake, encrypted with keys that live in this process and rotate
+//! every 6 hours) save a device the costly asymmetric half of the handshake. A ticket carries the client's certificate,
+//! so a resumed connection has the identity of the first one; and identity is looked up again at every CONNECT, so a
+//! revoked certificate stays revoked. Nothing about a session is stored on the server, so tickets cannot fill its
+//! memory. A ticket from another node or from before a restart leads to a full handshake, never to a failure. Early
 //! data is off: it could be replayed.
 //!
 //! **Memory of an idle connection.** rustls keeps a read buffer of 4 KiB, the state of the connection
@@ -44,7 +42,7 @@ use super::{proxy_header, transcript};
 /// Bytes of a TLS record around its payload; rustls counts them in its fragment size.
 const RECORD_HEADER_BYTES: usize = 5;
 
-/// The first byte of a client that speaks plain MQTT; no TLS client begins so.
+/// The first byte of a client that speaks plain MQTT; no TLS client begins with it.
 const CONNECT: u8 = 0x10;
 
 /// The one version of clients that do not offer TLS 1.3.
@@ -67,8 +65,8 @@ pub struct TlsSettings {
     /// Longest time from accept to the end of the handshake. Default 15 s: an ESP8266 computes for
     /// seconds, and a cellular round trip may take one. At the limit the connection is closed.
     pub handshake_timeout: Duration,
-    /// Most encrypted bytes that wait in the TLS layer of one connection for a slow peer. Default
-    /// 16 KiB. At the limit writes report "would block".
+    /// Maximum number of encrypted bytes that wait in the TLS layer of one connection for a slow peer. Default 16 KiB.
+    /// At the limit writes report "would block".
     pub write_buffer_bytes_max: usize,
 }
 
@@ -106,7 +104,7 @@ pub enum HandshakeError {
     /// The client speaks MQTT without TLS.
     #[error("the client does not speak TLS")]
     NotTls,
-    /// The client begins with a PROXY header and is no load balancer of ours.
+    /// The client begins with a PROXY header and is not a configured load balancer.
     #[error("the client begins with a PROXY header")]
     ProxyHeader,
     /// The bytes were not TLS, nothing in common was offered, or the proof of possession of the
@@ -159,15 +157,15 @@ struct Configurations {
 /// Configurations that differ in who chooses the cipher suite.
 #[derive(Debug, Clone)]
 struct Ciphers {
-    /// The client: it knows whether it has AES in hardware.
+    /// The client chooses: it knows whether it has AES in hardware.
     of_client: Arc<ServerConfig>,
-    /// The server, AES-128 first: for clients that want AES-256 most, which is what libraries put first and nobody has
-    /// decided. The 128-bit suites hash with SHA-256, for which processors have instructions; SHA-384 was 5 to 6 % of
+    /// The server chooses, AES-128 first: for clients that list AES-256 first, which is a library default and not a
+    /// decision. The 128-bit suites hash with SHA-256, for which processors have instructions; SHA-384 was 5 to 6 % of
     /// the time of a TLS connect.
     of_server: Arc<ServerConfig>,
-    /// The client, and the server name that it wants is none.
+    /// The client chooses, and its server name is invalid.
     without_name: Arc<ServerConfig>,
-    /// The client, which is not asked for a certificate.
+    /// The client chooses, and is not asked for a certificate.
     of_browser: Arc<ServerConfig>,
 }
 
@@ -278,8 +276,8 @@ impl Configurations {
     }
 }
 
-/// Whether a browser of the Chromium family speaks: it speaks HTTP, and offers first a suite that does not exist (RFC 8701).
-/// Paho and MQTT.js, which log in by certificate over WebSocket, do neither.
+/// Whether the client is a browser of the Chromium family: it speaks HTTP, and offers first a suite that does not exist
+/// (RFC 8701). Paho and MQTT.js, which log in by certificate over WebSocket, do neither.
 fn is_browser(hello: &rustls::server::ClientHello<'_>) -> bool {
     let is_reserved = |suite: &CipherSuite| {
         let [high, low] = u16::from(*suite).to_be_bytes();
@@ -298,8 +296,8 @@ fn is_aes(suite: CipherSuite, keys: &str) -> bool {
     suite.as_str().is_some_and(|name| name.contains(keys))
 }
 
-/// Shakes hands as the server on `stream` and returns the encrypted stream and the certificate the
-/// client proved to own, if it showed one.
+/// Runs the server's handshake on `stream` and returns the encrypted stream and the certificate the client proved to
+/// own, if it presented one.
 ///
 /// Runs on any runtime or `LocalSet`. A full handshake costs 0.2 to 0.4 ms of computing time, which
 /// is why listeners do it away from the threads that serve connections. Cancel-safe in the sense that
@@ -338,7 +336,7 @@ where
     Ok((stream, leaf))
 }
 
-/// Has rustls read the ClientHello that begins with `opening`, which was taken off `stream`.
+/// Lets rustls read the ClientHello that begins with `opening`, which was already read from `stream`.
 async fn hello<IO>(mut stream: IO, opening: &[u8]) -> Result<StartHandshake<IO>, HandshakeError>
 where
     IO: AsyncRead + AsyncWrite + Unpin,
@@ -350,7 +348,7 @@ where
     }
     match acceptor.accept() {
         Ok(Some(accepted)) => Ok(StartHandshake::from_parts(accepted, stream)),
-        // It goes on in further records, or there is nothing more.
+        // It continues in further records, or there is nothing more.
         Ok(None) => Ok(LazyConfigAcceptor::new(acceptor, stream).await?),
         Err((error, mut alert)) => {
             let mut bytes = Vec::new();

@@ -1,7 +1,7 @@
 //! Cipher suites for clients whose server name is hidden from the TLS library, see [`super::client_hello`].
 //!
-//! Both sides hash all messages of the handshake and compare the results, so that nobody can change a message on its
-//! way. These suites hash the ClientHello as the client sent it. Whoever sends the hidden form himself fails his own
+//! Both sides hash all messages of the handshake and compare the results, so that no message can be changed in transit.
+//! These suites hash the ClientHello as the client sent it. A client that sends the hidden form itself fails its own
 //! handshake.
 
 use std::sync::LazyLock;

@@ -1,5 +1,4 @@
-//! A connection's byte stream, and its journey from the listener's runtime to the thread that
-//! serves it.
+//! A connection's byte stream, and its move from the listener's runtime to the thread that serves it.
 //!
 //! A tokio socket is bound to the runtime it was registered with. The listener and the handshakes
 //! run on one runtime, connections on the threads of another kind, so a finished stream travels as a
@@ -93,8 +92,8 @@ impl AsyncWrite for Socket {
     }
 }
 
-/// A connection on its way: may cross threads, cannot be read or written. [`ParkedStream::attach`] makes
-/// it a [`Stream`]. Dropping it closes the connection.
+/// A connection in transit between runtimes: may cross threads, cannot be read or written. [`ParkedStream::attach`]
+/// makes it a [`Stream`]. Dropping it closes the connection.
 #[derive(Debug)]
 pub struct ParkedStream {
     inner: Inner,
@@ -122,7 +121,7 @@ impl ParkedStream {
         Ok(Self { inner: Inner::Tls(Box::new(stream)), permit: None })
     }
 
-    /// Ties the connection's place in the limit of open connections to the life of the stream.
+    /// Ties the connection's slot in the limit of open connections to the life of the stream.
     pub(super) fn with_permit(mut self, permit: OwnedSemaphorePermit) -> Self {
         self.permit = Some(permit);
         self
@@ -165,7 +164,7 @@ impl Stream {
         Self { inner: Inner::Tls(Box::new(stream)), _permit: None }
     }
 
-    /// The certificate of the client in DER, if it has shown one.
+    /// The certificate of the client in DER, if it has presented one.
     pub fn certificate(&self) -> Option<&[u8]> {
         match &self.inner {
             Inner::Plain(_) => None,

@@ -1,5 +1,5 @@
-//! The audit log: which calls of the API changed something on this node or were refused, for administrators to read. How
-//! it is kept: [`RecordLog`].
+//! The audit log: which calls of the API changed something on this node or were refused, for administrators to read.
+//! How it is kept: [`RecordLog`].
 
 use std::io;
 use std::path::Path;
@@ -30,7 +30,7 @@ pub struct AuditRecord {
     /// What it was about.
     #[serde(rename = "r", skip_serializing_if = "String::is_empty")]
     pub resource_id: String,
-    /// The folder of that.
+    /// The folder of that resource.
     #[serde(rename = "f", skip_serializing_if = "String::is_empty")]
     pub folder_id: String,
     /// Status code of gRPC.
@@ -63,11 +63,11 @@ pub struct AuditQuery {
     pub limit: usize,
 }
 
-/// The log of a node; clones write the same.
+/// The log of a node; clones write to the same log.
 pub type AuditLog = RecordLog<AuditRecord>;
 
 impl AuditLog {
-    /// Goes on with the log in a directory.
+    /// Opens and continues the log in a directory.
     ///
     /// # Errors
     /// Those of the file system.

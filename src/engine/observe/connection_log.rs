@@ -12,7 +12,7 @@ use super::record_log::RecordLog;
 /// How serious an event is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Level {
-    /// As it should be.
+    /// A normal event.
     Info,
     /// A client was refused something, or cut off.
     Warn,
@@ -35,10 +35,10 @@ pub struct ConnectionRecord {
     /// What happened, for people.
     #[serde(rename = "m")]
     pub message: String,
-    /// The same as a word that never changes, for programs; empty for what nobody asks for, and from earlier releases.
+    /// The event as a stable code, for programs; empty if it has none, and in records of earlier releases.
     #[serde(rename = "c", default, skip_serializing_if = "str::is_empty")]
     pub code: Cow<'static, str>,
-    /// What it happened with, such as a topic.
+    /// What it concerns, such as a topic.
     #[serde(rename = "s", default, skip_serializing_if = "String::is_empty")]
     pub subject: String,
 }
@@ -58,11 +58,11 @@ pub struct Query {
     pub limit: usize,
 }
 
-/// The log of a node; clones write the same.
+/// The log of a node; clones write to the same log.
 pub type ConnectionLog = RecordLog<ConnectionRecord>;
 
 impl ConnectionLog {
-    /// Goes on with the log in a directory.
+    /// Opens and continues the log in a directory.
     ///
     /// # Errors
     /// Those of the file system.

@@ -43,7 +43,7 @@ impl Histogram {
 }
 
 impl Distribution {
-    /// All of both.
+    /// The sum of both.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {

@@ -27,7 +27,7 @@ pub struct Sample {
     pub value: SampleValue,
 }
 
-/// A number and how it moves.
+/// A value and its metric type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SampleValue {
     /// Only grows.
@@ -62,7 +62,7 @@ pub struct Family {
     pub name: &'static str,
     /// What it means.
     pub help: &'static str,
-    /// For each resource its labels and its number. All numbers of one family move in the same way.
+    /// For each resource its labels and its number. All numbers of one family have the same metric type.
     pub values: Vec<(Vec<(&'static str, String)>, SampleValue)>,
 }
 

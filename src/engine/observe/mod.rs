@@ -14,5 +14,5 @@ pub mod refusals;
 pub mod refused_clients;
 pub mod traces;
 
-/// The target of all spans, by which they are told from what is logged.
+/// The target of all spans, which distinguishes them from log events.
 pub const SPANS: &str = "rookery::spans";

@@ -1,4 +1,4 @@
-//! The way of spans to an OpenTelemetry collector, over gRPC.
+//! The export of spans to an OpenTelemetry collector, over gRPC.
 
 use std::sync::OnceLock;
 
@@ -38,7 +38,7 @@ pub fn layer<S>() -> Result<impl Layer<S>, ExporterBuildError>
 where
     S: Subscriber + for<'span> LookupSpan<'span>,
 {
-    // Counts for `https` only, where the library by itself would trust nobody.
+    // Applies to `https` only, where the library by itself would trust no CA.
     let tls = ClientTlsConfig::new().with_enabled_roots();
     let exporter = SpanExporter::builder().with_tonic().with_tls_config(tls).build()?;
     let mut resource = Resource::builder().build();
@@ -52,7 +52,8 @@ where
     Ok(tracing_opentelemetry::layer().with_tracer(provider.tracer(SERVICE)).with_filter(is_span))
 }
 
-/// Exports what waits, 5 s at most, and then nothing more. Blocks; the runtime of [`layer`] must go on meanwhile.
+/// Exports what waits, 5 s at most, and then nothing more. Blocks; the runtime of [`layer`] must keep running
+/// meanwhile.
 pub fn shutdown() {
     if let Some(Err(error)) = PROVIDER.get().map(SdkTracerProvider::shutdown) {
         tracing::warn!(target: LOG_TARGET, %error, "the last traces could not be exported");

@@ -1,9 +1,9 @@
-//! Records on disk, bounded, for people to ask for: one line of JSON each.
+//! Records on disk, bounded, for people to query: one line of JSON each.
 //!
 //! A thread of its own writes what it is handed, a few times per second: to wake it for each record would cost a
 //! connect more than all of the record. Where it cannot keep up, or the disk takes no more, records are lost and
-//! counted: nobody waits for a log. Whoever reads has what waits written first, and looks through the files;
-//! there is no index, because questions are rare and the files are few.
+//! counted: no caller waits for a log. A reader first flushes the pending records, then scans the files; there is no
+//! index, because queries are rare and the files are few.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, BufWriter, Read as _, Write as _};
@@ -23,19 +23,19 @@ const LOG_TARGET: &str = "rookery::observe::record_log";
 /// Records that wait for the thread; further ones are lost.
 const WAITING_MAX: usize = 16_384;
 
-/// While there are records, they are gathered for so long and then written together.
+/// While there are records, they are gathered for this long and then written together.
 const GATHERED_FOR: Duration = Duration::from_millis(50);
 
-/// Whoever wants to read waits no longer for a writer that the disk keeps waiting.
+/// The longest that a reader waits for a writer that is stalled on the disk.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
 
-/// A file that has grown so far is followed by the next.
+/// The size at which a new file is started.
 const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// So many files are kept: 64 MiB, some 400,000 records.
+/// This many files are kept: 64 MiB, some 400,000 records.
 const FILES_MAX: usize = 4;
 
-/// Writes the log; clones write the same. Without a directory it keeps nothing.
+/// Writes the log; clones write to the same log. Without a directory it keeps nothing.
 #[derive(Debug, Clone)]
 pub struct RecordLog<R> {
     kept: Option<Kept<R>>,
@@ -54,7 +54,7 @@ struct Kept<R> {
     sender: SyncSender<WriterInput<R>>,
     writer: Thread,
     directory: Arc<Path>,
-    /// Asks the writer to open its file anew.
+    /// Asks the writer to reopen its file.
     reopens: Arc<AtomicBool>,
 }
 
@@ -62,13 +62,13 @@ struct Kept<R> {
 #[derive(Debug)]
 enum WriterInput<R> {
     Record(R),
-    /// Everything before is to be readable; an answer says that it is.
+    /// Flush all earlier records; the answer confirms that they are readable.
     Flush(SyncSender<()>),
 }
 
 impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
-    /// Goes on with the log in a directory, which is made if it does not exist, for its owner only. `name` is for people:
-    /// `connection log`.
+    /// Opens and continues the log in a directory, which is made if it does not exist, for its owner only. `name` is
+    /// for people: `connection log`.
     ///
     /// # Errors
     /// Those of the file system.
@@ -109,8 +109,8 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
         }
     }
 
-    /// Lets go of the file that is written, which may have been renamed or removed; what comes next is in one that has
-    /// its name. Does not wait.
+    /// Closes the current file, which may have been renamed or removed; later records go to a file with its name. Does
+    /// not wait.
     pub fn reopen(&self) {
         let Some(kept) = &self.kept else { return };
         kept.reopens.store(true, Ordering::Relaxed);
@@ -124,8 +124,8 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
         self.lost.load(Ordering::Relaxed)
     }
 
-    /// The newest `limit` records that fit, oldest first. Blocks on disk. Only lines that contain `part` are taken apart,
-    /// which takes far longer than to look for it.
+    /// The newest `limit` records that match, oldest first. Blocks on disk. Only lines that contain `part` are parsed,
+    /// which takes far longer than the search.
     ///
     /// # Errors
     /// Those of the file system.
@@ -198,7 +198,7 @@ impl RecordWriter {
                     fails = self.note(|writer| writer.take(entry), fails);
                 }
                 fails = self.note(Self::flush, fails);
-                // Nobody wakes a thread that parks by sending to it.
+                // Sending to a parked thread does not wake it.
                 thread::park_timeout(GATHERED_FOR);
                 gathered.extend(entries.try_iter().take(WAITING_MAX));
             }
@@ -210,7 +210,7 @@ impl RecordWriter {
             WriterInput::Record(record) => self.write(&record),
             WriterInput::Flush(done) => {
                 let flushed = self.flush();
-                // Whoever asked may have stopped waiting.
+                // The requester may have stopped waiting.
                 let _ = done.try_send(());
                 flushed
             }
@@ -223,7 +223,8 @@ impl RecordWriter {
         Ok(())
     }
 
-    /// Counts what is lost by an error, and says so unless the last time was one, too. Returns whether this is one.
+    /// Counts the records lost to an error, and logs it unless the previous write failed too. Returns whether writing
+    /// is still failing.
     fn note(&mut self, write: impl FnOnce(&mut Self) -> io::Result<()>, failed_before: bool) -> bool {
         let Err(error) = write(self) else { return failed_before && self.file.is_none() };
         // What a buffer holds that cannot be written is lost with it.

@@ -18,10 +18,10 @@ pub const TARGET: &str = "rookery::connections";
 /// Refusals of one address for one cause are logged once in this time.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// So many lines in a period; further refusals are only counted.
+/// At most this many lines in a period; further refusals are only counted.
 const LINES_MAX: usize = 100;
 
-/// What was logged in the current period, by what makes a refusal one of its own.
+/// What was logged in the current period, keyed by what distinguishes refusals.
 pub struct LogThrottle<Line> {
     since: Option<Instant>,
     lines: HashSet<Line>,
@@ -55,12 +55,12 @@ pub fn is_due(now: Instant, address: IpAddr, cause: Cause) -> Option<u64> {
     TOLD.lock().get_or_insert_default().note(now, (address, cause))
 }
 
-/// Says in the log that the client at `peer` was refused, unless that was said a moment ago, and remembers the client.
+/// Logs that the client at `peer` was refused, unless that was logged recently, and remembers the client.
 pub fn tell(now: Instant, peer: SocketAddr, cause: Cause) {
     tell_of_client(now, peer, &Attempt::new(peer.ip(), cause));
 }
 
-/// As [`tell`], with what the client has shown.
+/// As [`tell`], with what the client has presented.
 pub fn tell_of_client(now: Instant, peer: SocketAddr, attempt: &Attempt<'_>) {
     refused_clients::remember(now, attempt);
     let cause = attempt.cause;

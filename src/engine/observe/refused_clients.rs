@@ -1,7 +1,7 @@
-//! The clients that this process has refused of late, for whoever wonders why one does not get in.
+//! The clients that this process has refused recently, to explain why one cannot connect.
 //!
 //! Clients that are refused try again for ever, so attempts that differ only in their time are one entry. The newest
-//! [`CLIENTS_MAX`] are kept, each with texts of limited length: a flood takes 10 MB at most, and only those who are refused
+//! [`CLIENTS_MAX`] are kept, each with texts of limited length: a flood takes 10 MB at most, and only refused clients
 //! pay for it. Passwords never come here.
 
 use std::collections::{BTreeMap, HashMap};
@@ -14,20 +14,20 @@ use parking_lot::Mutex;
 
 use crate::domain::connection_event::Cause;
 
-/// So many clients are remembered; the one that has been away for longest makes room.
+/// At most this many clients are remembered; the one with the oldest last attempt is dropped first.
 pub const CLIENTS_MAX: usize = 1000;
 
 /// Longest text of a client that is kept, in characters.
 const TEXT_CHARACTERS_MAX: usize = 256;
 
-/// One attempt of a client, with what it has shown. What did not come is empty.
+/// One attempt of a client, with what it has presented. Missing fields are empty.
 #[derive(Debug, Clone, Copy)]
 pub struct Attempt<'a> {
     /// Where it comes from.
     pub address: IpAddr,
     /// Its user name.
     pub login: &'a str,
-    /// Its client identifier. Some clients make a new one each time, so it tells no two apart.
+    /// Its client identifier. Some clients make a new one each time, so it is not used to distinguish clients.
     pub client_id: &'a str,
     /// Its certificate, in DER.
     pub certificate: &'a [u8],
@@ -38,13 +38,13 @@ pub struct Attempt<'a> {
 }
 
 impl<'a> Attempt<'a> {
-    /// Of a client that has shown nothing but its address.
+    /// An attempt of which only the address is known.
     pub fn new(address: IpAddr, cause: Cause) -> Self {
         let address = address.to_canonical();
         Self { address, login: "", client_id: "", certificate: &[], entity: "", cause }
     }
 
-    /// What makes attempts one entry.
+    /// The key under which attempts are merged into one entry.
     fn key(&self, hasher: &RandomState) -> u64 {
         hasher.hash_one((self.address, shortened(self.login), self.certificate, self.cause))
     }
@@ -75,9 +75,9 @@ pub struct RefusedClient {
 
 #[derive(Default)]
 struct RefusedClients {
-    /// With the turn of the last attempt.
+    /// With the sequence number of the last attempt.
     clients: HashMap<u64, (u64, RefusedClient)>,
-    /// Keys by turn, so that the oldest is found at once.
+    /// Keys by sequence number, so that the oldest is found at once.
     turns: BTreeMap<u64, u64>,
     next_turn: u64,
 }

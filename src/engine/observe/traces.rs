@@ -1,5 +1,5 @@
 //! Spans of what a node does for others: calls of its API, CONNECT, SUBSCRIBE, and the commits that they wait for. They
-//! go to an OpenTelemetry collector if the program was built with the feature `otlp` and told where one is
+//! go to an OpenTelemetry collector if the program was built with the feature `otlp` and given its address
 //! (`OTEL_EXPORTER_OTLP_ENDPOINT` and the other variables of that standard); otherwise they are not made, and cost
 //! nothing. They never appear in the log. No message is traced: there are too many.
 
@@ -7,7 +7,8 @@ use tracing::{Span, field};
 
 use super::SPANS;
 
-/// A call of the API by an admitted caller. The trace goes on that its headers name; `header` finds one by its name.
+/// A call of the API by an admitted caller. It continues the trace that its headers name; `header` looks one up by
+/// name.
 pub fn call<'a>(path: &str, header: &impl Fn(&str) -> Option<&'a str>) -> Span {
     let name = path.trim_start_matches('/');
     let (service, method) = name.rsplit_once('/').unwrap_or((name, ""));

@@ -1,4 +1,4 @@
-//! A node that was told to join others and is in another cluster than they: its directory had its place before.
+//! A node that is configured to join other nodes but is in a different cluster: its directory already belonged to one.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::open::{STORAGE_DIRECTORY, Store};
 
-/// Digits of a cluster's identifier that tell it from others.
+/// Digits of a cluster's identifier that distinguish it from others.
 const ID_DIGITS: usize = 8;
 
 impl Store {
@@ -18,14 +18,14 @@ impl Store {
         self.node.strangers()
     }
 
-    /// What is wrong and the way out, if there are such addresses.
+    /// What is wrong and how to fix it, if there are such addresses.
     pub fn astray(&self, data_dir: &Path) -> Option<String> {
         let strangers = Arc::clone(&self.strangers().borrow());
         explain(data_dir, &self.status().borrow().cluster_id, &strangers)
     }
 }
 
-/// The same about a directory whose node may run or not. Asks the nodes at the addresses `join`.
+/// The same for a directory, whether or not its node is running. Asks the nodes at the addresses `join`.
 ///
 /// # Errors
 /// When the directory cannot be read.

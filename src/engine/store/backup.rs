@@ -56,12 +56,12 @@ pub fn verify(path: &Path, formats: Formats) -> Result<BackupContent, BackupErro
     Ok(BackupContent { facts, registries, devices, brokers, stored_messages, hash: state_hash(&content) })
 }
 
-/// Makes the data directory of the first node of a new cluster out of a backup, for a release of these formats. Everything is
-/// given to whose directory it is. What the node has stored already gets the name `aside`, beside its storage; without one, a
-/// directory in which something is stored is refused.
+/// Makes the data directory of the first node of a new cluster out of a backup, for a release of these formats. All
+/// files get the owner of the directory. Existing storage is renamed to `aside`, beside its storage; without that name,
+/// a directory in which something is stored is refused.
 ///
 /// # Errors
-/// [`BackupError`]; what the directory has is as it was.
+/// [`BackupError`]; the directory's content is unchanged.
 pub fn restore(
     path: &Path,
     data_dir: &Path,
@@ -73,7 +73,7 @@ pub fn restore(
     let owner = FileOwner::of_node(data_dir, &storage).map_err(using)?;
     let check = |body: &mut dyn Read| -> Result<(), RestoreError> { read_catalog(body, formats).map(drop) };
     let target = RestoreTarget { storage: &storage, owner, aside };
-    // Gone before anything is there: it would have the next start empty what was restored.
+    // Remove the mark first: it would make the next start empty the restored directory.
     let mark = departure::lift(data_dir).map_err(using)?;
     let restored = backup::restore(target, path, check);
     if restored.is_err() {

@@ -25,18 +25,19 @@ use crate::observe::traces;
 
 const LOG_TARGET: &str = "rookery::store::catalog";
 
-/// Most devices in one command of monitoring data; longer lists are split. Keeps commands far below their limit.
+/// Maximum number of devices in one command of monitoring data; longer lists are split. Keeps commands far below their
+/// limit.
 const LAST_SEEN_PER_COMMAND_MAX: usize = 1_000;
 
-/// So long a change waits for a leader, and for this node to be a part of its cluster, if its caller names no time.
+/// How long a change waits for a leader, and for this node to be a part of its cluster, if its caller gives no timeout.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
 
-/// A node that has not served for longer than this is cut off, and not between two leaders: nobody waits for it.
+/// A node that has not served for longer than this is cut off, and not between two leaders: no caller waits for it.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(30);
 
-/// After nobody led, a change is proposed again after this time.
+/// Delay before a change is proposed again after there was no leader.
 const PROPOSE_AGAIN: Duration = Duration::from_millis(250);
-/// So long a change that needs a newer format waits for it: a few looks of the leader.
+/// How long a change that needs a newer format waits for it: a few of the leader's checks.
 const FORMAT_WAIT: Duration = Duration::from_secs(3);
 /// The first format whose log has changes of single entries.
 const ENTRIES_FORMAT: u32 = 2;
@@ -64,7 +65,7 @@ pub fn fresh_id() -> SmolStr {
 pub struct MutationContext {
     /// Id of the caller; becomes `created_by` of the operation.
     pub subject: SmolStr,
-    /// The caller's mark against acting twice (U-P9).
+    /// The caller's idempotency key (U-P9).
     pub idempotency_key: Option<IdempotencyKey>,
 }
 
@@ -76,7 +77,7 @@ pub struct CatalogHandle {
     reader: StateReader,
     lease: Lease,
     commit_times: Arc<Histogram>,
-    /// How long a change for people waits for a leader.
+    /// How long a user's change waits for a leader.
     leader_wait: Duration,
     /// Held by an update that depends on what is there when it is proposed.
     updates: Arc<tokio::sync::Mutex<()>>,
@@ -100,7 +101,7 @@ impl CatalogHandle {
         }
     }
 
-    /// A handle whose changes for people wait for a leader until their caller's time is over.
+    /// A handle whose user changes wait for a leader until the caller's timeout.
     #[must_use]
     pub fn waiting(&self, at_most: Option<Duration>) -> Self {
         Self { leader_wait: at_most.unwrap_or(LEADER_WAIT), ..self.clone() }
@@ -125,7 +126,7 @@ impl CatalogHandle {
         self.replica.read(read)
     }
 
-    /// The state at this moment, as a value of its own. Cheap at any size.
+    /// A snapshot of the current state, as an independent value. Cheap at any size.
     pub fn view(&self) -> Catalog {
         self.read(Catalog::clone)
     }
@@ -173,13 +174,15 @@ impl CatalogHandle {
         match &mut change {
             Change::SetRules(_) => self.until_format("topic rules", RULES_FORMAT).await?,
             Change::UpdateBroker(input) if input.retained.is_some() => self.until_retained().await?,
-            // Nobody has asked for it: during an upgrade the broker is as the release before would make it.
+            // The caller did not ask for it: during an upgrade the broker is created as the previous release would
+            // create it.
             Change::CreateBroker(input) => input.retained &= self.until_retained().await.is_ok(),
             _ => {}
         }
         let is_update =
             matches!(change, Change::UpdateRegistry(_) | Change::UpdateDevice(_) | Change::UpdateBroker(_));
-        // One after the other, until the log has single entries: each writes whole fields, of what the one before has left.
+        // Updates run one at a time until the log supports single entries: each writes whole fields, based on the
+        // previous result.
         let writes_whole = is_update && self.proposer.format() < ENTRIES_FORMAT;
         let _alone = if writes_whole { Some(self.updates.lock().await) } else { None };
         let change = match writes_whole {
@@ -215,7 +218,7 @@ impl CatalogHandle {
         token_of(self.propose_for_people(&Command::CreateToken(new)).await?)
     }
 
-    /// Makes a token or key useless and returns it.
+    /// Revokes a token or key and returns it.
     ///
     /// # Errors
     /// [`StoreError`].
@@ -223,7 +226,7 @@ impl CatalogHandle {
         token_of(self.propose_for_people(&Command::RevokeToken { id }).await?)
     }
 
-    /// Makes the first administrator's token unless there is one already; returns the one that there is. For a secret
+    /// Makes the first administrator's token unless there is one already; returns the token that exists. For a secret
     /// that was generated on the first start.
     ///
     /// # Errors
@@ -243,13 +246,13 @@ impl CatalogHandle {
         self.put_token(operator_token(hash, TokenCondition::NewSecret)).await
     }
 
-    /// Repeats a change that the node owes from its start on, such as [`Self::ensure_administrator`], until the cluster has
-    /// stored it. Waits while the node does not serve, for example because it has still to join or nobody leads; then the
-    /// state that `attempt` looks at is that of the cluster. `what` names the change in the log. On a node that ends before
-    /// it ever served this never resolves, so its owner drops it then.
+    /// Repeats a change that the node must make after its start, such as [`Self::ensure_administrator`], until the
+    /// cluster has stored it. Waits while the node does not serve, for example because it has not joined yet or there
+    /// is no leader; then the state that `attempt` reads is that of the cluster. `what` names the change in the log. On
+    /// a node that ends before it ever served this never resolves, so its owner drops it then.
     ///
     /// # Errors
-    /// [`StoreError`] that will not pass: the change is against the rules, or the node is shutting down.
+    /// [`StoreError`] that is permanent: the change is against the rules, or the node is shutting down.
     pub async fn until_stored<T, Attempt>(
         &self,
         what: &str,
@@ -278,9 +281,9 @@ impl CatalogHandle {
         if writable == limits { Ok(()) } else { Err(StoreError::OldFormat { what, needed, written }) }
     }
 
-    /// Proposes a message that is to be stored for its topic without waiting. `on_done` is called exactly once: on the thread that
-    /// applies commands, after the message is on disk and observers were told, or at once on the caller's thread if
-    /// it cannot be proposed. It must be short and must not block.
+    /// Proposes a message that is to be stored for its topic without waiting. `on_done` is called exactly once: on the
+    /// thread that applies commands, after the message is on disk and observers were notified, or at once on the
+    /// caller's thread if it cannot be proposed. It must be short and must not block.
     pub fn set_permanent_async(
         &self,
         message: SetPermanent,
@@ -296,8 +299,8 @@ impl CatalogHandle {
         });
     }
 
-    /// Notes when devices were last heard of, without waiting. Later news repeats what matters, so what cannot be
-    /// stored now is dropped.
+    /// Notes when devices were last seen, without waiting. Later updates repeat what matters, so what cannot be stored
+    /// now is dropped.
     pub fn last_seen(&self, batch: Vec<LastSeen>) {
         let mut rest = batch;
         while !rest.is_empty() {
@@ -312,7 +315,7 @@ impl CatalogHandle {
         }
     }
 
-    /// Proposes a change that somebody waits for. While a leader is being replaced it waits for the next one.
+    /// Proposes a change that a caller waits for. While a leader is being replaced it waits for the next one.
     pub(super) async fn propose_for_people(&self, command: &Command) -> Result<Outcome, StoreError> {
         let begun = clock::monotonic();
         loop {
@@ -329,8 +332,8 @@ impl CatalogHandle {
         }
     }
 
-    /// A node that is no part of its cluster now takes no changes from people, though a leader may still be in reach: what
-    /// it answered could be overtaken by what the others do without it. Mostly it is one again in a moment.
+    /// A node that does not serve accepts no user changes, even if it can still reach a leader: its answer could be
+    /// overtaken by what the others do without it. Usually it serves again shortly.
     async fn until_serves(&self, at_most: Duration) -> Result<(), StoreError> {
         let since_ns = match &*self.lease.state().borrow() {
             LeaseState::Fenced { since_ns, .. } => *since_ns,
@@ -359,7 +362,7 @@ impl CatalogHandle {
         self.until_format("clients of MQTT 5", wire::MQTT_5_FORMAT).await
     }
 
-    /// Waits a moment until the log can have sessions that API tokens open.
+    /// Waits briefly until the log can have sessions that API tokens open.
     ///
     /// # Errors
     /// [`StoreError::OldFormat`].
@@ -371,8 +374,8 @@ impl CatalogHandle {
         self.until_format("retained messages", RETAINED_FORMAT).await
     }
 
-    /// Refuses what the cluster cannot write yet. A new cluster writes the oldest format for a moment, until its leader
-    /// has looked who is there; that is waited for.
+    /// Refuses what the cluster cannot write yet. A new cluster writes the oldest format briefly, until its leader has
+    /// checked the members; this waits for that.
     async fn until_format(&self, what: &'static str, needed: u32) -> Result<(), StoreError> {
         let begun = clock::monotonic();
         while self.proposer.format() < needed {

@@ -1,9 +1,10 @@
-//! Stored certificate texts that hold more than certificates: releases that write format 1 kept them whole, with a private key
-//! if there was one in the file. What is in the way is taken out once, as soon as the cluster writes format 2: from then on
-//! every node takes in certificates alone.
+//! Stored certificate texts that hold more than certificates: releases that write format 1 kept them whole, with a
+//! private key if there was one in the file. The extra content is removed once, as soon as the cluster writes format 2:
+//! from then on every node accepts only certificates.
 //!
-//! The leader looks through the texts outside of the log, and the commands carry the new ones. When all is clean the state says
-//! so, and nobody looks again; a backup from before does not say it, so what is restored from it is cleaned, too.
+//! The leader scans the texts outside of the log, and the commands carry the new ones. When all is clean the state
+//! records that, and no node scans again; an older backup lacks that record, so what is restored from it is cleaned,
+//! too.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -30,13 +31,13 @@ const LOG_TARGET: &str = "rookery::store::certificates";
 /// The format that has the command.
 const FORMAT: u32 = 2;
 
-/// How often a node looks whether it is its turn. Nothing waits for it.
+/// How often a node checks whether it is its turn. Nothing waits for it.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Most bytes of text in one command: half of what a command may have. The longest text has a quarter of that.
+/// Maximum bytes of text in one command: half of what a command may have. The longest text has a quarter of that.
 const TEXT_BYTES_MAX: usize = 256 * 1024;
 
-/// Has the texts cleaned unless they are known to be clean.
+/// Starts the cleaning of the texts unless they are known to be clean.
 pub(super) fn see_to_it(catalog: &CatalogHandle, status: watch::Receiver<NodeStatus>) -> Option<Background> {
     if catalog.read(Catalog::certificates_are_clean) {
         return None;
@@ -64,7 +65,7 @@ pub(super) fn see_to_it(catalog: &CatalogHandle, status: watch::Receiver<NodeSta
 async fn clean(catalog: &CatalogHandle) -> Result<(), StoreError> {
     let view = catalog.view();
     let (sender, mut commands) = mpsc::channel(1);
-    // Reading all texts of a large fleet takes seconds. It ends early when nobody takes the commands any more.
+    // Reading all texts of a large fleet takes seconds. It ends early when the receiver of the commands is gone.
     tokio::task::spawn_blocking(move || find(&view, |command| sender.blocking_send(command).is_ok()));
     let mut cleaned = 0;
     while let Some(command) = commands.recv().await {
@@ -112,8 +113,8 @@ fn find(catalog: &Catalog, mut hand_over: impl FnMut(CleanCertificates) -> bool)
     hand_over(CleanCertificates { texts, is_last: true });
 }
 
-/// The text without what is no certificate; `None` if it has nothing else. The first certificate stays the one that the entity
-/// logs in with.
+/// The text with only its certificates; `None` if it has nothing else. The first certificate stays the one that the
+/// entity logs in with.
 fn cleaned(certificate: &Certificate) -> Option<Arc<str>> {
     let text = &*certificate.certificate_data;
     match pem::certificates(text) {
@@ -121,7 +122,7 @@ fn cleaned(certificate: &Certificate) -> Option<Arc<str>> {
             Cow::Borrowed(_) => None,
             Cow::Owned(text) => Some(text.into()),
         },
-        // The TLS library, by which older releases read the text, takes a few forms that nobody writes.
+        // The TLS library, by which older releases read the text, accepts a few unusual forms.
         _ => {
             let mut ders = CertificateDer::pem_slice_iter(text.as_bytes()).flatten();
             let own = ders.find(|der| sha256(der) == certificate.digest);

@@ -1,4 +1,4 @@
-//! The cluster that the store belongs to: who is in it, how they are, and changes of both.
+//! The cluster that the store belongs to: its members, their health, and changes of both.
 
 use std::fs;
 use std::path::Path;
@@ -21,12 +21,12 @@ impl Store {
         self.node.members()
     }
 
-    /// How this node stands, and on the leader how the others do.
+    /// The liveness of this node and, on the leader, of the others.
     pub fn liveness(&self) -> Liveness {
         self.node.liveness()
     }
 
-    /// What happened in the cluster of late, as this node saw it.
+    /// Recent cluster events, as this node saw them.
     pub fn events(&self) -> ClusterEvents {
         self.node.events()
     }
@@ -77,8 +77,8 @@ impl Store {
     }
 }
 
-/// Makes a new cluster of one node out of the directory of a store that is not open: a node's data directory, or the storage in
-/// it. Everything stays whose the directory is.
+/// Makes a new cluster of one node out of the directory of a store that is not open: a node's data directory, or the
+/// storage in it. All files keep the owner of the directory.
 ///
 /// # Errors
 /// [`StartError`]; the work can be repeated.
@@ -92,7 +92,7 @@ pub fn recover(directory: &Path) -> Result<Recovered, ClusterStartError> {
     };
     let storage = storage.as_ref().unwrap_or(&directory);
     let owner = FileOwner::of_node(data_dir, storage).map_err(using)?;
-    // Gone before anything is changed: a start after an interruption would empty the storage.
+    // Remove the mark before any change: a start after an interruption would empty the storage.
     let mark = departure::lift(data_dir).map_err(using)?;
     let recovered = rookery_cluster::recovery::recover::unsafe_new_cluster(storage, owner);
     if recovered.is_err() && !rookery_cluster::recovery::recover::is_unfinished(storage) {

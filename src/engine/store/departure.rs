@@ -1,7 +1,8 @@
 //! The mark of a node that has left its cluster for good, in its data directory.
 //!
-//! A removed node is never heard again under its identifier, so what it stored is of no use to it. The mark says that the
-//! directory may be emptied: started again, the node joins as a new one. Without the mark it would wait for ever.
+//! A removed node is never accepted again under its identifier, so what it stored is of no use to it. The mark says
+//! that the directory may be emptied: started again, the node joins as a new one. Without the mark it would wait for
+//! ever.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -46,14 +47,14 @@ fn remove(file: &Path) -> io::Result<()> {
     }
 }
 
-/// A mark that was taken away.
+/// A mark that was removed.
 #[must_use]
 pub(super) struct Lifted {
     data_dir: PathBuf,
     text: Option<Vec<u8>>,
 }
 
-/// Takes the mark away, if there is one: the directory gets a state that is no departed node's.
+/// Removes the mark, if there is one: the directory is about to get a state that is not a departed node's.
 pub(super) fn lift(data_dir: &Path) -> io::Result<Lifted> {
     let file = path(data_dir);
     let text = match fs::read(&file) {
@@ -74,10 +75,10 @@ impl Lifted {
     }
 }
 
-/// Empties a directory that has the mark, and takes the mark away last. Returns whether there was one.
+/// Empties a directory that has the mark, and removes the mark last. Returns whether there was one.
 ///
 /// # Errors
-/// Those of the file system; the next start goes on with it.
+/// Those of the file system; the next start continues the work.
 pub fn clean(data_dir: &Path) -> io::Result<bool> {
     let file = path(data_dir);
     if !file.try_exists()? {

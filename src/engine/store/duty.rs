@@ -1,4 +1,4 @@
-//! Changes that a node owes the cluster from its start on, and makes when it can: its limits, its operator's token.
+//! Changes that a node must make after its start, as soon as it can: its limits, its operator's token.
 
 use std::future::Future;
 use std::time::Duration;
@@ -25,11 +25,11 @@ impl Drop for Background {
     }
 }
 
-/// Repeats `attempt` until it succeeds: while the node does not serve it waits, after an error that may pass it tries
-/// again. `what` names the change in the log.
+/// Repeats `attempt` until it succeeds: while the node does not serve it waits, after a transient error it tries again.
+/// `what` names the change in the log.
 ///
 /// # Errors
-/// [`StoreError`] that will not pass: the change is against the rules, or the node is shutting down.
+/// [`StoreError`] that is permanent: the change is against the rules, or the node is shutting down.
 pub(super) async fn until_stored<T, Attempt>(
     lease: Lease,
     what: &str,

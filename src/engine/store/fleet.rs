@@ -9,12 +9,12 @@ use crate::domain::catalog::{Command, Outcome};
 /// The first format whose log has them.
 const FLEET_FORMAT: u32 = 2;
 
-/// A new cluster, or one whose last member was just exchanged, goes to its newest format within a second or two.
+/// A new cluster, or one whose last member was just replaced, goes to its newest format within a second or two.
 const FORMAT_WAIT: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 impl CatalogHandle {
-    /// Waits a moment until the log can have [`Command::Put`].
+    /// Waits briefly until the log can have [`Command::Put`].
     ///
     /// # Errors
     /// The format that the cluster still writes.
@@ -28,7 +28,7 @@ impl CatalogHandle {
         tokio::time::timeout(FORMAT_WAIT, reached).await.map_err(|_elapsed| format())
     }
 
-    /// Makes a change that somebody waits for, unless it is a [`Command::Put`] of something that is as it should be.
+    /// Makes a change that a caller waits for, unless it is a [`Command::Put`] that would change nothing.
     ///
     /// # Errors
     /// [`StoreError`].

@@ -1,4 +1,4 @@
-//! The node's memory: the catalog, replicated and on disk.
+//! The node's persistent state: the catalog, replicated and on disk.
 //!
 //! [`open`] starts the replication node over a data directory. From then on the state is read through a
 //! [`CatalogHandle`], and changed by proposing commands through it; a change is visible when the call returns.

@@ -55,9 +55,9 @@ pub struct Store {
     _certificates: Option<Background>,
 }
 
-/// Opens a data directory, or makes one, and reads everything that was ever acknowledged and is known to be. Commands
-/// that are read from the log are applied as always, so `observer` sees their events too; it holds them back in
-/// `effects` while they have to have effects on this node. `peers` serves the other nodes of the cluster.
+/// Opens a data directory, or makes one, and reads everything that was ever acknowledged and is known to be committed.
+/// Commands that are read from the log are applied as always, so `observer` sees their events too; it holds them back
+/// in `effects` while they have to have effects on this node. `peers` serves the other nodes of the cluster.
 ///
 /// Needs no leader. The configured limits are put in force at once if that is possible, else when it is.
 ///

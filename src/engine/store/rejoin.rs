@@ -1,6 +1,6 @@
 //! The mark of a node that is to join its cluster again as a new node, because what it stored contradicts the cluster.
 //!
-//! Its storage is kept aside, not removed: it holds changes that nobody else has.
+//! Its storage is kept aside, not removed: it holds changes that no other node has.
 
 use std::fs;
 use std::io;
@@ -11,7 +11,7 @@ use super::STORAGE_DIRECTORY;
 /// The file, in the data directory.
 const FILE: &str = "rejoin";
 
-/// Marks the directory of a node, which may run.
+/// Marks the directory of a node, which may be running.
 ///
 /// # Errors
 /// Those of the file system; `NotFound` if this is not the data directory of a node.
@@ -37,11 +37,11 @@ pub fn is_marked(data_dir: &Path) -> io::Result<bool> {
     data_dir.join(FILE).try_exists()
 }
 
-/// Keeps the storage of a marked directory aside, and takes the mark away last. Returns where the storage is now; `None` if an
-/// interrupted attempt has moved it already.
+/// Moves the storage of a marked directory aside, and removes the mark last. Returns where the storage is now; `None`
+/// if an interrupted attempt has moved it already.
 ///
 /// # Errors
-/// Those of the file system; the next start goes on with it.
+/// Those of the file system; the next start continues the work.
 pub fn set_aside(data_dir: &Path) -> io::Result<Option<PathBuf>> {
     let storage = data_dir.join(STORAGE_DIRECTORY);
     let mut moved = None;

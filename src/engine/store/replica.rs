@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 use super::wire::{self, SnapshotError};
 use crate::domain::catalog::{Catalog, Event, LogPosition, Outcome, Rejection};
 
-/// Told of everything that an applied command means for the rest of the server.
+/// Notified of everything that an applied command means for the rest of the server.
 ///
 /// All methods are called under the catalog's write lock and in the order of the log, on the thread that applies
 /// commands: they must be short, must not block, and must not read the catalog through its handle.
@@ -23,7 +23,7 @@ pub trait ApplyObserver: Send + Sync + 'static {
     fn restored(&self, _catalog: &Catalog) {}
 }
 
-/// The catalog behind its lock, with whom to tell of changes.
+/// The catalog behind its lock, with the observer to notify of changes.
 pub struct CatalogReplica {
     catalog: RwLock<Catalog>,
     observer: Arc<dyn ApplyObserver>,
@@ -43,7 +43,7 @@ impl CatalogReplica {
         let index = position.index;
         let command = match wire::decode_command(bytes.clone(), self.formats.newest()) {
             Ok(command) => command,
-            // Peers may have understood it. Going on would let the states differ without anyone noticing.
+            // Peers may have understood it. Continuing would let the states diverge unnoticed.
             Err(error) => {
                 panic!("the command at log index {index} cannot be applied by this version: {error}")
             }

@@ -1,7 +1,7 @@
-//! Sessions through the handle: how the connections of this node enter them into the catalog, and who asks about them.
+//! Sessions through the handle: how the connections of this node enter them into the catalog, and queries about them.
 //!
-//! Commands about sessions are essential: they may use half of the disk's reserve, so that the clients that a node has
-//! come and go while changes of the catalog are refused.
+//! Commands about sessions are essential: they may use half of the disk's reserve, so that a node's clients can connect
+//! and disconnect while changes of the catalog are refused.
 
 use std::sync::Arc;
 
@@ -17,8 +17,8 @@ use crate::mqtt::packet::subscribe::SubackCode;
 /// A session that was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenedSession {
-    /// Index of the command in the log. If a session was replaced, the new one may be used when this is in effect on all
-    /// nodes.
+    /// Index of the command in the log. If a session was replaced, the new one may be used when this is in effect on
+    /// all nodes.
     pub index: u64,
     /// The older session of the same device and client identifier, which ended.
     pub replaced: Option<SessionId>,
@@ -27,7 +27,7 @@ pub struct OpenedSession {
 /// Subscriptions that were changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangedSubscriptions {
-    /// Of the command. The change may be confirmed when its entry is in effect on all nodes.
+    /// The position of the command. The change may be confirmed when its entry is in effect on all nodes.
     pub position: LogPosition,
     /// For each filter that was to be added, in their order.
     pub codes: Vec<SubackCode>,
@@ -66,8 +66,8 @@ impl CatalogHandle {
         });
     }
 
-    /// Proposes to end a session without waiting. `on_done` is called as that of [`Self::set_permanent_async`]; after an
-    /// error the caller tries again, unless the epoch of its node has ended.
+    /// Proposes to end a session without waiting. `on_done` is called as that of [`Self::set_permanent_async`]; after
+    /// an error the caller tries again, unless the epoch of its node has ended.
     pub fn close_session_async(
         &self,
         session: CloseSession,
@@ -95,8 +95,8 @@ impl CatalogHandle {
         self.read(|catalog| catalog.session(id).cloned())
     }
 
-    /// A page of the sessions that `filter` selects, in order of their identifiers. Works on a view, so it holds nobody
-    /// up, but may take a while for a large space.
+    /// A page of the sessions that `filter` selects, in order of their identifiers. Works on a view, so it blocks no
+    /// other task, but may take a while for a large space.
     pub fn sessions(&self, filter: &SessionFilter, page: &PageRequest) -> Page<Arc<Session>> {
         self.view().sessions(filter, page)
     }

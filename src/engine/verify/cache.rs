@@ -14,8 +14,8 @@ use ring::hmac;
 /// Bounds of the cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CacheSettings {
-    /// Most entries; one takes about 150 bytes. Default 100,000. At the limit the entry that was not
-    /// used for the longest goes (second-chance order). 0 turns the cache off.
+    /// Maximum number of entries; one takes about 150 bytes. Default 100,000. At the limit the least recently used
+    /// entry is evicted (second-chance order). 0 turns the cache off.
     pub entries_max: usize,
     /// How long after its last use an entry is forgotten. Default 24 h.
     pub idle: Duration,
@@ -39,13 +39,13 @@ pub struct VerifiedCache {
 #[derive(Default)]
 struct CacheEntries {
     by_tag: HashMap<Tag, CacheEntry>,
-    /// Every tag of `by_tag`, once; candidates for eviction stand in front.
+    /// Every tag of `by_tag`, once; candidates for eviction are at the front.
     order: VecDeque<Tag>,
 }
 
 struct CacheEntry {
     last_use: Instant,
-    /// Whether it was used since it last stood in front of the order.
+    /// Whether it was used since it last was at the front of the order.
     used: bool,
 }
 
@@ -117,7 +117,8 @@ impl VerifiedCache {
 }
 
 impl CacheEntries {
-    /// Removes the first entry that was not used since its last turn. Ends: a turn takes the mark.
+    /// Removes the first entry that was not used since its last turn. Terminates, because each turn clears the entry's
+    /// mark.
     fn evict_one(&mut self) {
         while let Some(tag) = self.order.pop_front() {
             match self.by_tag.get_mut(&tag) {

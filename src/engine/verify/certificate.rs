@@ -14,8 +14,8 @@ use crate::input::pem::{self, PemError};
 /// Longest PEM text read, in bytes; a chain of several certificates fits.
 pub const PEM_BYTES_MAX: usize = 64 * 1024;
 
-/// Largest certificate read, in bytes of DER. The TLS handshake has the same limit, so a certificate
-/// that can be added can also be shown.
+/// Largest certificate read, in bytes of DER. The TLS handshake has the same limit, so a certificate that can be added
+/// can also be presented.
 pub const DER_BYTES_MAX: usize = 8 * 1024;
 
 /// Why a text holds no usable certificate.
@@ -33,7 +33,7 @@ pub enum CertificateError {
     /// The section is not an X.509 certificate.
     #[error("certificate must be valid X.509")]
     NotX509,
-    /// Nobody could ever log in with it.
+    /// No client could ever log in with it.
     #[error("certificate {0}")]
     Key(#[from] UnusableKey),
 }
@@ -56,7 +56,7 @@ pub struct ParsedCertificate {
 }
 
 /// Reads the first certificate of a PEM text, which must be one to log in with, and gives back the text without
-/// anything that is no certificate (U-A4).
+/// anything that is not a certificate (U-A4).
 pub fn parse_pem(text: &str) -> Result<(ParsedCertificate, Cow<'_, str>), CertificateError> {
     if text.len() > PEM_BYTES_MAX {
         return Err(CertificateError::TextTooLong(text.len()));
@@ -87,7 +87,7 @@ pub fn parse_der(der: &[u8]) -> Result<ParsedCertificate, CertificateError> {
     })
 }
 
-/// What follows a certificate, and its parts. Extensions are not taken apart: they mean nothing for a login.
+/// What follows a certificate, and its parts. Extensions are not parsed: they mean nothing for a login.
 pub(crate) fn outline(der: &[u8]) -> Option<(&[u8], X509Certificate<'_>)> {
     X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok()
 }

@@ -1,7 +1,7 @@
 //! Points of elliptic curves of which only one coordinate was written.
 //!
-//! Keys are public, so the arithmetic may take as long as it takes. A library for whole curves would bring a dozen packages
-//! for this one equation; `num-bigint` is there for certificates anyway.
+//! Keys are public, so the arithmetic may take as long as it takes. A library for whole curves would bring a dozen
+//! packages for this one equation; `num-bigint` is there for certificates anyway.
 
 use num_bigint::BigUint;
 
@@ -26,7 +26,7 @@ pub const P384: Curve = Curve {
 };
 
 impl Curve {
-    /// Both coordinates of a point, behind the byte 4, from the form that begins with 2 or 3 and has only the first one.
+    /// Both coordinates of a point, after the byte 4, from the form that begins with 2 or 3 and has only the first one.
     /// `None` if it is no such point of the curve.
     pub fn decompress(self, point: &[u8]) -> Option<Vec<u8>> {
         let prime = number(self.prime);

@@ -80,8 +80,8 @@ impl Hasher {
     }
 }
 
-/// Whether the password has this stored hash, whose function and cost count. A text that is no hash within our limits
-/// matches nothing.
+/// Whether the password has this stored hash, whose function and cost count. A text that is not a hash within our
+/// limits matches nothing.
 pub fn matches(password: &[u8], stored: &str) -> bool {
     StoredHash::parse(stored).is_ok_and(|hash| hash.matches(password))
 }

@@ -1,12 +1,12 @@
-//! Checks what clients show to prove who they are: passwords and certificates.
+//! Checks what clients present to prove who they are: passwords and certificates.
 //!
-//! Reading order: [`certificate`] reads PEM and computes fingerprints, [`public_key`] says who can log in (`curve`
-//! completes its points); [`hash`] makes password hashes, [`stored`] reads them; [`pool`] computes them on its own
-//! threads, bounded; [`cache`] spares devices that come back the computation; [`password`] puts these together;
+//! Reading order: [`certificate`] reads PEM and computes fingerprints, [`public_key`] says which keys can log in
+//! (`curve` completes its points); [`hash`] makes password hashes, [`stored`] reads them; [`pool`] computes them on its
+//! own threads, bounded; [`cache`] spares devices that reconnect the computation; [`password`] puts these together;
 //! [`throttle`] slows guessing down; [`generate`] makes passwords; [`service_key`] verifies what service accounts sign.
 //!
-//! Invariants of absence: this module knows no entity, no catalog and no connection. It is given the
-//! stored hashes of a login and says which one matches.
+//! Invariants: this module knows no entity, no catalog and no connection. It is given the stored hashes of a login and
+//! says which one matches.
 
 pub mod cache;
 pub mod certificate;

@@ -1,10 +1,9 @@
 //! Which of an entity's passwords is this? All password checks go through this module.
 //!
-//! A caller first asks [`PasswordVerifier::check_cached`], which is cheap and synchronous, and only
-//! then [`PasswordVerifier::verify`], which waits for a thread of the pool. A login without passwords
-//! or without an entity costs one hash as well, so the time of a refusal does not tell whether the
-//! login exists. (Entities with several passwords take longer to refuse; whoever can tell that through
-//! the queue learns no password.)
+//! A caller first asks [`PasswordVerifier::check_cached`], which is cheap and synchronous, and only then
+//! [`PasswordVerifier::verify`], which waits for a thread of the pool. A login without passwords or without an entity
+//! costs one hash as well, so the time of a refusal does not tell whether the login exists. (Entities with several
+//! passwords take longer to refuse; an attacker who can measure that through the queue learns no password.)
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -19,7 +18,7 @@ use super::pool::{HashPool, PoolError, PoolSettings, Requester};
 /// Longest password that is hashed, in bytes; a longer one is wrong (U-A6).
 pub const PASSWORD_BYTES_MAX: usize = 128;
 
-/// Most stored hashes tried for one password. The quota of passwords per entity is lower.
+/// Maximum number of stored hashes tried for one password. The quota of passwords per entity is lower.
 pub const CANDIDATES_MAX: usize = 20;
 
 /// Bounds and costs.
@@ -29,7 +28,7 @@ pub struct VerifierSettings {
     pub cost: HashCost,
     /// The threads.
     pub pool: PoolSettings,
-    /// The memory of verified credentials.
+    /// The cache of verified credentials.
     pub cache: CacheSettings,
 }
 
@@ -39,7 +38,7 @@ pub enum VerifierError {
     /// A cost outside its ranges.
     #[error(transparent)]
     Cost(#[from] HashCostError),
-    /// No threads to be had.
+    /// The threads could not be started.
     #[error("cannot start the password verification threads: {0}")]
     Threads(#[from] std::io::Error),
 }
@@ -67,8 +66,8 @@ impl PasswordVerifier {
         })
     }
 
-    /// The index of the stored hash that this password is known to have, if it was verified of late.
-    /// Costs about a microsecond; `None` says nothing about the password.
+    /// The index of the stored hash that this password is known to have, if it was verified recently. Costs about a
+    /// microsecond; `None` says nothing about the password.
     pub fn check_cached(
         &self,
         login: &str,
@@ -117,7 +116,7 @@ impl PasswordVerifier {
     }
 
     fn compute(&self, login: &str, candidates: &[Arc<str>], password: &[u8], now: Instant) -> Option<usize> {
-        // A fleet that comes back all at once shows the same password many times before the first hash of it is done.
+        // A fleet that reconnects all at once sends the same password many times before the first hash of it is done.
         if let Some(index) = self.check_cached(login, candidates, password, now) {
             return Some(index);
         }

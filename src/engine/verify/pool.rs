@@ -1,8 +1,8 @@
 //! The threads that compute password hashes, and nothing else.
 //!
-//! Two bounded queues feed them: jobs of suspects (see [`super::throttle`]) run only while no other
-//! job waits, so that guessing costs honest clients nothing but one running hash. At the limit of a
-//! queue a job is refused as [`PoolError::Busy`]. A job whose requester has gone is skipped.
+//! Two bounded queues feed them: jobs of suspects (see [`super::throttle`]) run only while no other job waits, so that
+//! guessing costs legitimate clients nothing but one running hash. At the limit of a queue a job is refused as
+//! [`PoolError::Busy`]. A job whose requester has gone is skipped.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub enum Requester {
 pub struct PoolSettings {
     /// Threads, at least 1. Default: one per two cores.
     pub threads: usize,
-    /// Most waiting jobs in each of the two queues. Default 10,000.
+    /// Maximum number of waiting jobs in each of the two queues. Default 10,000.
     pub queue_max: usize,
 }
 
@@ -97,8 +97,7 @@ impl HashPool {
         queues.good.len() + queues.suspect.len()
     }
 
-    /// Computes `job` on one of the threads. Dropping the returned future before the job has begun
-    /// takes it out of the work.
+    /// Computes `job` on one of the threads. Dropping the returned future before the job has begun cancels it.
     pub async fn run<T: Send + 'static>(
         &self,
         requester: Requester,

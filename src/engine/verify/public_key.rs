@@ -35,7 +35,7 @@ pub struct PublicKey<'a> {
     pub bytes: Cow<'a, [u8]>,
 }
 
-/// No TLS handshake can prove that somebody holds the key.
+/// No TLS handshake can prove that a client holds the key.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
     "must have a key that can log in: RSA with 1024 to 8192 bits, ECDSA on P-256 or P-384, or Ed25519 (got {0})"

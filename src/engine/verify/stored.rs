@@ -13,15 +13,15 @@ use ring::pbkdf2;
 use subtle::ConstantTimeEq as _;
 use thiserror::Error;
 
-/// The dearest stored hash that is computed: hashes come from our own storage, but also from imports
-/// and snapshots, and one of them must not stop the node.
+/// The most expensive stored hash that is computed: hashes come from our own storage, but also from imports and
+/// snapshots, and one of them must not stop the node.
 pub const MEMORY_KIB_MAX: u32 = 64 * 1024;
 /// See [`MEMORY_KIB_MAX`].
 pub const PASSES_MAX: u32 = 16;
 const LANES_MAX: u32 = 4;
 const ITERATIONS_MAX: u32 = 600_000;
 
-/// Bytes of the result. A short one would be met by chance, and an empty one by every password.
+/// Bytes of the result. A short one would match by chance, and an empty one by every password.
 const OUTPUT_BYTES: RangeInclusive<usize> = 16..=64;
 
 /// Longest text of a hash, in bytes: twice what Mosquitto writes.

@@ -1,10 +1,10 @@
 //! Slows password guessing down: a delay before the answer to a wrong password, never a lock-out,
 //! because a lock-out lets anyone who knows a device's id silence the device (U-A10).
 //!
-//! Failures count per (login, address), which slows a guesser of one login, and per address, which
-//! slows one who tries many logins. A client elsewhere is not affected, whatever happens to its login;
-//! nor is a right password ever delayed: the delay stands before the refusal, and meanwhile the
-//! connection waits. Pure state; the time is an argument.
+//! Failures count per (login, address), which slows a guesser of one login, and per address, which slows one who tries
+//! many logins. A client elsewhere is not affected, whatever happens to its login; nor is a right password ever
+//! delayed: the delay comes before the refusal, and meanwhile the connection waits. Pure state; the time is an
+//! argument.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
@@ -30,7 +30,7 @@ pub struct ThrottleSettings {
     pub delay_max: Duration,
     /// How long after the last failure everything is forgotten. Default 15 min.
     pub memory: Duration,
-    /// Most entries in each of the two tables; one takes about 120 bytes. Default 100,000. At the limit
+    /// Maximum number of entries in each of the two tables; one takes about 120 bytes. Default 100,000. At the limit
     /// the oldest entry is forgotten.
     pub entries_max: usize,
 }
@@ -48,7 +48,7 @@ impl Default for ThrottleSettings {
     }
 }
 
-/// The failures of late.
+/// The recent failures.
 #[derive(Debug)]
 pub struct Throttle {
     settings: ThrottleSettings,
@@ -149,7 +149,7 @@ struct FailureTable<K> {
 struct Failures {
     count: u32,
     last: Instant,
-    /// Which pair of the order speaks of this entry.
+    /// Which pair of the order refers to this entry.
     number: u64,
 }
 

@@ -1,4 +1,4 @@
-//! How a connection ends: once, whoever wants it, and even if its actor panics.
+//! How a connection ends: exactly once, whatever triggers it, and even if its actor panics.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
@@ -24,11 +24,11 @@ use crate::mqtt::violation::Violation;
 
 const LOG_TARGET: &str = "rookery::actors::connection::close";
 
-/// How long a closed connection may take to say goodbye.
+/// How long the graceful shutdown of a closed connection may take.
 const GOODBYE: Duration = Duration::from_secs(1);
 
-/// What a closed connection may still send; it is read and dropped, because closing a socket with unread bytes would
-/// reset it and could destroy the CONNACK that says why.
+/// How many bytes the client may still send after the close; they are read and dropped, because closing a socket with
+/// unread bytes would reset it and could destroy the CONNACK that says why.
 const GOODBYE_BYTES_MAX: u64 = 64 * 1024;
 
 impl ConnectionActor {
@@ -39,9 +39,9 @@ impl ConnectionActor {
         context.stop();
     }
 
-    /// Publishes what had arrived complete before the client left: some send CONNECT, SUBSCRIBE and PUBLISH in one go
-    /// and are gone before the SUBACK, which the PUBLISH waited for. Returns how the connection ended if that, too,
-    /// was among it.
+    /// Publishes the complete packets that arrived before the client left: some clients send CONNECT, SUBSCRIBE and
+    /// PUBLISH in one go and leave before the SUBACK, which the PUBLISH waited for. Returns the close reason if these
+    /// packets also ended the connection.
     fn finish_received(&mut self, reason: &CloseReason) -> Option<CloseReason> {
         let Phase::Live(session) = &mut self.phase else { return None };
         if !matches!(reason, CloseReason::StreamEnded | CloseReason::ConnectionLost) {
@@ -83,7 +83,7 @@ impl ConnectionActor {
         match std::mem::replace(&mut self.phase, Phase::Closed) {
             Phase::Closed => return,
             Phase::Live(mut session) => {
-                // Whatever goes wrong with it, the session must leave the log and the shard.
+                // Even if publishing the will panics, the session must leave the log and the shard.
                 let will = AssertUnwindSafe(|| self.fire_will(&mut session, &mut shard, reason));
                 let sent = catch_unwind(will).unwrap_or_else(|_panic| {
                     shard.handle().counters.connection_panics.add(1);
@@ -124,7 +124,7 @@ impl ConnectionActor {
         }
     }
 
-    /// Tells a client of MQTT 5 why its connection ends.
+    /// Sends an MQTT 5 client the reason why its connection ends.
     fn say_why(&self, shard: &mut ShardState, reason: &CloseReason) {
         let Some(code) = reason.reason().filter(|_| self.link.version.get().has_properties()) else { return };
         let text = reason.to_string();
@@ -132,14 +132,14 @@ impl ConnectionActor {
         shard.send_control(self.slot, |out| encode_disconnect(out, code, text));
     }
 
-    /// The session ends in the log, unless the log itself has ended it.
+    /// Ends the session in the log, unless the log itself has ended it.
     fn leave(&self, session_lease: &SessionLease) {
         if !self.link.is_ended.get() {
             self.environment.session_leases.leave(session_lease);
         }
     }
 
-    /// As [`Self::leave`], when what is returned is called.
+    /// Like [`Self::leave`], but deferred until the returned function is called.
     fn leave_later(&self, session_lease: &SessionLease) -> Box<dyn FnOnce()> {
         if self.link.is_ended.get() {
             return Box::new(|| {});
@@ -177,7 +177,7 @@ pub(super) fn by_client(packet: &DisconnectRef, session: &LiveSession) -> CloseR
     }
 }
 
-/// Shuts the stream down politely, in the background.
+/// Shuts the stream down gracefully, in the background.
 fn say_goodbye(link: &Rc<Link>) {
     let nothing = Box::new(tokio::io::join(tokio::io::empty(), tokio::io::sink()));
     let mut transport = link.transport.replace(nothing);
@@ -188,7 +188,7 @@ fn say_goodbye(link: &Rc<Link>) {
                 let _ = tokio::io::copy(&mut rest, &mut tokio::io::sink()).await;
             }
         };
-        // A peer that does not take the goodbye is dropped without one.
+        // A peer that does not complete the shutdown in time is just dropped.
         let _ = tokio::time::timeout(GOODBYE, goodbye).await;
     });
 }

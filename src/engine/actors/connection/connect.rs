@@ -1,10 +1,9 @@
 //! CONNECT: from the packet to CONNACK.
 //!
-//! The decision has four stations: the authenticator (who is it), the actor of its topic space (does it take over too
-//! often), the log (the session begins, and which older one ends), and the answer. Nothing of the client is read
-//! meanwhile; what it has sent ahead waits. So does the whole decision while the node has no lease, before each
-//! station; when there is no use in waiting, or no time left for it, the answer is code 3, so that the client looks for
-//! another node.
+//! The decision has four stages: the authenticator (who is the client), the actor of its topic space (does it take over
+//! too often), the log (the session begins, and an older one may end), and the answer. Nothing is read from the client
+//! meanwhile; packets that it has sent ahead wait. While the node has no lease, the decision waits before each stage.
+//! If waiting is pointless or the time is up, the answer is code 3, so that the client tries another node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,25 +47,25 @@ use crate::observe::traces;
 /// What an accepted CONNECT asked for, kept while it is decided.
 pub struct Connecting {
     client_id: SmolStr,
-    /// The user name, for whoever wonders why the client was refused.
+    /// The user name, to explain a refusal.
     login: SmolStr,
     keep_alive_s: u16,
     /// How long the client wants its session to be kept.
     session_expiry_s: u32,
     will: Option<Will>,
-    /// Of the packet.
+    /// The size of the CONNECT packet.
     bytes: usize,
     identity: Option<ClientIdentity>,
     span: Span,
     /// The session that was asked for; it must end if the connection ends before it is answered.
     pub(super) session_lease: Option<Arc<SessionLease>>,
-    /// Who was asked for it.
+    /// The actor that was asked for the session.
     space_actor: Option<Addr<SpaceActor>>,
 }
 
-/// What is done next about a CONNECT, as soon as the node serves.
+/// The next stage of a CONNECT, run as soon as the node serves.
 enum Station {
-    /// Find out who it is.
+    /// Authenticate the client.
     Verify(LoginAttempt),
     /// Ask for a session.
     Open(ClientIdentity),
@@ -74,25 +73,26 @@ enum Station {
     Begin(Arc<Space>),
 }
 
-/// What violations call the client identifier.
+/// The name of the client identifier in violations.
 const CLIENT_IDENTIFIER: &str = "client identifier";
 
-/// Bytes of the CONNACK that a client of MQTT 5 gets with what every client is told.
+/// Size in bytes of an MQTT 5 CONNACK with the properties that every client gets.
 const CONNACK_BYTES: u32 = 18;
 
-/// What it has more for a client that wants its session to be kept.
+/// Extra bytes for a client that wants its session to be kept.
 const SESSION_EXPIRY_BYTES: u32 = 5;
 
-/// What it has more for a client without one: a session's identifier, and the head of the property.
+/// Extra bytes for a client without an identifier: the session's identifier and the property header.
 const ASSIGNED_CLIENT_ID_BYTES: u32 = 31;
 
-/// Bytes of a packet beside its payload, topic and properties, at most (U-M10: packet limit = payload limit + topic + 16).
+/// Bytes of a packet beside its payload, topic and properties, at most (U-M10: packet limit = payload limit + topic +
+/// 16).
 const PACKET_OVERHEAD_BYTES: usize = 16;
 
 /// Longest topic in bytes: its subtopic has at most 1024 characters of up to 4 bytes (U-T3), plus its first levels.
 const TOPIC_BYTES_MAX: usize = 5 * 1024;
 
-/// After the log had no leader for a session, it is asked for again after this time.
+/// Delay before a session is requested again after the log had no leader.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 
 impl ConnectionActor {
@@ -137,7 +137,7 @@ impl ConnectionActor {
         let assigned = if packet.client_id.is_empty() { ASSIGNED_CLIENT_ID_BYTES } else { 0 };
         let expiry = if packet.properties.session_expiry_s > 0 { SESSION_EXPIRY_BYTES } else { 0 };
         if packet.properties.packet_bytes_max < CONNACK_BYTES + assigned + expiry {
-            // It could not even be told so (MQTT5-3.1.2-24).
+            // The client cannot even be sent the refusal (MQTT5-3.1.2-24).
             return Flow::Close(CloseReason::MessageTooLarge);
         }
         if packet.properties.authentication_method.is_some() {
@@ -186,7 +186,7 @@ impl ConnectionActor {
         Flow::Pause
     }
 
-    /// Goes to the next station, now or when the node serves.
+    /// Goes to the next stage, now or when the node serves.
     fn proceed(&mut self, shard: &mut ShardState, station: Station, context: &mut Context<Self>) -> Flow {
         let (node, epoch) = match self.environment.entrance.admittance() {
             Admittance::Open { node, epoch } => (node, epoch),
@@ -205,7 +205,7 @@ impl ConnectionActor {
         }
     }
 
-    /// Waits until the node serves. The timeout of the CONNECT goes on meanwhile, and ends this too.
+    /// Waits until the node serves. The CONNECT timeout keeps running and also ends this wait.
     fn wait(&mut self, shard: &mut ShardState, station: Station, context: &mut Context<Self>) -> Flow {
         let Phase::Connecting(connecting) = &self.phase else { return Flow::Pause };
         let Some(place) = self.environment.entrance.place(connecting.bytes) else {
@@ -232,7 +232,7 @@ impl ConnectionActor {
         }));
     }
 
-    /// What follows from a station that was reached later than the packet.
+    /// Acts on the result of a stage that ran asynchronously, after the packet was handled.
     fn finish_station(&mut self, flow: Flow, context: &mut Context<Self>) {
         match flow {
             Flow::Close(reason) => self.close(&reason, context),
@@ -336,8 +336,7 @@ impl ConnectionActor {
         else {
             unreachable!("a session is asked for only with an identity")
         };
-        // Between its opening and now a snapshot may have taken the session away, and the node may have begun another
-        // epoch.
+        // Since the session was opened, a snapshot may have removed it, and the node may have begun another epoch.
         let session = self.environment.catalog.session(session_lease.id);
         let lasts = session.is_some_and(|session| session.epoch == session_lease.epoch);
         if !lasts || epoch != session_lease.epoch {
@@ -345,7 +344,7 @@ impl ConnectionActor {
                 Phase::Connecting(Box::new(Connecting { session_lease: Some(session_lease), ..*connecting }));
             return self.refuse(shard, Reason::ServerUnavailable, None);
         }
-        // The will of the session before, if there was one, is in the inbox of this shard at the latest.
+        // By now the will of the previous session, if any, is in this shard's inbox or already delivered.
         flusher::take_in(shard);
         self.environment.event_log.connected(&identity, self.peer, &connecting.client_id);
         if let Some(will) = &connecting.will {
@@ -372,7 +371,7 @@ impl ConnectionActor {
         Flow::Continue
     }
 
-    /// Sends CONNACK 0, which announces what there is (MQTT5-3.2.2.3).
+    /// Sends CONNACK 0, which announces the server's capabilities (MQTT5-3.2.2.3).
     fn accept(&self, shard: &mut ShardState, connecting: &Connecting, session: SessionId) {
         // Without an identifier the client is known by that of its session.
         let assigned = connecting.client_id.is_empty().then(|| session.to_string());
@@ -392,7 +391,7 @@ impl ConnectionActor {
         });
     }
 
-    /// A will that goes nowhere would show only when the client is lost, so its owner is told now.
+    /// An undeliverable will would only be noticed when the client is lost, so it is reported to its owner now.
     fn look_at_will(&self, identity: &ClientIdentity, topic: &str) {
         let decide = |catalog: &Catalog| resolve::publish(&identity.principal, topic, catalog);
         if self.environment.catalog.read(decide).is_err() {
@@ -411,7 +410,7 @@ impl ConnectionActor {
         self.refuse(shard, refusal.code, Some(refusal.reason))
     }
 
-    /// The cause is the node's. The client's log gets a record all the same, or it would seem never to have tried.
+    /// The cause is on the node's side. The client's log still gets a record, or it would seem never to have tried.
     fn refuse_unavailable(&self, shard: &mut ShardState, why: &str) -> Flow {
         if let Phase::Connecting(connecting) = &self.phase {
             let claimed = self.environment.catalog.read(|catalog| {
@@ -426,7 +425,7 @@ impl ConnectionActor {
         self.refuse(shard, Reason::ServerUnavailable, Some(why))
     }
 
-    /// Answers that there is no session, and why; only clients of MQTT 5 are told in words.
+    /// Sends a refusing CONNACK; only MQTT 5 clients also get the reason as text.
     fn refuse(&self, shard: &mut ShardState, reason: Reason, text: Option<&str>) -> Flow {
         let code = reason.return_code() as u8;
         if let Phase::Connecting(connecting) = &self.phase {
@@ -446,7 +445,7 @@ impl Connecting {
     }
 }
 
-/// The answer to a CONNECT that breaks a rule. A login that cannot be read gets none: whoever guesses learns nothing.
+/// The answer to a CONNECT that breaks a rule. A malformed login gets none, so that guessing reveals nothing.
 fn reason(violation: Violation) -> Option<Reason> {
     Some(match violation {
         Violation::Truncated { field: "user name" | "password" }

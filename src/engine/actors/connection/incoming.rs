@@ -1,4 +1,4 @@
-//! Messages that a client publishes with QoS 2: each is taken once, however often it is sent (MQTT-4.3.3-2).
+//! Messages that a client publishes with QoS 2: each is accepted once, however often it is sent (MQTT-4.3.3-2).
 //!
 //! A message is delivered when it comes; from then on its identifier is remembered, until PUBREL says that the client
 //! will not send it again.
@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 /// The identifiers of the messages that the client may still repeat.
 #[derive(Debug, Default)]
 pub struct UnreleasedIdentifiers {
-    /// A bit for each identifier, 64 together by their upper ten bits: clients count upwards, so there are one or two of
-    /// these.
+    /// One bit per identifier, in words of 64 keyed by the upper ten bits. Clients count upwards, so there are usually
+    /// one or two words.
     identifiers: BTreeMap<u16, u64>,
     /// At most 65,535, because there are no more identifiers.
     len: usize,
@@ -21,7 +21,7 @@ fn place(packet_identifier: u16) -> (u16, u64) {
 }
 
 impl UnreleasedIdentifiers {
-    /// Whether a message with this identifier was taken already.
+    /// Whether a message with this identifier was accepted already.
     pub fn has(&self, packet_identifier: u16) -> bool {
         let (key, bit) = place(packet_identifier);
         self.identifiers.get(&key).is_some_and(|bits| bits & bit != 0)
@@ -32,7 +32,7 @@ impl UnreleasedIdentifiers {
         self.len
     }
 
-    /// A message was taken.
+    /// Records that a message was accepted.
     pub fn add(&mut self, packet_identifier: u16) {
         let (key, bit) = place(packet_identifier);
         let bits = self.identifiers.entry(key).or_default();

@@ -54,7 +54,7 @@ enum Phase {
     Connecting(Box<connect::Connecting>),
     /// CONNACK 0 was sent.
     Live(Box<LiveSession>),
-    /// On its way out; nothing more is handled.
+    /// Closing; nothing more is handled.
     Closed,
 }
 
@@ -65,7 +65,7 @@ enum Flow {
     Continue,
     /// Stop reading until something comes back.
     Pause,
-    /// As [`Self::Pause`]; the packet was not handled, and is handled then.
+    /// As [`Self::Pause`]; the packet was not handled, and is handled after the pause.
     Later,
     /// End the connection.
     Close(CloseReason),
@@ -161,7 +161,7 @@ impl ConnectionActor {
 
     /// Handles all complete packets; returns how many bytes they took. A reason to close is left in the link, because
     /// closing needs the shard that is borrowed here. While the node must not serve, nothing of a live client is
-    /// handled: the bytes were read before this check, and whatever they meet comes after it.
+    /// handled: the bytes were read before this check, and everything they act on comes after it.
     fn handle_packets(&mut self, shard: &mut ShardState, bytes: &[u8], context: &mut Context<Self>) -> usize {
         if matches!(self.phase, Phase::Live(_)) && !shard.check_lease() {
             return 0;
@@ -270,7 +270,7 @@ impl ConnectionActor {
         }
     }
 
-    /// The client has said something of a message that it was sent.
+    /// Handles the client's acknowledgement of a message that it was sent.
     fn answered(&self, shard: &mut ShardState, packet: Acknowledgement, answer: Answer) -> Flow {
         let packet_identifier = packet.packet_identifier;
         if shard.answered(self.slot, packet_identifier, answer).is_err() {
@@ -292,7 +292,7 @@ impl ConnectionActor {
         }
     }
 
-    /// Goes on after a pause: what was kept is handled first, then the socket is read again.
+    /// Resumes after a pause: buffered bytes are handled first, then the socket is read again.
     fn resume(&mut self) {
         self.link.resume();
     }

@@ -13,13 +13,13 @@ use crate::actors::shard::inbox::ShardHandle;
 use crate::actors::slot::{LocalSlot, OutboxSlot};
 use crate::domain::address::CanonicalTopic;
 
-/// Topics that are told apart; a client with more of them at once waits for all.
+/// Maximum number of topics tracked individually; a client with more at once waits for all its retained messages.
 const TOPICS_MAX: usize = 1_000;
 
-/// The retained messages of a connection that are on their way through the log.
+/// The retained messages of a connection that are in flight through the log.
 #[derive(Debug, Default)]
 pub struct Logged {
-    /// Their topics, and perhaps some from before.
+    /// Their topics, and perhaps some earlier ones.
     topics: HashSet<Arc<str>>,
     count: Arc<Count>,
 }
@@ -31,7 +31,7 @@ struct Count {
     is_awaited: AtomicBool,
 }
 
-/// A retained message on its way. Dropped when every node has it, or when it is lost.
+/// A retained message in flight. Dropped when every node has it, or when it is lost.
 pub struct OnItsWay {
     count: Arc<Count>,
     shard: Arc<ShardHandle>,
@@ -59,7 +59,7 @@ impl Logged {
         OnItsWay { count: Arc::clone(&self.count), shard: Arc::clone(shard), target: slot.into() }
     }
 
-    /// Whether it is known that nothing is on its way.
+    /// Whether it is known that nothing is in flight.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.topics.is_empty()
@@ -80,7 +80,7 @@ impl Logged {
             return true;
         }
         self.count.is_awaited.store(true, Ordering::SeqCst);
-        // The last may have arrived in between. Only if it has not seen the mark, it will not call.
+        // The last message may have arrived meanwhile. It sends no wake-up only if it has not seen the flag.
         let is_over = self.count.messages.load(Ordering::SeqCst) == 0;
         is_over && self.count.is_awaited.swap(false, Ordering::SeqCst)
     }

@@ -30,8 +30,8 @@ use crate::mqtt::version::Version;
 use crate::mqtt::violation::Violation;
 
 impl LiveSession {
-    /// Handles one PUBLISH of the client, or none of it if it has to be handled later. `received` are its bytes, if they
-    /// may be of use.
+    /// Handles one PUBLISH of the client, or leaves it untouched if it has to be handled later. `received` are its
+    /// bytes, if they can be passed on as they are.
     pub(super) fn publish(
         &mut self,
         environment: &Environment,
@@ -46,7 +46,7 @@ impl LiveSession {
         self.publish_now(environment, shard, slot, packet, received)
     }
 
-    /// As [`Self::publish`], for what most clients never send: a number in place of the topic, and QoS 2.
+    /// As [`Self::publish`], for what most clients never send: a topic alias, and QoS 2.
     fn publish_once(
         &mut self,
         environment: &Environment,
@@ -204,7 +204,7 @@ impl LiveSession {
         };
         let (dispatcher, publisher) = (&environment.dispatcher, &self.identity.principal);
         let handle = Arc::clone(&environment.shards[usize::from(slot.shard)]);
-        // All messages of a permanent topic take this way, so only those of free ones can overtake.
+        // All messages of a permanent topic take this path, so only those of free topics can overtake.
         let on_its_way = route.topic.is_free().then(|| self.logged.add(&route.topic, &handle, slot));
         let out = Arc::clone(dispatcher);
         let arrived = move || on_its_way.map_or((), |it| out.when_everywhere(move || drop(it)));
@@ -225,7 +225,7 @@ impl LiveSession {
     }
 
     /// Publishes the will, by the same resolution and permission as any publish; one that is not allowed is dropped
-    /// (U-M9). The session stays in the log until what is returned has arrived.
+    /// (U-M9). The session stays in the log until the returned will has reached its receivers.
     pub(super) fn publish_will(
         &mut self,
         environment: &Environment,
@@ -273,7 +273,7 @@ impl LiveSession {
     }
 }
 
-/// How many messages above QoS 0 a client may have under way (MQTT5-3.2.2.3.3).
+/// How many messages above QoS 0 a client may have in flight (MQTT5-3.2.2.3.3).
 pub(super) fn receive_maximum(environment: &Environment) -> u16 {
     u16::try_from(environment.settings.storing_messages_max).unwrap_or(u16::MAX).max(1)
 }
@@ -283,8 +283,8 @@ fn violated(shard: &ShardState, violation: Violation) -> Flow {
     Flow::Close(CloseReason::Violation(violation))
 }
 
-/// A client publishes more often than it may: QoS 0 is lost, and QoS 1 handled later, so that its PUBACK comes later
-/// (U-M11).
+/// A client exceeds its publish rate: a QoS 0 message is dropped, and a QoS 1 message is handled later, which delays
+/// its PUBACK (U-M11).
 fn over_rate(shard: &mut ShardState, slot: OutboxSlot, qos: QoS) -> Flow {
     if qos == QoS::AtMostOnce {
         shard.handle().counters.messages_received.add(1);

@@ -18,7 +18,7 @@ use crate::mqtt::packet::subscribe::RetainHandling;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 
-/// Topics that are looked at in one go; then others of the thread have their turn.
+/// Maximum number of topics checked in one go before the thread's other connections get their turn.
 const LOOKS_MAX: usize = 256;
 
 impl ConnectionActor {
@@ -56,8 +56,8 @@ impl LiveSession {
         shard: &mut ShardState,
         slot: OutboxSlot,
     ) -> RetainedTurn {
-        // What was applied before the subscription is behind the connection then, and the state below has all of it. What
-        // comes live from now on is newer than the subscription, so it is left out here.
+        // After this the connection has received everything applied before the subscription, and the state below has
+        // all of it. Live messages from now on are newer than the subscription, so they are left out here.
         flusher::take_in(shard);
         let catalog = environment.catalog.view();
         let reader = &self.identity.principal;

@@ -31,7 +31,7 @@ pub struct Will {
     pub topic: Box<str>,
     /// The message.
     pub payload: Box<[u8]>,
-    /// What comes with it, in the encoding of MQTT 5.
+    /// Its properties, in the encoding of MQTT 5.
     pub properties: Box<[u8]>,
     /// Its QoS.
     pub qos: QoS,
@@ -61,17 +61,17 @@ pub struct LiveSession {
     pub space_actor: Addr<SpaceActor>,
     /// Published if the session ends without DISCONNECT.
     pub will: Option<Will>,
-    /// Whether the client wanted its session to be kept after the connection. It is not (U-M5), and was told so.
+    /// Whether the client wanted its session to be kept after the connection. It is not (U-M5), as its CONNACK said.
     pub is_to_be_kept: bool,
     /// The route of the last publish: most clients publish to one topic.
     pub(super) last_route: Option<Rc<Route>>,
-    /// Its retained messages that are on their way through the log.
+    /// Its retained messages that are in flight through the log.
     pub(super) logged: Logged,
-    /// What its new subscriptions are still to be sent.
+    /// The retained messages still to be sent to its new subscriptions.
     pub(super) retained: RetainedReader,
     /// What it publishes with QoS 2.
     pub(super) incoming: UnreleasedIdentifiers,
-    /// The topics that its numbers stand for (MQTT 5).
+    /// Its topic aliases (MQTT 5).
     pub(super) topic_aliases: TopicAliases,
     /// When it may publish at full speed again, see [`crate::domain::rate::Rate`].
     full_at_ns: u64,

@@ -31,8 +31,8 @@ thread_local! {
 /// What the stream of a connection yields.
 #[derive(Debug)]
 pub enum ReadEvent {
-    /// `length` bytes stand in the thread's read buffer; [`with_read_bytes`] gives access to them. The last `received`
-    /// of them are new, those before were kept of an earlier read.
+    /// `length` bytes are in the thread's read buffer; [`with_read_bytes`] gives access to them. The last `received` of
+    /// them are new, those before were kept from an earlier read.
     Bytes {
         /// All bytes.
         length: usize,
@@ -52,8 +52,8 @@ pub fn with_read_bytes<T>(length: usize, handle: impl FnOnce(&[u8]) -> T) -> T {
     READ_BUFFER.with_borrow(|buffer| handle(&buffer[..length]))
 }
 
-/// Takes the reason for which a connection is to end, if it is to end now. Otherwise the shard wakes it when the node
-/// has a lease again ([`CloseReason::waits_for_lease`]).
+/// Takes the close reason of a connection, if it must close now. Otherwise the shard wakes it when the node has a lease
+/// again ([`CloseReason::waits_for_lease`]).
 pub fn take_due_close(link: &Link) -> Option<CloseReason> {
     let reason = link.take_close()?;
     if link.is_live.get() && reason.waits_for_lease() && !shard::current().borrow_mut().check_lease() {
@@ -76,7 +76,7 @@ impl ReadStream {
         Self { link, slot, ended: false }
     }
 
-    /// Reads behind what was kept; the result is the length of both together and the number of new bytes.
+    /// Reads and appends to the kept bytes; returns the length of both together and the number of new bytes.
     fn poll_read(&mut self, task: &mut Context<'_>) -> Poll<io::Result<(usize, usize)>> {
         READ_BUFFER.with_borrow_mut(|buffer| {
             let mut tail = self.link.tail.borrow_mut();

@@ -1,6 +1,6 @@
-//! SUBSCRIBE and UNSUBSCRIBE: asked of the actor of the topic space, answered when all nodes that serve have followed.
+//! SUBSCRIBE and UNSUBSCRIBE: sent to the actor of the topic space, answered when in effect on all nodes that serve.
 //!
-//! Reading pauses meanwhile, so that a PUBLISH sent after the SUBSCRIBE meets the new subscription. Messages for the
+//! Reading pauses meanwhile, so that a PUBLISH sent after the SUBSCRIBE sees the new subscription. Messages for the
 //! session are held back, so that the SUBACK goes first, then stored messages, then live ones.
 
 use std::sync::Arc;
@@ -63,7 +63,7 @@ impl LiveSession {
             reply: Reply::new(context.address().recipient(), shard.shards(), slot),
         };
         let Err((_, message)) = offer(&self.space_actor, message) else { return Flow::Pause };
-        // The actor is overloaded: refusing is honest, and the client may ask again.
+        // The actor is overloaded: refuse, and the client may ask again.
         message.reply.release();
         let refused = message.requests.iter().map(|_| Reason::ImplementationSpecificError);
         send_suback(shard, slot, packet.packet_identifier, refused);
@@ -86,7 +86,8 @@ impl LiveSession {
             filters: packet.filters().map(Into::into).collect(),
             reply: Reply::new(context.address().recipient(), shard.shards(), slot),
         };
-        // UNSUBACK cannot refuse (MQTT-3.10.4-4), so the session ends with what it could not end: the reply sees to it.
+        // UNSUBACK cannot refuse (MQTT-3.10.4-4), so the session is closed if the request fails: dropping the reply
+        // does that.
         let _ = post(&self.space_actor, message);
         Flow::Pause
     }
@@ -118,7 +119,7 @@ impl LiveSession {
             Err(reason) => *reason,
         });
         send_suback(shard, slot, message.packet_identifier, reasons);
-        // All filters of a SUBSCRIBE have the same number.
+        // All filters of a SUBSCRIBE have the same subscription identifier.
         let identifier = message.requests.first().and_then(|asked| asked.options.identifier);
         let left_out = shard.send_stored(slot, &message.stored, identifier);
         if left_out > 0 {
@@ -138,8 +139,8 @@ fn send_suback(
     send_answer(shard, slot, |out, version| encode_suback(out, version, packet_identifier, reasons));
 }
 
-/// Answers about many filters can be larger than what the client takes. It gets none then, and is told why its
-/// connection ends (MQTT5-3.1.2-24).
+/// An answer for many filters can exceed the client's maximum packet size. The client then gets no answer, only the
+/// reason why its connection ends (MQTT5-3.1.2-24).
 fn send_answer(shard: &mut ShardState, slot: OutboxSlot, encode: impl FnOnce(&mut Vec<u8>, Version)) {
     let Some(outbox) = shard.get(slot.into()) else { return };
     let (version, takes, link) = (outbox.version(), outbox.packet_bytes_max as usize, outbox.link.clone());
@@ -163,7 +164,7 @@ pub(super) fn unsubscribed(shard: &mut ShardState, slot: OutboxSlot, message: &U
 }
 
 impl ShardState {
-    /// Sends stored messages, past those that are held back. Returns how many were left out because the session's
+    /// Sends stored messages, ahead of those that are held back. Returns how many were left out because the session's
     /// queue has no room for them: closing it would only make the client ask again, for ever.
     pub(super) fn send_stored(
         &mut self,

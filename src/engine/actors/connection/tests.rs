@@ -97,7 +97,7 @@ impl World {
         let throttle = Arc::new(Throttle::new(ThrottleSettings::default()));
         let authenticator = Authenticator::new(catalog.clone(), verifier, throttle);
         let settings = ConnectionSettings {
-            // A client of a fenced node waits for so long.
+            // A client of a fenced node waits this long.
             connect_timeout: Duration::from_secs(if lease.is_some() { 1 } else { 30 }),
             connect_bytes_max: 4096,
             payload_bytes_max: 4096,
@@ -283,7 +283,7 @@ impl AsyncWrite for Faulty {
     }
 }
 
-/// U-A9: a client whose login cannot be checked now is told to come back, and a certificate needs no check.
+/// U-A9: a client whose login cannot be checked now is asked to retry, and a certificate needs no check.
 #[actix_rt::test]
 async fn a25_a_full_queue_of_the_password_threads_answers_return_code_3() {
     let pool = PoolSettings { threads: 1, queue_max: 0 };
@@ -416,7 +416,7 @@ async fn flood(mut client: DuplexStream, bytes: &[u8]) {
     panic!("the server takes everything and has nowhere to put the answers");
 }
 
-/// Answers had no limit: whoever pings and never reads filled the memory of the node.
+/// Answers had no limit: a client that pinged and never read filled the memory of the node.
 #[actix_rt::test]
 async fn a31_a_client_that_asks_and_never_reads_the_answers_is_closed() {
     let world = World::new().await;
@@ -442,8 +442,8 @@ async fn a31_a_client_that_acknowledges_blindly_and_never_reads_is_closed() {
     assert_eq!(world.counter(|counters| counters.sessions_closed_slow.get()), 1);
 }
 
-/// Everything that followed a CONNECT in its segment was kept while the password was checked: 128 KiB for each of those
-/// who had yet to show that they are clients at all.
+/// Everything that followed a CONNECT in its segment was kept while the password was checked: 128 KiB for each client
+/// that had not authenticated yet.
 #[actix_rt::test]
 async fn a1_little_is_read_from_a_client_that_is_not_logged_in() {
     let world = World::new().await;

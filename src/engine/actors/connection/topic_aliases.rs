@@ -1,24 +1,24 @@
-//! Topic aliases of MQTT 5: numbers that a client uses in place of topics it has sent before. They mean nothing beyond their
-//! connection, and have nothing to do with the aliases of devices.
+//! Topic aliases of MQTT 5: numbers that a client uses in place of topics it has sent before. They mean nothing beyond
+//! their connection, and have nothing to do with the aliases of devices.
 
 use std::sync::Arc;
 
 use crate::mqtt::violation::Violation;
 
-/// Numbers that a client may use, from 1 on.
+/// The highest alias that a client may use; aliases start at 1.
 pub const TOPIC_ALIAS_MAX: u16 = 10;
 
-/// The topics of one client, by their numbers.
+/// The topics of one client, by alias.
 #[derive(Debug, Default)]
 pub struct TopicAliases {
     topics: Vec<Option<Arc<str>>>,
 }
 
 impl TopicAliases {
-    /// The topic that a PUBLISH with a number means. With a topic the number stands for that from now on.
+    /// The topic of a PUBLISH with an alias. If the packet also has a topic, the alias stands for it from now on.
     ///
     /// # Errors
-    /// A [`Violation`] if there is no such number, or if it stands for nothing yet.
+    /// A [`Violation`] if the alias is out of range or stands for nothing yet.
     pub fn resolve(&mut self, alias: u16, topic: &str) -> Result<Arc<str>, Violation> {
         if alias == 0 || alias > TOPIC_ALIAS_MAX {
             return Err(Violation::TopicAliasInvalid { alias });

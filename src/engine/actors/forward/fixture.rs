@@ -47,7 +47,7 @@ impl PeerLinks for FakeLinks {
 }
 
 impl FakeLinks {
-    /// What a node shares that has these links.
+    /// The shared forwarding state of a node with these links.
     pub fn forwarding(&self, backlog_bytes_max: usize) -> Arc<Forwarding> {
         let forwarding = Forwarding::new(backlog_bytes_max);
         forwarding.connect(self.clone());

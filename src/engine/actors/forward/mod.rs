@@ -1,11 +1,11 @@
-//! Messages for the sessions of other nodes: collected per node, sent in chunks, acknowledged when they are there.
+//! Messages for the sessions of other nodes: collected per node, sent in chunks, acknowledged on arrival.
 //!
 //! [`outgoing`] is a shard's side of sending, [`wire`] the bytes of a chunk. Here is what all threads of the node
-//! share: the links, the limit, and waiting outside of shards. What other nodes send is taken by [`super::peer`].
+//! share: the links, the limit, and waiting outside of shards. What other nodes send is received by [`super::peer`].
 //!
-//! Invariants: a message crosses to a node once, whatever number of its sessions get it, and never leaves that node
-//! again; messages of one publisher keep their order; a PUBACK waits for every node that was sent the message, or for
-//! the end of that node's epoch.
+//! Invariants: a message crosses to a node once, however many of its sessions get it, and never leaves that node again;
+//! messages of one publisher keep their order; a PUBACK waits for every node that was sent the message, or for the end
+//! of that node's epoch.
 
 #[cfg(test)]
 pub mod fixture;
@@ -27,7 +27,7 @@ use super::route::Route;
 use crate::mqtt::qos::QoS;
 use crate::store::{LinkLoad, Links};
 
-/// Default for the bytes on the way to one node above which its publishers wait.
+/// Default limit of bytes in flight to one node; above it, publishers to that node wait.
 pub const BACKLOG_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The links to other nodes, as far as they are needed here.
@@ -49,12 +49,12 @@ impl PeerLinks for Links {
     }
 }
 
-/// What is counted on threads that are no shard; the rest is in [`super::shard::counters`].
+/// Counters of threads that are not shards; the rest is in [`super::shard::counters`].
 #[derive(Debug, Default)]
 pub struct ForwardingCounters {
     /// Messages sent to other nodes, once for each node.
     pub messages_forwarded: AtomicU64,
-    /// Messages not sent because too much was on the way to a node.
+    /// Messages not sent because too much was in flight to a node.
     pub messages_dropped_link_full: AtomicU64,
     /// Messages that came from other nodes.
     pub messages_from_nodes: AtomicU64,
@@ -62,12 +62,12 @@ pub struct ForwardingCounters {
     pub chunks_malformed: AtomicU64,
 }
 
-/// A chunk on its way: the node and the sequence on the link to it.
+/// A chunk in flight: the node and the sequence on the link to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ticket {
     /// The Raft identifier of the node.
     pub node_id: u64,
-    /// The sequence that the link has given.
+    /// The sequence that the link has assigned.
     pub sequence: u64,
 }
 
@@ -75,10 +75,10 @@ pub struct Ticket {
 pub struct Forwarding {
     links: OnceLock<Box<dyn PeerLinks>>,
     backlog_bytes_max: usize,
-    /// By node: the last sequence that its link has given. Sending is done under a shared lock: see
+    /// By node: the last sequence that its link has assigned. Sending is done under a shared lock: see
     /// [`Self::last_sent`].
     sent: RwLock<HashMap<u64, AtomicU64>>,
-    /// By node: the sequence up to which it has taken everything, or will never take it.
+    /// By node: the sequence up to which it has acknowledged everything, or never will.
     settled: Mutex<HashMap<u64, watch::Sender<u64>>>,
     /// What is counted outside of shards.
     pub counters: ForwardingCounters,
@@ -96,12 +96,12 @@ impl Forwarding {
         }
     }
 
-    /// From now on messages go out over `links`. The first call counts.
+    /// From now on messages go out over `links`. Only the first call has an effect.
     pub fn connect(&self, links: impl PeerLinks + 'static) {
         let _ = self.links.set(Box::new(links));
     }
 
-    /// Bytes on the way to a node above which its publishers wait.
+    /// Bytes in flight to a node above which its publishers wait.
     pub fn backlog_bytes_max(&self) -> usize {
         self.backlog_bytes_max
     }
@@ -122,20 +122,20 @@ impl Forwarding {
         Some(sequence)
     }
 
-    /// The last sequence that the link to a node has given, while no thread is sending.
+    /// The last sequence that the link to a node has assigned, while no thread is sending.
     ///
-    /// While a link ends it gives none. So from within [`crate::store::PeerService::link_ended`] this is the last
-    /// sequence of the epoch that has ended, and all later ones are of the next.
+    /// While a link ends it assigns none. So from within [`crate::store::PeerService::link_ended`] this is the last
+    /// sequence of the epoch that has ended, and all later ones belong to the next.
     pub fn last_sent(&self, node_id: u64) -> u64 {
         self.sent.write().get(&node_id).map_or(0, |last| last.load(Ordering::Relaxed))
     }
 
-    /// What is on the way to a node.
+    /// What is in flight to a node.
     fn load(&self, node_id: u64) -> LinkLoad {
         self.links.get().map(|links| links.load(node_id)).unwrap_or_default()
     }
 
-    /// Whether more is on the way to a node of `route` than may be.
+    /// Whether the data in flight to a node of `route` exceeds the limit.
     pub fn is_congested(&self, route: &Route) -> bool {
         route.remotes().iter().any(|remote| self.is_full(remote.node_id))
     }
@@ -144,14 +144,13 @@ impl Forwarding {
         self.load(node_id).backlog_bytes > self.backlog_bytes_max
     }
 
-    /// Sends a message to the other nodes of its route at once, from a thread that is no shard. With QoS 0
-    /// a node to which too much is on the way does not get it: the caller is not made to wait. One that can wait asks
+    /// Sends a message to the other nodes of its route at once, from a thread that is not a shard. With QoS 0 a node
+    /// with too much in flight does not get it: the caller is not made to wait. A caller that can wait checks
     /// [`Self::is_congested`] first.
     pub fn send_message(&self, route: &Route, message: &OutgoingMessage<'_>) -> Vec<Ticket> {
         let mut tickets = Vec::new();
         for remote in route.remotes() {
-            // Who publishes with QoS 1 and waits has asked before; what slips in between is bounded by the calls in
-            // progress.
+            // A QoS 1 caller that waits has checked before; what slips in between is bounded by the calls in progress.
             if message.qos == QoS::AtMostOnce && self.is_full(remote.node_id) {
                 self.counters.messages_dropped_link_full.fetch_add(1, Ordering::Relaxed);
                 continue;
@@ -166,7 +165,7 @@ impl Forwarding {
         tickets
     }
 
-    /// Waits until each of the nodes has taken its chunk, or its epoch has ended.
+    /// Waits until each of the nodes has acknowledged its chunk, or its epoch has ended.
     pub async fn wait_for(&self, tickets: &[Ticket]) {
         for ticket in tickets {
             let mut settled = self.settled(ticket.node_id).subscribe();
@@ -190,7 +189,7 @@ impl Forwarding {
         }
     }
 
-    /// The node has taken everything up to `sequence`, or will never take it.
+    /// The node has acknowledged everything up to `sequence`, or never will.
     pub fn settle(&self, node_id: u64, sequence: u64) {
         self.settled(node_id).send_if_modified(|known| {
             let grows = *known < sequence;

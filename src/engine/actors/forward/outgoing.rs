@@ -1,9 +1,9 @@
 //! A shard's side of sending to other nodes: one buffer per node, shipped once per turn, and the PUBACKs that wait.
 //!
-//! A message that is waited for is noted under the *serial* of the chunk that it stands in: the shard's own number,
-//! known at once. When the chunk is shipped the link tells its sequence, and the pair is remembered; when the node has
-//! taken the sequence, all that waits for the serial or an earlier one is settled. Both queues are in order, so nothing
-//! is searched, and nothing is allocated per message.
+//! A message that is waited for is noted under the *serial* of the chunk that contains it: the shard's own number,
+//! known at once. When the chunk is shipped the link returns its sequence, and the pair is remembered; when the node
+//! has acknowledged the sequence, all that waits for the serial or an earlier one is settled. Both queues are in order,
+//! so nothing is searched, and nothing is allocated per message.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,36 +25,36 @@ const SHARD_SHIFT: u32 = 48;
 /// What became of a message.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Forwarded {
-    /// Nodes that it is on its way to.
+    /// Nodes to which it is in flight.
     pub nodes: u16,
     /// Nodes that do not get it: QoS 0, unreachable, and the limit is reached.
     pub dropped: u16,
 }
 
-/// Everything on its way from this shard to other nodes.
+/// Everything in flight from this shard to other nodes.
 pub struct Outgoing {
     shared: Arc<Forwarding>,
     first_serial: u64,
-    /// Those that were ever sent to; a handful.
+    /// The nodes that this shard has ever sent to; a handful.
     nodes: Vec<NodeOutgoing>,
 }
 
 struct NodeOutgoing {
     node_id: u64,
     chunk: ChunkWriter,
-    /// Of the chunk being written.
+    /// The serial of the chunk being written.
     serial: u64,
     /// Whether a message of the chunk being written is waited for.
     is_awaited: bool,
     /// Chunks that are waited for, with their sequences; `None` if the node had no sessions any more.
     shipped: VecDeque<(u64, Option<u64>)>,
-    /// Up to this sequence the node has taken everything, or will never take it.
+    /// Up to this sequence the node has acknowledged everything, or never will.
     settled: u64,
     /// A chunk that is waited for and whose time is measured, by its serial, and when it was shipped.
     followed: Option<(u64, Instant)>,
     /// PUBACKs and wills that wait, each with the serial of its chunk.
     awaiting: VecDeque<(u64, PendingSlot)>,
-    /// As it was when something was last sent.
+    /// The link's load at the last send.
     load: LinkLoad,
     /// Connections that wait for the load to fall.
     paused: Vec<LocalSlot>,
@@ -76,7 +76,7 @@ impl Outgoing {
 
     /// The node for which a publisher has to wait before its message may take `route`, if any.
     ///
-    /// A message with QoS 0 does not wait for a node that cannot be reached: it is dropped for that one. Any other
+    /// A message with QoS 0 does not wait for a node that cannot be reached: it is dropped for that node. Any other
     /// message stays with its publisher until there is room, so the limit holds however many publishers there are.
     pub fn congested_node(&self, route: &Route, qos: QoS) -> Option<u64> {
         let limit = self.shared.backlog_bytes_max();
@@ -122,14 +122,14 @@ impl Outgoing {
         }
     }
 
-    /// The node has taken everything up to `sequence`, or will never take it, because its epoch has ended.
+    /// The node has acknowledged everything up to `sequence`, or never will because its epoch has ended.
     pub fn settle(&mut self, node_id: u64, sequence: u64) {
         if let Some(node) = self.nodes.iter_mut().find(|node| node.node_id == node_id) {
             node.settled = node.settled.max(sequence);
         }
     }
 
-    /// Takes out, in order, what one of its nodes has taken, and notes how long some of it took.
+    /// Removes, in order, the waiters whose chunks were acknowledged, and records the latency of sampled chunks.
     pub fn take_settled(&mut self, settled: &mut Vec<PendingSlot>, times: &Histogram) {
         for node in &mut self.nodes {
             node.take_settled(settled, times);
@@ -141,9 +141,9 @@ impl Outgoing {
         self.node(node_id).paused.push(target);
     }
 
-    /// Looks at the load of full nodes again and takes out the connections that may go on.
+    /// Rechecks the load of full nodes and takes out the connections that may resume.
     ///
-    /// They go on when half of the limit is free, so that they do not stop again at their first message.
+    /// They resume when half of the limit is free, so that they do not stop again at their first message.
     pub fn take_resumed(&mut self, resumed: &mut Vec<LocalSlot>) {
         let limit = self.shared.backlog_bytes_max();
         for node in &mut self.nodes {
@@ -157,7 +157,7 @@ impl Outgoing {
         }
     }
 
-    /// Whether the shard needs to know what other nodes have taken.
+    /// Whether the shard needs to know what other nodes have acknowledged.
     pub fn is_waiting(&self) -> bool {
         let limit = self.shared.backlog_bytes_max();
         self.nodes.iter().any(|node| {

@@ -1,4 +1,4 @@
-//! Sending from one shard: what goes into which chunk, and who waits for what.
+//! Sending from one shard: what goes into which chunk, and what waits for what.
 
 use super::*;
 use crate::actors::forward::fixture::FakeLinks;
@@ -111,7 +111,7 @@ fn what_waits_is_settled_by_its_own_chunk_and_not_before_it_is_shipped() {
     outgoing.settle(3, 9);
     outgoing.settle(2, 2);
     assert_eq!(settled(&mut outgoing), NOBODY);
-    // Another shard's chunk was the last one that the node has taken.
+    // Another shard's chunk was the last one that the node has acknowledged.
     outgoing.settle(2, 7);
     assert_eq!(settled(&mut outgoing), [3], "the fourth has not been sent");
     outgoing.ship();
@@ -199,7 +199,7 @@ fn qos_0_is_dropped_for_a_node_that_cannot_be_reached_and_qos_1_waits() {
     outgoing.ship();
     assert_eq!(links.messages(2).concat().len(), 2);
     assert_eq!(links.messages(3).concat().len(), 3);
-    // Up again: found out although nobody waits.
+    // The link is up again: this is noticed although no publisher waits.
     links.set_load(2, 0, true);
     outgoing.take_resumed(&mut Vec::new());
     assert_eq!(

@@ -1,6 +1,6 @@
 //! The bytes of a chunk: messages for one node, collected by one sender.
 //!
-//! A chunk stands for itself. The topics that it uses are written into it once and are numbered by their order; the
+//! A chunk is self-contained. The topics that it uses are written into it once and are numbered by their order; the
 //! number means nothing outside of the chunk. So neither the end of an epoch of a node nor a chunk that was dropped can
 //! make a number mean two things, and both sides keep nothing from chunk to chunk but caches.
 //!
@@ -9,14 +9,15 @@
 //! | Tag | ChunkFrame | Then |
 //! | --- | --- | --- |
 //! | 1 | the space of the topics that follow | kind (1 registry, 2 broker), length (1 byte), id |
-//! | 2 | a topic; its number is that of topics before it | length (2 bytes), canonical topic |
+//! | 2 | a topic; its number is the count of topics before it | length (2 bytes), canonical topic |
 //! | 3, 4 | a message with QoS 0, 1 | number of its topic (2 bytes), length (4 bytes), payload |
 //! | 5 | a message with properties, or with QoS 2 | number of its topic (2 bytes), QoS (1 byte), length of the properties
 //!   (4 bytes), length (4 bytes), properties, payload |
 //!
-//! Frame 5 is for sessions of MQTT 5 and with QoS 2. A node has none before its whole cluster reads it.
+//! Frame 5 is for sessions of MQTT 5 and with QoS 2. A node has no such sessions or messages until its whole cluster
+//! can read the frame.
 //!
-//! Whatever characters a topic holds, they are bytes behind a length and end nothing.
+//! Topics are length-prefixed, so no character in them acts as a delimiter.
 
 use crate::actors::message::OutgoingMessage;
 use crate::domain::id::{BrokerId, IdError, RegistryId};
@@ -31,7 +32,7 @@ pub const VERSION: u8 = 1;
 /// Size in bytes at which a chunk is sent before the end of the turn. One message may make it longer.
 pub const CHUNK_BYTES: usize = 64 * 1024;
 
-/// Topics of a chunk, at most: their numbers have two bytes.
+/// Maximum number of topics in a chunk: their numbers have two bytes.
 pub const TOPICS_MAX: usize = 1 << 16;
 
 /// The largest payload that MQTT can carry, in bytes.
@@ -70,7 +71,7 @@ impl ChunkWriter {
         self.topics < TOPICS_MAX
     }
 
-    /// Writes a topic of `space` and returns its number. The caller has asked [`Self::has_room_for_topic`].
+    /// Writes a topic of `space` and returns its number. The caller has checked [`Self::has_room_for_topic`].
     ///
     /// # Panics
     /// If the topic has 65,536 bytes or more, or the id of the space more than 255: both were bounded when they came
@@ -127,8 +128,8 @@ impl ChunkWriter {
         self.bytes.extend_from_slice(payload);
     }
 
-    /// Takes the chunk out, to begin the next one. What is taken has no more than twice the memory that it needs: it
-    /// may wait long, and is counted by its length.
+    /// Takes the chunk out, to begin the next one. Its capacity is at most twice its length: it may wait long, and is
+    /// counted by its length.
     pub fn take(&mut self) -> Vec<u8> {
         self.space = None;
         self.topics = 0;
@@ -163,7 +164,7 @@ fn length_of(bytes: usize) -> [u8; 4] {
 pub enum ChunkFrame<'a> {
     /// The topics that follow are in this space.
     Space(SpaceId),
-    /// A topic; its number is that of topics before it. Not checked here: it is any text.
+    /// A topic; its number is the count of topics before it. Not checked here: it is any text.
     Topic(&'a str),
     /// A message to a topic that came before it.
     Message {
@@ -171,7 +172,7 @@ pub enum ChunkFrame<'a> {
         topic: u16,
         /// Its QoS.
         qos: QoS,
-        /// What came with it.
+        /// Its properties.
         properties: Properties<'a>,
         /// The message.
         payload: &'a [u8],
@@ -193,7 +194,7 @@ pub enum ChunkError {
     /// No such kind of space.
     #[error("unknown kind of space {0}")]
     UnknownSpaceKind(u8),
-    /// The id of a space is none.
+    /// The id of a space is invalid.
     #[error("id of a space: {0}")]
     SpaceId(#[from] IdError),
     /// A text is not UTF-8.
@@ -296,7 +297,7 @@ impl<'a> ChunkReader<'a> {
         Ok(ChunkFrame::Topic(topic))
     }
 
-    /// A message. Without a QoS that and the properties are in the frame.
+    /// Reads a message. If `qos` is `None`, the QoS and the properties are in the frame.
     #[inline]
     fn message(&mut self, qos: Option<QoS>) -> Result<ChunkFrame<'a>, ChunkError> {
         let topic = u16::from_be_bytes(self.number()?);
@@ -311,7 +312,7 @@ impl<'a> ChunkReader<'a> {
             }
         };
         let length = self.length()?;
-        // Checked by the node that took it from its publisher.
+        // Checked by the node that accepted it from its publisher.
         let properties = Properties::from_checked(self.take(properties_length)?);
         Ok(ChunkFrame::Message { topic, qos, properties, payload: self.take(length)? })
     }

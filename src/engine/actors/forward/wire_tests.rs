@@ -22,7 +22,7 @@ fn space() -> impl Strategy<Value = SpaceId> {
     ]
 }
 
-/// Any topic at all, control characters included; few different ones, so that they come again.
+/// Any topic at all, control characters included; few different ones, so that they repeat.
 fn sent() -> impl Strategy<Value = Sent> {
     let topic = prop_oneof!["[ab\r\n\0]{1,2}", "\\PC{1,40}", any::<String>()];
     let properties = prop_oneof![Just(Vec::new()), vec(any::<u8>(), 1..20)];

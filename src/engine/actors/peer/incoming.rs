@@ -1,7 +1,7 @@
 //! Chunks of another node: from the bytes to what the shards of this node get.
 //!
 //! Messages go to sessions of this node only, whatever the index says of others: their nodes are sent the message by
-//! the one that accepted it.
+//! the node that accepted it.
 
 use std::collections::HashMap;
 
@@ -20,7 +20,7 @@ use crate::store::CatalogHandle;
 /// Routes that are kept for a link; at the limit all are forgotten, and computed again as they are needed.
 const CACHED_ROUTES_MAX: usize = 16_384;
 
-/// What is kept of a link from chunk to chunk: routes, which are looked up again when they are no longer current.
+/// The state of a link between chunks: routes, which are looked up again when they are no longer current.
 #[derive(Default)]
 pub struct ChunkRouter {
     routes: Vec<Route>,
@@ -38,7 +38,8 @@ pub struct Unpacked {
 }
 
 impl ChunkRouter {
-    /// Finds out who gets the messages of a chunk. A topic or space that is not in use on this node has no subscribers.
+    /// Finds the subscribers of the messages of a chunk. A topic or space that is not in use on this node has no
+    /// subscribers.
     ///
     /// # Errors
     /// [`ChunkError`]; nothing of the chunk is delivered then.
@@ -55,7 +56,7 @@ impl ChunkRouter {
         }
         let mut unpacked =
             Unpacked { batches: (0..shards).map(|_| ShardBatch::default()).collect(), messages: 0 };
-        // Of the chunk's topics: the places of their routes.
+        // For each topic of the chunk: the index of its route.
         let mut topics: Vec<Option<usize>> = Vec::new();
         let mut space = None;
         for frame in ChunkReader::new(chunk)? {
@@ -77,7 +78,7 @@ impl ChunkRouter {
         Ok(unpacked)
     }
 
-    /// Where the current route of a topic is.
+    /// The index of a topic's current route.
     fn place(&mut self, space: &Space, topic: &str, catalog: &CatalogHandle) -> Option<usize> {
         let known = self.places.get(&space.id).and_then(|places| places.get(topic)).copied();
         if let Some(place) = known.filter(|place| self.routes[*place].is_current(topic, space)) {
@@ -96,7 +97,7 @@ impl ChunkRouter {
     }
 }
 
-/// The topic, if it is one of the space. That of an honest node always is.
+/// The topic, if it belongs to the space, as it always does when a correct node sends it.
 fn canonical(space: &SpaceId, topic: &str) -> Option<CanonicalTopic> {
     validate_topic_name(topic).ok()?;
     match space {

@@ -1,5 +1,5 @@
-//! What this node does for its peers: it takes their messages for its sessions, and notes what they have taken of its
-//! own.
+//! What this node does for its peers: it receives their messages for its sessions, and records which of its own
+//! messages they have acknowledged.
 
 mod incoming;
 
@@ -24,17 +24,17 @@ const LOG_TARGET: &str = "rookery::actors::peer";
 pub struct Peers {
     shards: Shards,
     forwarding: Arc<Forwarding>,
-    /// Weak: the dispatcher holds the storage, and the storage this.
+    /// Weak: the dispatcher holds the storage, and the storage holds this.
     dispatcher: watch::Sender<Option<Weak<Dispatcher>>>,
     sources: Arc<Mutex<HashMap<LinkSource, Arc<Mutex<LinkReceiver>>>>>,
-    /// Who answers questions, once the node can.
+    /// The handler for questions of other nodes, once the node is ready.
     answering: OnceLock<Answering>,
 }
 
 /// Answers an encoded question.
 pub type Answering = Box<dyn Fn(Bytes) -> BoxFuture<Result<Bytes, String>> + Send + Sync>;
 
-/// What is kept of one source.
+/// The state kept for one source.
 #[derive(Default)]
 struct LinkReceiver {
     incoming: ChunkRouter,
@@ -59,20 +59,20 @@ impl Peers {
         self.dispatcher.send_replace(Some(Arc::downgrade(dispatcher)));
     }
 
-    /// From now on questions of other nodes are answered; what they mean is not the business of this module.
+    /// From now on questions of other nodes are answered; this module does not interpret them.
     pub fn answer_by(&self, answering: Answering) {
         // The first one stays.
         let _ = self.answering.set(answering);
     }
 
-    /// The source, made if it is new. One that it replaces, an earlier epoch of the node, is dropped.
+    /// The state of a source, created if new. The state of an earlier epoch of that node is dropped.
     fn source(&self, from: LinkSource) -> Arc<Mutex<LinkReceiver>> {
         let mut sources = self.sources.lock();
         sources.retain(|known, _| known.node_id != from.node_id || known.epoch >= from.epoch);
         Arc::clone(sources.entry(from).or_default())
     }
 
-    /// The node has taken everything up to `sequence`, or will never take it.
+    /// The node has acknowledged everything up to `sequence`, or never will.
     fn settle(&self, node_id: u64, sequence: u64) {
         for shard in self.shards.iter() {
             shard.settle(Ticket { node_id, sequence });
@@ -93,7 +93,7 @@ impl PeerService for Peers {
             // A node that stops has closed its sessions, so there are no subscribers left.
             let Some(dispatcher) = dispatcher.and_then(|dispatcher| dispatcher.upgrade()) else { return };
             let Some(unpacked) = source.lock().unpack(from, &chunk, &dispatcher) else { return };
-            // Each shard in turn: that one is behind holds up this link, and no other.
+            // Each shard in turn: a shard that is behind holds up this link and no other.
             for (shard, batch) in shards.iter().zip(unpacked.batches) {
                 if !batch.is_empty() {
                     shard.push_when_room(batch).await;
@@ -128,7 +128,7 @@ impl PeerService for Peers {
 
 impl LinkReceiver {
     /// `None` if the chunk cannot be read. It is dropped and acknowledged then: sent again it would be the same, and
-    /// the link would stand still.
+    /// the link would stall.
     fn unpack(&mut self, from: LinkSource, chunk: &[u8], dispatcher: &Dispatcher) -> Option<Unpacked> {
         let counters = &dispatcher.forwarding.counters;
         let (shards, spaces) = (dispatcher.shards.len(), &dispatcher.spaces);

@@ -17,10 +17,10 @@ use crate::mqtt::version::Version;
 const DUP_FLAG: u8 = 0x08;
 
 impl ShardState {
-    /// Takes what the client says of a message that it was sent, and sends what the window has room for now.
+    /// Handles the client's acknowledgement of a message that it was sent, and sends what the window has room for now.
     ///
     /// # Errors
-    /// [`Unexpected`] if that is no answer to the message.
+    /// [`Unexpected`] if it is not a valid answer to the message.
     pub fn answered(
         &mut self,
         slot: OutboxSlot,
@@ -70,7 +70,7 @@ impl ShardState {
         self.send_packet(slot, &packet[..length]);
     }
 
-    /// Sends again what the client has not acknowledged for too long, if all that was written before has left.
+    /// Sends again what the client has not acknowledged for too long, if all that was written before has been sent.
     pub(super) fn redeliver(&mut self, target: LocalSlot) {
         let (tick, age) = (self.wheel.now(), self.limits.redelivery_ticks);
         let Some(outbox) = self.get(target).filter(|outbox| age > 0 && outbox.output.is_empty()) else {
@@ -98,8 +98,8 @@ impl ShardState {
     }
 
     /// Answers a PUBLISH, after all earlier ones (MQTT-4.6.0-2). `missing` receivers do not have the message yet: each
-    /// calls [`Self::settle`] with the slot that [`Self::next_pending`] gave before. While `pending_max` or more answers
-    /// wait, the socket is not read.
+    /// calls [`Self::settle`] with the slot that [`Self::next_pending`] gave before. While `pending_max` or more
+    /// answers wait, the socket is not read.
     pub fn answer_publish(
         &mut self,
         slot: OutboxSlot,

@@ -1,4 +1,4 @@
-//! Finding the connections for whose clients most waits.
+//! Finding the connections with the largest backlog.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -7,10 +7,10 @@ use super::inbox::Inspection;
 use super::state::ShardState;
 use crate::actors::slot::OutboxSlot;
 
-/// The `count` largest of as many things as are offered, by number.
+/// Keeps the `count` largest of the items offered.
 struct Largest {
     count: usize,
-    /// The smallest on top, with its place.
+    /// The smallest on top, with its position.
     heap: BinaryHeap<Reverse<(usize, usize)>>,
 }
 
@@ -29,15 +29,15 @@ impl Largest {
         }
     }
 
-    /// The places, those of the largest first.
+    /// The positions, largest first.
     fn places(self) -> impl Iterator<Item = usize> {
         self.heap.into_sorted_vec().into_iter().map(|Reverse((_, place))| place)
     }
 }
 
 impl ShardState {
-    /// The live connections for whose clients most bytes wait, the largest first. Looks at each connection once, and
-    /// allocates for those only that it returns.
+    /// The live connections with the most bytes waiting, largest first. Visits each connection once, and allocates only
+    /// for those that it returns.
     pub(super) fn largest_backlogs(&self, count: usize) -> Vec<(OutboxSlot, Inspection)> {
         let mut largest = Largest::new(count);
         for (place, outbox) in self.outboxes.iter().enumerate() {

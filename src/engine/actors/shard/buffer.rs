@@ -12,7 +12,8 @@ use crate::domain::connection_event::Cause;
 
 /// The byte stream of a connection, over TCP, TLS or WebSocket; shards do not know which.
 pub trait Transport: AsyncRead + AsyncWrite + Unpin {
-    /// Whether a web page speaks that is not trusted with the certificates of its visitors. Known when CONNECT has come.
+    /// Whether the client is a web page that is not trusted with its visitors' certificates. Known once CONNECT has
+    /// arrived.
     fn is_of_foreign_page(&self) -> bool {
         false
     }
@@ -22,7 +23,7 @@ pub trait Transport: AsyncRead + AsyncWrite + Unpin {
         None
     }
 
-    /// The certificate of the client in DER, if it has shown one.
+    /// The certificate of the client in DER, if it has presented one.
     fn certificate(&self) -> Option<&[u8]> {
         None
     }
@@ -37,9 +38,9 @@ impl Transport for tokio::io::Join<tokio::io::Empty, tokio::io::Sink> {}
 /// Maximum number of pieces in one vectored write.
 const PIECES_PER_WRITE_MAX: usize = 64;
 
-/// A piece takes small frames up to this size in bytes. A piece is freed as a whole, so this bounds what a reader that is
-/// always a little behind keeps of what it has read already. A power of two, as all capacities are: a full piece is no
-/// larger, and goes back to the pool.
+/// A piece takes small frames up to this size in bytes. A piece is freed as a whole, so this bounds what a reader that
+/// is always a little behind keeps of what it has read already. A power of two, as all capacities are: a full piece is
+/// no larger, and goes back to the pool.
 const PIECE_BYTES_MAX: usize = 64 * 1024;
 
 /// Maximum number of emptied buffers that a shard keeps.
@@ -82,7 +83,7 @@ impl BufferPool {
 /// What a connection has still to write, in order.
 #[derive(Debug, Default)]
 pub struct OutputBuffer {
-    /// Those that take nothing more. Mostly there are none.
+    /// Pieces that take no more bytes. Usually there are none.
     pieces: VecDeque<Piece>,
     /// The last piece, which takes small frames. It has no memory while nothing is to be written.
     tail: Vec<u8>,
@@ -138,7 +139,7 @@ impl OutputBuffer {
     }
 
     /// Appends a copy of `head` with the two bytes at `at` replaced by `packet_identifier` and the bits in `flags`
-    /// turned round in the first byte (those of the QoS, and of a redelivery).
+    /// flipped in the first byte (those of the QoS, and of a redelivery).
     #[inline]
     pub fn push_patched(
         &mut self,
@@ -255,7 +256,7 @@ mod tests {
         assert_eq!(pool.free.len(), 2, "both small buffers are kept for the next frames");
     }
 
-    /// Full pieces had outgrown the pool, so a busy subscriber had each one allocated and copied anew.
+    /// Full pieces had outgrown the pool, so a busy subscriber had each one allocated and copied again.
     #[test]
     fn full_pieces_are_used_again() {
         let (mut buffer, mut pool) = (OutputBuffer::default(), BufferPool::default());

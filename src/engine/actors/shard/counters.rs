@@ -61,7 +61,7 @@ macro_rules! counters {
 enum MetricKind {
     counter,
     gauge,
-    /// Not, or together with others.
+    /// Not exported, or only summed with others.
     internal,
 }
 

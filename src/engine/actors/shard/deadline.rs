@@ -5,7 +5,7 @@ use super::wheel::TICK_MS;
 use crate::actors::close::CloseReason;
 use crate::actors::slot::{LocalSlot, OutboxSlot};
 
-/// Longest time between two looks at a connection, in ticks.
+/// Longest time between two checks of a connection, in ticks.
 const CHECK_TICKS_MAX: u32 = 30;
 
 impl ShardState {
@@ -20,12 +20,12 @@ impl ShardState {
         outbox.deadlines.handshake_ticks_max = 0;
         outbox.deadlines.last_read_tick = tick;
         outbox.deadlines.silence_ticks_max = ticks;
-        // The next look was chosen for the deadline of the CONNECT.
+        // The next check was scheduled for the CONNECT deadline.
         self.look_after(target, if ticks == 0 { CHECK_TICKS_MAX } else { ticks.min(CHECK_TICKS_MAX) });
     }
 
     /// The connection is read again after a pause: what it has sent meanwhile is still to be read, so its keep-alive
-    /// begins anew.
+    /// restarts.
     pub fn listen_again(&mut self, slot: OutboxSlot) {
         let tick = self.wheel.now();
         if let Some(outbox) = self.get(slot.into()) {
@@ -33,7 +33,7 @@ impl ShardState {
         }
     }
 
-    /// Looks at the connection after `ticks`, whenever it was to be looked at before.
+    /// Schedules the connection's next check after `ticks`, replacing any earlier schedule.
     pub(super) fn look_after(&mut self, target: LocalSlot, ticks: u32) {
         let at = self.wheel.schedule((target.index, target.generation), ticks);
         if let Some(outbox) = self.get(target) {
@@ -41,13 +41,13 @@ impl ShardState {
         }
     }
 
-    /// Looks at one connection when its tick has come, and says when to look again.
+    /// Checks one connection when its tick has come, and schedules the next check.
     pub(super) fn check_deadlines(&mut self, target: LocalSlot) {
         let (tick, congested, fenced) = (self.wheel.now(), self.congested, self.fenced);
         let Some(outbox) = self.get(target) else { return };
         let Some(link) = outbox.link.clone() else { return };
         if outbox.deadlines.look_tick != tick {
-            // It was decided since to look at another time.
+            // The check has been rescheduled since.
             return;
         }
         // While a connection is not read, its keep-alive does not run.

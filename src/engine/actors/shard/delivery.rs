@@ -106,7 +106,8 @@ impl ShardState {
         self.mark_dirty(target.index);
     }
 
-    /// Puts a message with QoS 1 or 2 into the window of a connection of this shard; a session whose queue is full is closed.
+    /// Puts a message with QoS 1 or 2 into the window of a connection of this shard; a session whose queue is full is
+    /// closed.
     pub fn deliver_acknowledged(&mut self, target: LocalSlot, frame: &AcknowledgedFrame) {
         let (limits, tick) = (self.window_limits(), self.wheel.now());
         let Some(outbox) = self.get(target) else { return };

@@ -1,8 +1,8 @@
 //! What a shard does while its node must not serve, and when the log has ended sessions of its connections.
 //!
 //! Nothing that a live client has sent is handled without a lease that is valid after it was read, and nothing is
-//! written to one without a lease that is valid after it was put into its outbox. So what a node acknowledges, it has
-//! handled as a part of its cluster; also when the process was stopped in between, for however long.
+//! written to one without a lease that is valid after it was put into its outbox. So a node acknowledges only what it
+//! has handled as a member of its cluster, even if the process was suspended in between, for however long.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,13 +20,13 @@ impl ShardState {
         self.lease.get_or_insert_with(|| lease.clone());
     }
 
-    /// Replaces the lease, as no node ever does.
+    /// Replaces the lease, which a real node never does.
     #[cfg(test)]
     pub fn replace_lease(&mut self, lease: Lease) -> Option<Lease> {
         self.lease.replace(lease)
     }
 
-    /// Looks whether the node may serve. If it may again, all connections go on.
+    /// Checks whether the node may serve. If it may again, all connections resume.
     pub fn check_lease(&mut self) -> bool {
         let is_valid = self.lease.as_ref().is_none_or(Lease::is_valid);
         let was_fenced = std::mem::replace(&mut self.fenced, !is_valid);
@@ -35,7 +35,7 @@ impl ShardState {
             for outbox in &mut self.outboxes {
                 let Some(link) = &outbox.link else { continue };
                 if link.is_live.get() {
-                    // What it has sent meanwhile is still to be read: its keep-alive begins anew.
+                    // What it has sent meanwhile is still to be read: its keep-alive restarts.
                     outbox.deadlines.last_read_tick = tick;
                 }
                 link.go_on();
@@ -46,7 +46,7 @@ impl ShardState {
         is_valid
     }
 
-    /// Whether the node could not serve when it was looked at last: live clients are neither read nor written.
+    /// Whether the node could not serve at the last check: live clients are neither read nor written.
     pub fn is_fenced(&self) -> bool {
         self.fenced
     }
@@ -69,8 +69,8 @@ impl ShardState {
         }
     }
 
-    /// The state was replaced, and connections may only go on whose session is in `kept`. One whose session is still
-    /// being opened is told by the answer.
+    /// The state was replaced: only connections whose session is in `kept` may continue. A connection whose session is
+    /// still being opened learns the outcome from the answer.
     pub(super) fn keep_sessions(&mut self, kept: &BTreeMap<OutboxSlot, u64>, guard: &Arc<EffectGuard>) {
         self.hold_for_wills(guard);
         for target in self.targets() {

@@ -54,7 +54,7 @@ impl Future for Flusher {
         shard.set_waker(task.waker());
         shard.handle().register(task.waker());
         shard.woken = true;
-        // The flusher serves all connections of the thread, so a mistake in one turn must not be its last.
+        // The flusher serves all connections of the thread, so a panic in one turn must not end it.
         if catch_unwind(AssertUnwindSafe(|| turn(&mut shard))).is_err() {
             shard.handle().counters.connection_panics.add(1);
             shard.collect_dirty();
@@ -68,8 +68,8 @@ impl Future for Flusher {
 /// Takes what other threads have handed over, and delivers it to the connections of the shard.
 ///
 /// The flusher does so in each turn. A connection whose session begins does it, too: what its client publishes goes
-/// straight to the subscribers of the same shard, and must not overtake the will of the session before, which may have
-/// come from elsewhere.
+/// straight to the subscribers of the same shard, and must not overtake the will of the previous session, which may
+/// have come from elsewhere.
 // Inlined, because a call costs 2 to 6 % of the instructions of a message.
 #[inline(always)]
 pub fn take_in(shard: &mut ShardState) {
@@ -79,7 +79,8 @@ pub fn take_in(shard: &mut ShardState) {
         shard.deliver_batch(batch);
     }
     for control in received.controls {
-        // A defect in one must not lose the others: some of them keep the whole cluster waiting until they are done.
+        // A panic in one control must not lose the others: some of them keep the whole cluster waiting until they are
+        // done.
         if catch_unwind(AssertUnwindSafe(|| apply(shard, control))).is_err() {
             shard.handle().counters.connection_panics.add(1);
         }
@@ -135,15 +136,15 @@ fn apply(shard: &mut ShardState, control: Control) {
         }
         Control::Inspect(target, reply) => {
             if let Some(outbox) = shard.get(target) {
-                // Who asked may have stopped waiting.
+                // The requester may have stopped waiting.
                 let _ = reply.send(outbox.inspect());
             }
         }
         Control::Backlogs(count, reply) => {
-            // The same.
+            // Likewise.
             let _ = reply.send(shard.largest_backlogs(count));
         }
-        // They only wake the flusher, whose turn finds out what can go on.
+        // They only wake the flusher, whose turn finds out what can resume.
         Control::Uncongested | Control::LinkChanged => {}
     }
 }

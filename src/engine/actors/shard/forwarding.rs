@@ -1,5 +1,5 @@
 //! From a shard to other nodes: messages are collected during a turn and shipped at its end. Publishers wait while too
-//! much is on the way.
+//! much is in flight.
 
 use std::mem;
 
@@ -12,7 +12,7 @@ use crate::mqtt::qos::QoS;
 
 impl ShardState {
     /// Collects a message for the other nodes of its route; shipped at the end of the turn. Returns how many nodes have
-    /// still to take it; each settles `pending`.
+    /// yet to acknowledge it; each settles `pending`.
     pub fn forward(
         &mut self,
         route: &Route,
@@ -22,7 +22,7 @@ impl ShardState {
         if route.remotes().is_empty() {
             return 0;
         }
-        // Before anything can be sent: the shard is not told what a node takes before this.
+        // Before anything can be sent: until this call the shard is not notified of acknowledgements.
         self.handle().wait_for_nodes(true);
         let forwarded = self.nodes.append(route, message, pending);
         let counters = &self.handle().counters;
@@ -37,7 +37,7 @@ impl ShardState {
         self.nodes.congested_node(route, qos)
     }
 
-    /// The connection is not read until less is on the way to the node: it is resumed then.
+    /// The connection is not read until less is in flight to the node: it is resumed then.
     pub fn wait_for_node(&mut self, slot: OutboxSlot, node_id: u64) {
         self.handle().wait_for_nodes(true);
         self.nodes.pause(node_id, LocalSlot::from(slot));
@@ -45,14 +45,14 @@ impl ShardState {
         self.wake_flusher();
     }
 
-    /// Notes what other nodes have taken.
+    /// Records what other nodes have acknowledged.
     pub(super) fn note_taken(&mut self, settled: &[Ticket]) {
         for ticket in settled {
             self.nodes.settle(ticket.node_id, ticket.sequence);
         }
     }
 
-    /// Ships what was collected, and sends the PUBACKs that are due by what was taken.
+    /// Ships what was collected, and sends the PUBACKs that are due after their acknowledgements.
     pub(super) fn ship(&mut self) {
         self.nodes.ship();
         let mut pending = mem::take(&mut self.settled);
@@ -64,7 +64,7 @@ impl ShardState {
         self.resume_publishers();
     }
 
-    /// Reads those publishers again that waited for a node to which less is on the way now.
+    /// Resumes the publishers that waited for a node whose load has fallen.
     pub(super) fn resume_publishers(&mut self) {
         let mut resumed = Vec::new();
         self.nodes.take_resumed(&mut resumed);

@@ -11,10 +11,10 @@ use crate::mqtt::packet::publish::{
 };
 use crate::mqtt::qos::QoS;
 
-/// What the first byte of a PUBLISH with QoS 2 has other than that of one with QoS 1.
+/// The bits in which the first byte of a PUBLISH differs between QoS 1 and QoS 2.
 const EXACTLY_ONCE: u8 = (QoS::AtLeastOnce.bits() ^ QoS::ExactlyOnce.bits()) << 1;
 
-/// A large payload, shared; `None` when the payload stands inside the encoded bytes.
+/// A large payload, shared; `None` when the payload is inside the encoded bytes.
 pub type SharedPayload = Option<Arc<[u8]>>;
 
 /// An encoded PUBLISH with QoS 1 or 2 whose packet identifier means nothing yet: each session writes its own when it
@@ -27,11 +27,11 @@ pub struct AcknowledgedFrame {
     pub payload: SharedPayload,
     /// Where the two bytes of the packet identifier are in `head`.
     pub packet_identifier_at: u32,
-    /// Where `head` says for how many seconds the message lasts; 0 if it does not.
+    /// The offset of the message expiry interval (seconds) in `head`; 0 if it has none.
     expiry_at: u32,
-    /// The tick of the shard from which these count.
+    /// The shard's tick from which the expiry interval counts.
     since_tick: u32,
-    /// Bits to turn round in the first byte: `head` has QoS 1.
+    /// Bits to flip in the first byte: `head` has QoS 1.
     pub(super) flags: u8,
 }
 
@@ -72,12 +72,12 @@ impl AcknowledgedFrame {
         Self { since_tick: tick, ..self.clone() }
     }
 
-    /// Whether it has waited for so long that nobody wants it any more.
+    /// Whether it has expired while waiting.
     pub fn is_late(&self, tick: u32) -> bool {
         self.expiry().is_some_and(|expiry_s| expiry_s <= self.waited_s(tick))
     }
 
-    /// The same packet after it has waited until this tick: what it says of its time has become less (MQTT5-3.3.2-6).
+    /// The same packet after it has waited until this tick: its expiry interval is reduced (MQTT5-3.3.2-6).
     #[must_use]
     pub fn at(self, tick: u32) -> Self {
         let waited_s = self.waited_s(tick);

@@ -29,29 +29,29 @@ pub const INBOX_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub enum Delivery {
     /// With QoS 0.
     Plain {
-        /// Where the encoded packet stands in the batch's arena.
+        /// Where the encoded packet starts in the batch's arena.
         start: usize,
         /// Its end in the arena.
         end: usize,
         /// The payload, if it is large.
         payload: SharedPayload,
-        /// Who gets it.
+        /// The subscribers.
         targets: Arc<[LocalSlot]>,
     },
     /// Several with QoS 0.
     Burst {
-        /// Where the packets stand in the batch's arena.
+        /// Where the packets are in the batch's arena.
         place: Range<usize>,
         /// How many they are.
         count: u32,
-        /// Who gets them.
+        /// The subscribers.
         targets: Arc<[LocalSlot]>,
     },
     /// With QoS 1.
     Acknowledged {
         /// The encoded packet.
         frame: AcknowledgedFrame,
-        /// Who gets it.
+        /// The subscribers.
         targets: Arc<[LocalSlot]>,
     },
 }
@@ -63,7 +63,7 @@ pub struct ShardBatch {
     pub arena: Vec<u8>,
     /// What to deliver, in order.
     pub deliveries: Vec<Delivery>,
-    /// Bytes of the shared payloads and QoS 1 packets, which do not stand in the arena.
+    /// Bytes of the shared payloads and QoS 1 packets, which are not in the arena.
     pub shared_bytes: usize,
     /// A delivery whose time is measured, by its index, and since when.
     pub followed: Option<(usize, Instant)>,
@@ -80,7 +80,7 @@ impl ShardBatch {
         self.deliveries.is_empty()
     }
 
-    /// The next message that is added was read at this moment, and its time is to be measured.
+    /// The next message added was read at `read_at`, and its latency is measured.
     pub fn follow_next(&mut self, read_at: Option<Instant>) {
         if let Some(read_at) = read_at {
             self.followed = Some((self.deliveries.len(), read_at));
@@ -136,7 +136,7 @@ pub enum Control {
     },
     /// The whole state was replaced: the log has ended all sessions of the shard but these.
     Keep {
-        /// Their places, with the epochs in which they were opened.
+        /// Their slots, with the epochs in which they were opened.
         kept: Arc<BTreeMap<OutboxSlot, u64>>,
         /// Kept until the connections of the others have ended.
         guard: Arc<EffectGuard>,
@@ -152,11 +152,11 @@ pub enum Control {
     GoOn(LocalSlot),
     /// Asks what waits for a client; there is no answer if its connection has ended.
     Inspect(LocalSlot, oneshot::Sender<Inspection>),
-    /// Asks for so many connections for whose clients most waits, the largest backlog first.
+    /// Asks for at most this many connections, the largest backlog first.
     Backlogs(usize, oneshot::Sender<Vec<(OutboxSlot, Inspection)>>),
     /// A shard that could not take a batch has caught up: try again.
     Uncongested,
-    /// The load of a link to another node has changed: look again.
+    /// The load of a link to another node has changed: check again.
     LinkChanged,
 }
 
@@ -167,7 +167,7 @@ pub struct Inspection {
     pub in_flight_messages: usize,
     /// Waiting for room in the in-flight window, or for a SUBACK.
     pub queued_messages: usize,
-    /// Of all these, and what the socket has not taken.
+    /// The bytes of all these, plus those not yet written to the socket.
     pub bytes: usize,
 }
 
@@ -176,11 +176,11 @@ struct Inbox {
     batches: Vec<ShardBatch>,
     controls: Vec<Control>,
     bytes: usize,
-    /// Shards that are told by [`Control::Uncongested`] when there is room again.
+    /// Shards that are notified by [`Control::Uncongested`] when there is room again.
     refused_shards: Vec<u16>,
-    /// Whether a sender that is no shard waits for room.
+    /// Whether a sender that is not a shard waits for room.
     is_awaited: bool,
-    /// What other nodes have taken: the last ticket of each.
+    /// What other nodes have acknowledged: the last ticket of each.
     settled: Vec<Ticket>,
 }
 
@@ -193,7 +193,7 @@ pub struct InboxContents {
     pub controls: Vec<Control>,
     /// Shards that wait for room in this one.
     pub refused_shards: Vec<u16>,
-    /// What other nodes have taken: the last ticket of each.
+    /// What other nodes have acknowledged: the last ticket of each.
     pub settled: Vec<Ticket>,
 }
 
@@ -202,20 +202,20 @@ pub struct InboxContents {
 pub struct ShardHandle {
     pending: Mutex<Inbox>,
     waker: AtomicWaker,
-    /// Wakes senders that are no shards when there is room again.
+    /// Wakes senders that are not shards when there is room again.
     room: Notify,
-    /// Whether the shard needs to know what other nodes have taken.
+    /// Whether the shard needs to know what other nodes have acknowledged.
     waits_for_nodes: AtomicBool,
     /// What the shard counts.
     pub counters: ShardCounters,
-    /// From a PUBLISH to the socket of a subscriber of this node; of some messages.
+    /// Latency from a PUBLISH to the socket of a subscriber on this node; sampled.
     pub delivery_times: Histogram,
-    /// From shipping messages with QoS 1 to another node until it has taken them; of some.
+    /// Latency from shipping QoS 1 messages to another node until it acknowledges them; sampled.
     pub forward_times: Histogram,
 }
 
 impl ShardHandle {
-    /// Hands over a batch from shard `from`, or gives it back if the inbox is full; `from` is then told by
+    /// Hands over a batch from shard `from`, or gives it back if the inbox is full; `from` is then notified by
     /// [`Control::Uncongested`] when to try again.
     ///
     /// # Errors
@@ -228,7 +228,7 @@ impl ShardHandle {
         })
     }
 
-    /// Hands over a batch as soon as the inbox has room for it: for threads that are no shard and can wait.
+    /// Hands over a batch as soon as the inbox has room for it: for threads that are not shards and can wait.
     pub async fn push_when_room(&self, mut batch: ShardBatch) {
         loop {
             let mut room = pin!(self.room.notified());
@@ -256,7 +256,7 @@ impl ShardHandle {
         Ok(())
     }
 
-    /// Hands over a batch whatever the inbox holds: for threads that are no shard and have bounds of their own.
+    /// Hands over a batch whatever the inbox holds: for threads that are not shards and have bounds of their own.
     pub fn push(&self, batch: ShardBatch) {
         {
             let mut pending = self.pending.lock();
@@ -266,8 +266,8 @@ impl ShardHandle {
         self.waker.wake();
     }
 
-    /// Another node has taken everything up to the ticket, or will never take it. Dropped unless the shard has asked
-    /// for it by [`Self::wait_for_nodes`].
+    /// Another node has acknowledged everything up to the ticket, or never will. Dropped unless the shard has asked for
+    /// it by [`Self::wait_for_nodes`].
     pub fn settle(&self, ticket: Ticket) {
         if !self.waits_for_nodes.load(Ordering::Acquire) {
             return;

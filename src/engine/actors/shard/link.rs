@@ -25,9 +25,9 @@ pub struct Link {
     /// Wakes the connection's task; set by every poll of its read stream.
     waker: RefCell<Option<Waker>>,
     /// While set, nothing is read: a CONNECT or SUBSCRIBE is being decided, and order must be kept; or a PUBLISH waits
-    /// for room on the way to another node.
+    /// for room on the link to another node.
     pub paused: Cell<bool>,
-    /// While set, nothing is read either: too many publishes wait for the disk or other nodes. Reading goes on when at
+    /// While set, nothing is read either: too many publishes wait for the disk or other nodes. Reading resumes when at
     /// most this many PUBACKs are pending.
     pub read_again_at: Cell<Option<usize>>,
     /// Maximum number of bytes in one read. It is small before the login, because what cannot be handled yet is kept in
@@ -43,7 +43,7 @@ pub struct Link {
     pub is_ended: Cell<bool>,
     /// Set by [`Self::resume`] until the stream has seen it.
     resumed: Cell<bool>,
-    /// Why the connection is to end, if the shard wants it so.
+    /// Why the connection must close, if the shard has requested that.
     close: RefCell<Option<CloseReason>>,
     /// Received bytes that are not a complete packet yet, or that wait while `paused` is set.
     pub tail: RefCell<Vec<u8>>,
@@ -130,7 +130,7 @@ impl Link {
         self.close.borrow_mut().take()
     }
 
-    /// Goes on: first with what waits in `tail`, then with reading.
+    /// Resumes: first with what waits in `tail`, then with reading.
     pub fn resume(&self) {
         self.paused.set(false);
         self.go_on();

@@ -1,11 +1,11 @@
-//! Shards: one per arbiter thread, the way of all volume.
+//! Shards: one per arbiter thread, and the path of all messages.
 //!
 //! A connection registers its outbox with the shard of its thread. A message for a connection of the same thread is
 //! an index and an append; for another thread it is an append to a batch, handed over once per turn. One flusher
 //! per shard writes each connection at most once per turn, after the reads that were ready.
 //!
-//! Invariants: a shard never waits for a client; it knows no topic, no device and no catalog; nothing here locks on
-//! the way from a PUBLISH to an outbox of the same thread.
+//! Invariants: a shard never waits for a client; it knows no topic, no device and no catalog; nothing here locks on the
+//! path from a PUBLISH to an outbox of the same thread.
 
 mod acknowledgement;
 mod backlog;
@@ -58,7 +58,7 @@ pub fn install(
 /// The shard of the current thread.
 ///
 /// # Panics
-/// On a thread that is no shard: connections live on shards only.
+/// On a thread that is not a shard: connections live on shards only.
 pub fn current() -> Rc<RefCell<ShardState>> {
     SHARD.with(|shard| Rc::clone(shard.get().expect("connections live on shard threads only")))
 }

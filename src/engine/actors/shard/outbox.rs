@@ -17,7 +17,7 @@ use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
 use crate::store::EffectGuard;
 
-/// Bytes of a CONNACK or DISCONNECT beside the words that it has for people, at most.
+/// Maximum size in bytes of a CONNACK or DISCONNECT without its reason string.
 const REASON_BYTES: usize = 16;
 
 /// A message that came while the connection was waiting for the answer to its SUBSCRIBE.
@@ -51,8 +51,8 @@ impl PublishAnswer {
     }
 }
 
-/// An answer that cannot be sent yet: its message is not on the disk or on other nodes, or an earlier answer waits. They
-/// go out in the order of their PUBLISH packets (MQTT-4.6.0-2, MQTT-4.6.0-3).
+/// An answer that cannot be sent yet: its message is not on the disk or on other nodes, or an earlier answer waits.
+/// They go out in the order of their PUBLISH packets (MQTT-4.6.0-2, MQTT-4.6.0-3).
 #[derive(Debug)]
 pub struct PendingAcknowledgement {
     /// The answer.
@@ -100,7 +100,7 @@ pub struct Deadlines {
     pub handshake_ticks_max: u32,
     /// Tick at which the connection was opened.
     pub opened_tick: u32,
-    /// Tick at which the connection is looked at next.
+    /// Tick of the connection's next check.
     pub look_tick: u32,
 }
 
@@ -112,7 +112,7 @@ pub struct Outbox {
     pub link: Option<Rc<Link>>,
     /// The connection among those of its space, once it has a session.
     pub presence: Option<Presence>,
-    /// Messages with QoS 1 and 2 that the client takes at a time, at most (MQTT5-3.1.2.11.3).
+    /// Maximum number of QoS 1 and 2 messages in flight to the client (MQTT5-3.1.2.11.3).
     pub receive_maximum: u16,
     /// The largest packet that the client takes, in bytes (MQTT5-3.1.2-24).
     pub packet_bytes_max: u32,
@@ -126,9 +126,10 @@ pub struct Outbox {
     pub held: Option<Vec<HeldMessage>>,
     /// Bytes of the held messages.
     pub held_bytes: usize,
-    /// When to give up on the client.
+    /// When the client times out.
     pub deadlines: Deadlines,
-    /// Entries of the log that ended the session: they take effect when the connection has ended, and this is free.
+    /// Entries of the log that ended the session: they take effect when the connection has ended, and this slot is
+    /// freed.
     pub ended_by: Vec<Arc<EffectGuard>>,
 }
 
@@ -161,7 +162,8 @@ impl Outbox {
         self.link.as_ref().map_or_else(Version::default, |link| link.version.get())
     }
 
-    /// Words that go with a reason code, unless the client takes smaller packets only (MQTT5-3.2.2-19, MQTT5-3.14.2-3).
+    /// The reason string for a reason code, unless the client takes smaller packets only (MQTT5-3.2.2-19,
+    /// MQTT5-3.14.2-3).
     pub fn words<'a>(&self, text: &'a str) -> Option<&'a str> {
         (text.len() + REASON_BYTES <= self.packet_bytes_max as usize).then_some(text)
     }
@@ -189,7 +191,7 @@ impl Outbox {
         self.acknowledgements.as_ref().map_or(0, |state| state.next_pending())
     }
 
-    /// Keeps a PUBACK that cannot be sent yet. Reading stops while `pending_max` or more wait, and goes on at half of
+    /// Keeps a PUBACK that cannot be sent yet. Reading stops while `pending_max` or more wait, and resumes at half of
     /// that.
     pub fn add_pending(&mut self, acknowledgement: PendingAcknowledgement, pending_max: usize) {
         let pending = &mut self.acknowledgements().pending;

@@ -13,13 +13,13 @@ use crate::clock;
 /// each would cost more than the message.
 const ONE_OF: u32 = 64;
 
-/// After this time a message counts as delivered, although it is not written: its subscriber does not read.
+/// After this time a message counts as delivered, although it is not written: its subscriber is not reading.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(10);
 
 /// What a shard follows at the moment.
 #[derive(Debug, Default)]
 pub struct Sampler {
-    /// PUBLISH packets handled since one was to be followed last.
+    /// PUBLISH packets handled since the last sample was due.
     handled: u32,
     /// When the message that is being delivered was read, until its first copy is in an outbox.
     read_at: Option<Instant>,
@@ -30,12 +30,12 @@ pub struct Sampler {
 struct Followed {
     read_at: Instant,
     target: LocalSlot,
-    /// Bytes to be written until the message is.
+    /// Bytes left to write up to the end of the message.
     pending_bytes: usize,
 }
 
 impl ShardState {
-    /// So many PUBLISH packets are about to be delivered together; [`Self::end_sample`] must follow.
+    /// This many PUBLISH packets are about to be delivered together; [`Self::end_sample`] must follow.
     #[inline]
     pub fn begin_sample(&mut self, packets: u32) {
         self.sampler.handled += packets;
@@ -76,7 +76,7 @@ impl ShardState {
         self.sampler.read_at.take()
     }
 
-    /// A copy of the message that is being delivered stands at the end of an outbox.
+    /// A copy of the message that is being delivered is at the end of an outbox.
     #[inline]
     pub(super) fn sample_delivered(&mut self, index: u32) {
         if self.sampler.read_at.is_some() {

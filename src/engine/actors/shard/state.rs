@@ -45,7 +45,7 @@ pub struct ShardState {
     pub(super) dirty: Vec<u32>,
     pub(super) pool: BufferPool,
     pub(super) wheel: Wheel,
-    /// Of connections that have ended.
+    /// The wills of connections that have ended.
     pub(super) wills: Wills,
     /// What the other shards are still to get, by shard number.
     pub(super) outgoing: Vec<ShardBatch>,
@@ -56,7 +56,7 @@ pub struct ShardState {
     slowed: Vec<LocalSlot>,
     /// Whether this node may serve; none before the first connection.
     pub(super) lease: Option<Lease>,
-    /// Whether the lease was found to be over when it was looked at last.
+    /// Whether the lease had expired at the last check.
     pub(super) fenced: bool,
     pub(super) limits: OutboxLimits,
     pub(super) shards: Shards,
@@ -206,7 +206,7 @@ impl ShardState {
         &mut self.outboxes[index as usize]
     }
 
-    /// Tells the flusher that the connection has something to write.
+    /// Notifies the flusher that the connection has something to write.
     #[inline]
     pub fn mark_dirty(&mut self, index: u32) {
         let outbox = &mut self.outboxes[index as usize];
@@ -232,15 +232,15 @@ impl ShardState {
         self.bytes -= bytes;
     }
 
-    /// Makes the list of connections to be written anew from their marks.
+    /// Rebuilds the list of connections to be written from their dirty flags.
     pub(super) fn collect_dirty(&mut self) {
         let marked = self.outboxes.iter().zip(0..).filter(|(outbox, _)| outbox.dirty);
         self.dirty = marked.map(|(_, index)| index).collect();
     }
 
-    /// Unwritten bytes of one connection, at most. Honest clients cannot come near: QoS 0 messages stop at their own
-    /// limit, and unacknowledged ones, even sent twice, at that of the window. It is for those that do not read and yet
-    /// send acknowledgements or requests.
+    /// Maximum unwritten bytes of one connection. Well-behaved clients stay far below it: QoS 0 messages stop at their
+    /// own limit, and unacknowledged ones, even sent twice, at that of the window. It is for clients that do not read
+    /// and yet send acknowledgements or requests.
     pub(super) fn output_limit(&self) -> usize {
         self.limits.plain_bytes_max + 2 * self.limits.window.bytes_max
     }
@@ -267,7 +267,7 @@ impl ShardState {
         self.slowed.push(LocalSlot::from(slot));
     }
 
-    /// Reads the connections again that were slowed down.
+    /// Resumes reading the connections that were slowed down.
     pub(super) fn resume_slowed(&mut self) {
         for target in std::mem::take(&mut self.slowed) {
             if let Some(link) = self.get(target).and_then(|outbox| outbox.link.as_ref()) {

@@ -60,7 +60,7 @@ fn tick(shard: &mut ShardState, ticks: u64) {
     }
 }
 
-/// A client was closed for its silence while the server waited for its disk and did not listen.
+/// A client hit its keep-alive timeout while the server had paused reading to wait for its disk.
 #[test]
 fn nobody_is_silent_whom_the_server_does_not_listen_to() {
     let (mut shard, link, slot) = shard_with_one();
@@ -143,7 +143,7 @@ fn taken(node_id: u64, sequence: u64) -> Ticket {
     Ticket { node_id, sequence }
 }
 
-/// A turn in which the shard hears what nodes have taken.
+/// A turn in which the shard learns what nodes have acknowledged.
 fn taken_by(shard: &mut ShardState, settled: &[Ticket]) {
     shard.note_taken(settled);
     shard.ship();
@@ -227,7 +227,7 @@ fn a_publisher_that_waits_for_a_node_goes_on_when_its_link_has_room_or_has_ended
     assert_eq!(shard.congested_node(&route, QoS::AtLeastOnce), None);
 }
 
-/// A session of an earlier process of the node may have had the same place.
+/// A session of an earlier process of the node may have had the same slot.
 #[test]
 fn only_the_connection_of_the_session_is_ended_and_it_holds_the_entry_back() {
     let (mut shard, link, slot) = shard_with_one();
@@ -257,7 +257,7 @@ fn after_a_snapshot_only_sessions_that_it_has_go_on() {
     assert_eq!((link.take_close(), link.is_ended.get()), (Some(CloseReason::Behind), false));
 }
 
-/// A client was closed for its silence while the server must not listen.
+/// A client hit its keep-alive timeout while the server was not allowed to read.
 #[test]
 fn nobody_is_silent_on_a_node_without_a_lease() {
     let (mut shard, link, slot) = shard_with_one();
@@ -269,7 +269,7 @@ fn nobody_is_silent_on_a_node_without_a_lease() {
     assert_eq!(link.take_close(), None);
 }
 
-/// The first look after a CONNECT that took long was up to a quarter of a minute away.
+/// The first check after a slow CONNECT was up to 15 seconds away.
 #[test]
 fn a_keep_alive_is_looked_at_from_its_beginning_on() {
     for waited in 0..60 {
@@ -301,8 +301,8 @@ fn a_keep_alive_that_begins_while_nothing_is_read_counts_from_the_first_reading_
     }
 }
 
-/// The connection in `slot` ends. Its will is on its way to the nodes in `nodes`. Returns whether it has left the log,
-/// and what an entry holds that has ended its session.
+/// The connection in `slot` ends. Its will is in flight to the nodes in `nodes`. Returns whether it has left the log,
+/// and the guard of an entry that has ended its session.
 fn end_with_will(
     shard: &mut ShardState,
     slot: OutboxSlot,

@@ -1,4 +1,4 @@
-//! A timer wheel: one entry per connection, looked at when its tick comes round.
+//! A timer wheel: one entry per connection, checked when its tick comes round.
 
 /// Milliseconds per tick.
 pub const TICK_MS: u64 = 500;
@@ -6,7 +6,7 @@ pub const TICK_MS: u64 = 500;
 /// Ticks per turn of the wheel; nothing is scheduled further ahead than one turn less one tick.
 const TICKS: u32 = 64;
 
-/// A wheel of connections to look at. It keeps no deadlines: after each look it is told when to look again.
+/// A wheel of connections to check. It keeps no deadlines: after each check the caller schedules the next one.
 #[derive(Debug)]
 pub struct Wheel {
     buckets: Vec<Vec<(u32, u32)>>,
@@ -25,15 +25,15 @@ impl Wheel {
         self.now
     }
 
-    /// Looks at the connection (index, generation) again after `ticks`, at least one and at most one turn less one.
-    /// Returns the tick at which that is.
+    /// Schedules a check of the connection (index, generation) after `ticks`, at least one and at most one turn less
+    /// one. Returns the tick of that check.
     pub fn schedule(&mut self, connection: (u32, u32), ticks: u32) -> u32 {
         let at = self.now.wrapping_add(ticks.clamp(1, TICKS - 1));
         self.buckets[(at % TICKS) as usize].push(connection);
         at
     }
 
-    /// Goes on by one tick and returns the connections to look at now.
+    /// Advances by one tick and returns the connections to check now.
     pub fn advance(&mut self) -> Vec<(u32, u32)> {
         self.now = self.now.wrapping_add(1);
         std::mem::take(&mut self.buckets[(self.now % TICKS) as usize])

@@ -1,9 +1,9 @@
-//! Wills on their way: those of connections that have ended.
+//! Wills in flight, of connections that have ended.
 //!
-//! A will is waited for as a PUBACK is: until every node with a subscriber has taken it, and the log, if its topic is
-//! permanent. Only then does the session leave the log, and only then do the entries that have ended it take effect. So
-//! the CONNACK of a client that comes back, on whatever node, follows its own will: no subscriber gets the will after
-//! what the client publishes next.
+//! A will is waited for as a PUBACK is: until every node with a subscriber has acknowledged it, and the log has stored
+//! it if its topic is permanent. Only then does the session leave the log, and only then do the entries that have ended
+//! it take effect. So the CONNACK of a client that reconnects, on any node, follows its own will: no subscriber gets
+//! the will after what the client publishes next.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use super::state::ShardState;
 use crate::actors::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::store::EffectGuard;
 
-/// Longest wait for a will, in ticks (five seconds): entries that take no effect hold up the whole cluster, which gives
-/// a node up that makes no progress for twice as long. A node that is lost is given up before; one that lives and has
-/// not taken the will by then gets it late.
+/// Longest wait for a will, in ticks (five seconds): entries that are not in effect hold up the whole cluster, which
+/// evicts a node that makes no progress for twice as long. A lost node is evicted earlier; a live one that has not
+/// acknowledged the will by then gets it late.
 const WAIT_TICKS_MAX: u32 = 10;
 
 /// A will that was just published.
@@ -56,7 +56,7 @@ impl ShardState {
         if sent.missing == 0 {
             self.wills.taken.push(target);
         }
-        // The end of the turn looks at what is taken.
+        // The end of the turn checks which wills are acknowledged.
         self.wake_flusher();
     }
 
@@ -67,7 +67,7 @@ impl ShardState {
         }
     }
 
-    /// The same for all wills on their way: a snapshot may stand for such entries.
+    /// The same for all wills in flight: a snapshot may stand for such entries.
     pub(super) fn hold_for_wills(&mut self, guard: &Arc<EffectGuard>) {
         for waiting in self.wills.waiting.values_mut() {
             waiting.ended_by.push(Arc::clone(guard));
@@ -89,8 +89,8 @@ impl ShardState {
         }
     }
 
-    /// Ends the waiting for wills that all receivers have. Called when this turn's messages were handed over to the
-    /// other shards.
+    /// Stops waiting for wills that all receivers have. Called when this turn's messages were handed over to the other
+    /// shards.
     pub(super) fn finish_wills(&mut self) {
         if self.wills.taken.is_empty() || self.congested {
             return;
@@ -100,7 +100,7 @@ impl ShardState {
         }
     }
 
-    /// Ends the waiting for wills that a receiver does not take in time.
+    /// Stops waiting for wills that a receiver does not acknowledge in time.
     pub(super) fn give_up_wills(&mut self) {
         let tick = self.wheel.now();
         let is_late = |waiting: &Waiting| tick.wrapping_sub(waiting.since_tick) >= WAIT_TICKS_MAX;

@@ -34,7 +34,7 @@ pub struct Attach {
     pub version: Version,
     /// Where it comes from.
     pub peer: SocketAddr,
-    /// Who is answered.
+    /// Where the answer goes.
     pub reply: Reply<Attached>,
 }
 
@@ -55,7 +55,7 @@ impl Message for Attached {
 /// Why there is no session.
 #[derive(Debug)]
 pub enum NotAttached {
-    /// Nobody leads the cluster at the moment. Nothing was changed, and asking again helps.
+    /// The cluster has no leader at the moment. Nothing was changed, and asking again helps.
     NoLeader,
     /// Sessions with this client identifier take over from each other too often.
     TakenOverTooOften(LoginRefusal),
@@ -116,7 +116,7 @@ pub struct FilterRequest {
 pub struct Subscribe {
     /// The session.
     pub session_lease: Arc<SessionLease>,
-    /// Of the SUBSCRIBE.
+    /// The identifier of the SUBSCRIBE.
     pub packet_identifier: PacketIdentifier,
     /// In the order of the packet.
     pub requests: Vec<FilterRequest>,
@@ -124,7 +124,7 @@ pub struct Subscribe {
     pub at: Instant,
     /// Ends with the SUBACK.
     pub span: Span,
-    /// Who is answered.
+    /// Where the answer goes.
     pub reply: Reply<Subscribed>,
 }
 
@@ -134,13 +134,13 @@ impl Message for Subscribe {
 
 /// The answer to [`Subscribe`]: all nodes that serve have the subscriptions.
 pub struct Subscribed {
-    /// Of the SUBSCRIBE.
+    /// The identifier of the SUBSCRIBE.
     pub packet_identifier: PacketIdentifier,
     /// As asked.
     pub requests: Vec<FilterRequest>,
     /// For each request the QoS that was granted, or why none was.
     pub decisions: Vec<Result<QoS, Reason>>,
-    /// Of the command that began the subscriptions, if there are any.
+    /// The position of the command that began the subscriptions, if there are any.
     pub position: LogPosition,
     /// What to send right after the SUBACK.
     pub stored: Vec<StoredDelivery>,
@@ -161,7 +161,7 @@ pub struct StoredDelivery {
     pub name: Arc<str>,
     /// The message.
     pub payload: Bytes,
-    /// What comes with it, in the encoding of MQTT 5.
+    /// Its properties, in the encoding of MQTT 5.
     pub properties: Bytes,
     /// min(stored QoS, granted QoS).
     pub qos: QoS,
@@ -173,11 +173,11 @@ pub struct StoredDelivery {
 pub struct Unsubscribe {
     /// The session.
     pub session_lease: Arc<SessionLease>,
-    /// Of the UNSUBSCRIBE.
+    /// The identifier of the UNSUBSCRIBE.
     pub packet_identifier: PacketIdentifier,
     /// The filters as they were subscribed.
     pub filters: Vec<SmolStr>,
-    /// Who is answered.
+    /// Where the answer goes.
     pub reply: Reply<Unsubscribed>,
 }
 
@@ -187,7 +187,7 @@ impl Message for Unsubscribe {
 
 /// The answer to [`Unsubscribe`].
 pub struct Unsubscribed {
-    /// Of the UNSUBSCRIBE.
+    /// The identifier of the UNSUBSCRIBE.
     pub packet_identifier: PacketIdentifier,
     /// For each filter, whether it was subscribed to.
     pub existed: Vec<bool>,
@@ -197,7 +197,7 @@ impl Message for Unsubscribed {
     type Result = ();
 }
 
-/// What devices did lately.
+/// Recent activity of devices.
 pub struct ActivityReport {
     /// One entry per device connection.
     pub activities: Vec<DeviceActivity>,

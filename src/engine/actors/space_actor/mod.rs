@@ -4,8 +4,8 @@
 //! the monitoring messages. It keeps no session and no subscription: those are the catalog's, and the space's index
 //! follows the catalog ([`super::observer`]). No message of a client ever passes through it.
 //!
-//! [`messages`] is what it is sent, `sessions` answers CONNECT, `subscriptions` SUBSCRIBE and UNSUBSCRIBE,
-//! `monitoring` notes when devices were heard of, `running` knows which of these actors there are.
+//! [`messages`] is what it is sent, `sessions` answers CONNECT, `subscriptions` SUBSCRIBE and UNSUBSCRIBE, `monitoring`
+//! notes when devices were last seen, `running` tracks which of these actors exist.
 
 pub mod messages;
 mod monitoring;
@@ -32,19 +32,19 @@ use monitoring::MonitoringTable;
 pub use running::SpaceActors;
 pub use subscriptions::SubscriptionsApplied;
 
-/// Messages that wait in the mailbox of the actor, at most; beyond it CONNECT is answered with code 3 and SUBSCRIBE
-/// with 0x80.
+/// Maximum number of messages in the actor's mailbox; beyond it CONNECT is answered with code 3 and SUBSCRIBE with
+/// 0x80.
 const MAILBOX_MESSAGES_MAX: usize = 65_536;
 
-/// How often monitoring data is looked through: at most one message per device and second (U-T23).
+/// How often monitoring data is scanned: at most one message per device and second (U-T23).
 const TICK: Duration = Duration::from_secs(1);
 
 /// What the actors have to know of the configuration.
 #[derive(Debug, Clone)]
 pub struct SubscriptionSettings {
-    /// Subscriptions of a session, at most.
+    /// Maximum number of subscriptions of a session.
     pub subscriptions_max: usize,
-    /// Stored messages sent for one SUBSCRIBE, at most.
+    /// Maximum number of stored messages sent for one SUBSCRIBE.
     pub stored_messages_per_subscribe_max: usize,
     /// RETAIN on messages from storage (U-T19).
     pub retain_flag_on_stored: bool,
@@ -52,7 +52,7 @@ pub struct SubscriptionSettings {
     pub topics: TopicOptions,
 }
 
-/// What the actors work with; all of a node share it.
+/// The services that all space actors of a node share.
 pub struct SpaceServices {
     /// Sessions, subscriptions and names.
     pub catalog: CatalogHandle,
@@ -62,7 +62,7 @@ pub struct SpaceServices {
     pub session_leases: Arc<SessionLeases>,
     /// Waits until an entry is in effect on all nodes.
     pub barrier: Barrier,
-    /// Where filters are noted that nothing can match.
+    /// Logs filters that nothing can match.
     pub event_log: EventLog,
     /// Settings.
     pub settings: SubscriptionSettings,
@@ -93,7 +93,7 @@ impl Actor for SpaceActor {
 
 impl Drop for SpaceActor {
     /// The connections of the space on this node know this actor, and would ask it in vain. They are closed, so that
-    /// they find its successor when they come again.
+    /// they find its successor when they reconnect.
     fn drop(&mut self) {
         let Some(own_node) = self.space.own_node() else { return };
         let filter = SessionFilter {

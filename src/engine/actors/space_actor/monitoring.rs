@@ -1,5 +1,5 @@
-//! Monitoring: when devices were last heard of. Subscribers get a message at most once per second and device (U-T23);
-//! the catalog gets the times in batches.
+//! Monitoring: when devices were last seen. Subscribers get a message at most once per second and device (U-T23); the
+//! catalog gets the times in batches.
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
@@ -102,8 +102,8 @@ impl SpaceActor {
         self.services.dispatcher.deliver(&route, &message);
     }
 
-    /// The catalog has new times of a device. Another node may have sent them before a subscriber of this one was
-    /// there, so they are sent again to the sessions of this node.
+    /// The catalog has new times of a device. Another node may have sent them before a subscriber of this one existed,
+    /// so they are sent again to the sessions of this node.
     fn send_message_here(&self, device: &DeviceId) {
         let Some(registry) = self.registry_id() else { return };
         let topic = CanonicalTopic::monitoring(device);

@@ -68,7 +68,7 @@ impl SpaceActor {
         let rival = catalog.read(|catalog| {
             catalog.session_of_client(&identity.principal, client_id).map(|session| session.id)
         });
-        // Who has left is no rival, though the log may not know it yet.
+        // A client that has left is not a rival, though the log may not know that yet.
         let has_rival = rival.is_some_and(|rival| !session_leases.is_closing(rival));
         session_leases.takeovers.admit(device, client_id, has_rival, clock::monotonic()).map(Some)
     }

@@ -1,10 +1,10 @@
-//! SUBSCRIBE and UNSUBSCRIBE: the log changes the subscriptions, on all nodes; the answer waits until all that serve
-//! have followed.
+//! SUBSCRIBE and UNSUBSCRIBE: the log changes the subscriptions, on all nodes; the answer waits until the change is in
+//! effect on all nodes that serve.
 //!
 //! A subscription begins when its entry is applied here: under the catalog's write lock the observer puts it into the
 //! index, and keeps a snapshot of the catalog for the stored messages. A permanent message is applied, and delivered
 //! live, under the same lock. So each reaches a new subscription exactly once: as a stored one if it is older than the
-//! snapshot, as a live one if it is younger. The connection holds live ones back until the stored ones are sent.
+//! snapshot, as a live one if it is newer. The connection holds live ones back until the stored ones are sent.
 //!
 //! Retained messages of free topics can be many more: the connection reads them by itself (`connection::retained`).
 
@@ -32,11 +32,11 @@ use crate::mqtt::qos::QoS;
 use crate::mqtt::reason::Reason;
 use crate::store::{ChangedSubscriptions, StoreError};
 
-/// Filters of so many bytes together are resolved under the catalog's lock, which costs less than a view. A packet may
-/// hold many thousands.
+/// Filters of up to this many bytes in total are resolved under the catalog's lock, which costs less than a view. A
+/// packet may hold many thousands.
 const LOCKED_FILTER_BYTES_MAX: usize = 256;
 
-/// What the log has made of a [`Subscribe`].
+/// The result of a [`Subscribe`] in the log.
 pub struct SubscriptionsApplied {
     principal: Principal,
     request: Subscribe,
@@ -88,7 +88,7 @@ fn stored_messages(
 }
 
 impl SpaceActor {
-    /// What each filter means. Those that nothing can reach are written down.
+    /// What each filter means. Those that nothing can match are logged.
     fn interests(
         &self,
         principal: &Principal,
@@ -124,7 +124,7 @@ impl SpaceActor {
         let (services, id) = (&self.services, request.session_lease.id);
         let Some(session) = services.catalog.session(id).filter(|it| it.epoch == request.session_lease.epoch)
         else {
-            // Its connection is being closed for the true reason, unless that is lost.
+            // Its connection is being closed for the actual reason, unless that is lost.
             return request.reply.close(CloseReason::NodeGone);
         };
         let principal = session.principal.clone();
@@ -269,7 +269,7 @@ fn finish_unsubscribe(
     match result {
         Ok(_) => reply.send(answer),
         Err(StoreError::Rejected(_)) => reply.close(CloseReason::NodeGone),
-        // UNSUBACK cannot refuse (MQTT-3.10.4-4), so the session ends with what it could not end.
+        // UNSUBACK cannot refuse (MQTT-3.10.4-4), so the session is closed, and its subscriptions with it.
         Err(_) => reply.close(CloseReason::NotConfirmed),
     }
 }

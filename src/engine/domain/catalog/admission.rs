@@ -18,7 +18,7 @@ pub enum NotAdmitted {
 }
 
 /// Whether `principal`, proven by `credential`, may have a session: it still exists, has the credential, and is not
-/// disabled. That it is disabled is told only to who has a credential.
+/// disabled. Only a client with a valid credential learns that it is disabled.
 ///
 /// # Errors
 /// [`NotAdmitted`] with the reason.

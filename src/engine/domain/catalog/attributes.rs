@@ -21,8 +21,8 @@ impl SpaceAttributes {
 }
 
 impl Catalog {
-    /// Changes the attributes of the registry or broker `id`, and the index of names with them. After an error nothing has
-    /// changed.
+    /// Changes the attributes of the registry or broker `id`, and the index of names with them. After an error nothing
+    /// has changed.
     pub(super) fn patch_attributes(
         &mut self,
         id: &str,

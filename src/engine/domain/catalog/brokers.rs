@@ -92,7 +92,7 @@ impl Catalog {
     /// Acts upon a broker that keeps retained messages from now on, or does not any more.
     pub(super) fn retained_changed(&mut self, before: &Broker, after: &Broker, events: &mut Vec<Event>) {
         if before.retained != after.retained {
-            // Nobody could clear them any more.
+            // They could no longer be cleared.
             self.messages.remove_space(&SpaceId::Broker(after.id.clone()));
             events.push(Event::RetainedChanged { broker: after.id.clone() });
         }

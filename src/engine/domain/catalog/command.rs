@@ -1,4 +1,4 @@
-//! What the catalog can be told to do. One command is one indivisible change.
+//! The commands of the catalog. One command is one indivisible change.
 //!
 //! The form of every field (length, pattern) is checked before a command is made, by the functions of
 //! [`crate::domain::name`], [`crate::domain::labels`] and their neighbours; whatever depends on the state is checked
@@ -39,14 +39,14 @@ pub enum Command {
     Mutate(Mutation),
     /// Makes an API token.
     CreateToken(NewToken),
-    /// Makes an API token useless.
+    /// Revokes an API token.
     RevokeToken {
         /// The token.
         id: TokenId,
     },
     /// Stores or clears the message of a permanent topic, or, from format 2 on, of a free one.
     SetPermanent(SetPermanent),
-    /// Notes when devices were last heard of. Unknown devices are skipped.
+    /// Notes when devices were last seen. Unknown devices are skipped.
     LastSeen(Vec<LastSeen>),
     /// Replaces the limits.
     SetLimits(CatalogLimits),
@@ -56,7 +56,7 @@ pub enum Command {
     CloseSession(CloseSession),
     /// Changes the subscriptions of a session.
     ChangeSubscriptions(ChangeSubscriptions),
-    /// Takes out of certificate texts what is no certificate. From format 2 on.
+    /// Removes everything but certificates from certificate texts. From format 2 on.
     CleanCertificates(CleanCertificates),
     /// Makes an entity what a fleet file says. From format 2 on.
     Put(Put),
@@ -252,10 +252,10 @@ pub struct CreateBroker {
     pub retained: bool,
 }
 
-/// Where a command stands in the log. One entry holds many commands.
+/// The position of a command in the log. One entry holds many commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct LogPosition {
-    /// Of its entry.
+    /// The index of its entry.
     pub index: u64,
     /// How many commands of the entry come before it.
     pub offset: u32,
@@ -284,8 +284,8 @@ pub struct AttributesPatch {
 /// Entries of a map that are set or, without a value, removed; the others stay.
 pub type Edits = BTreeMap<SmolStr, Option<SmolStr>>;
 
-/// Changes of single entries. They are applied to what is there at that moment, so that of two changes at the same time none is
-/// lost. Each kind of entity heeds the fields that it has.
+/// Changes of single entries. They are applied to the current state, so that neither of two concurrent changes is lost.
+/// Each kind of entity uses the fields that it has.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EntriesPatch {
     /// Of the labels.
@@ -390,7 +390,7 @@ pub struct SetPermanent {
     pub topic: Arc<str>,
     /// The message; an empty one clears the topic (U-T20).
     pub payload: Bytes,
-    /// What came with it, in the encoding of MQTT 5.
+    /// Its properties, in the encoding of MQTT 5.
     pub properties: Bytes,
     /// Its QoS.
     pub qos: QoS,
@@ -407,7 +407,7 @@ pub struct SetPermanent {
 pub struct LastSeen {
     /// The device.
     pub device_id: DeviceId,
-    /// The news; absent fields stay as they are.
+    /// The update; absent fields stay as they are.
     pub monitoring: MonitoringRecord,
 }
 
@@ -455,15 +455,15 @@ pub struct ChangeSubscriptions {
     pub added: Vec<(SmolStr, SubscriptionOptions)>,
     /// Filters to remove; unknown ones are skipped.
     pub removed: Vec<SmolStr>,
-    /// Most subscriptions that the session may have (U-M12); beyond it filters are refused one by one.
+    /// Maximum number of subscriptions that the session may have (U-M12); beyond it filters are refused one by one.
     pub subscriptions_max: u32,
 }
 
-/// Stored certificate texts without what is no certificate, such as a private key. Releases that write format 1 kept texts
-/// whole; the new ones come in the command, so that no node has to find them for itself.
+/// Stored certificate texts with everything but certificates removed, such as a private key. Releases that write format
+/// 1 kept texts whole; the new ones come in the command, so that no node has to find them for itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CleanCertificates {
-    /// Where a text stands, and the new one. What is not there any more is skipped.
+    /// Where a text is stored, and the new one. What is not there any more is skipped.
     pub texts: Vec<(CertificatePlace, Arc<str>)>,
     /// Whether all texts are clean after this command.
     pub is_last: bool,

@@ -1,7 +1,7 @@
 //! Finding devices among many, by name.
 //!
-//! Somebody who types into a search field asks several times a second, and tens of thousands of devices lie all over the
-//! memory. So what is searched is gathered once, side by side, and used for as long as no device changes.
+//! A search field sends several queries a second, and tens of thousands of devices are scattered in memory. So what is
+//! searched is gathered once, contiguously, and used for as long as no device changes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub struct DeviceSearch {
     pub text: SmolStr,
     /// Those that have a session, or those that have none.
     pub is_online: Option<bool>,
-    /// Most devices.
+    /// Maximum number of devices.
     pub size: usize,
     /// Where the page before ended.
     pub after: Option<DevicePosition>,
@@ -49,14 +49,14 @@ pub struct FoundDevices {
     pub total: usize,
 }
 
-/// A place in the order of devices, whether a device is there or not.
+/// A position in the order of devices, whether a device is there or not.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DevicePosition {
     name: SmolStr,
     id: SmolStr,
 }
 
-/// Of page tokens, so that those of other listings are told from them.
+/// Marks page tokens, to distinguish them from those of other listings.
 const TOKEN_KIND: char = 'n';
 
 impl DevicePosition {
@@ -64,7 +64,7 @@ impl DevicePosition {
         Self { name: device.name.clone(), id: device.id.as_str().into() }
     }
 
-    /// The place as text for a client.
+    /// The position as text for a client.
     pub fn encode(&self) -> String {
         // Neither may contain a slash.
         URL_SAFE_NO_PAD.encode(format!("{TOKEN_KIND}{}/{}", self.name, self.id))
@@ -83,7 +83,7 @@ impl DevicePosition {
     }
 }
 
-/// Behind each name, id and label in the text that is searched. None of them has one.
+/// Follows each name, id and label in the text that is searched. None of them contains it.
 const SEPARATOR: char = '\n';
 
 /// The devices of a catalog, by name, then id.
@@ -152,7 +152,7 @@ impl DeviceDirectory {
         let (mut page, mut total) = (Vec::new(), 0);
         let mut found = |place: usize| {
             total += 1;
-            // One more than the page has tells whether there is another.
+            // One device more than the page size shows whether there is another page.
             if place >= start && page.len() <= search.size {
                 page.push(Arc::clone(&self.entries[place].device));
             }
@@ -167,7 +167,7 @@ impl DeviceDirectory {
         FoundDevices { devices: page, next, total }
     }
 
-    /// The places of devices whose text has this part, in order.
+    /// The positions of devices whose text has this part, in order.
     fn places_of<'a>(&'a self, part: &'a str) -> impl Iterator<Item = usize> + 'a {
         let (mut place, mut from) = (0, 0);
         std::iter::from_fn(move || {
@@ -198,7 +198,7 @@ impl DeviceDirectory {
         Some(readable)
     }
 
-    /// For each place whether the device has a session of its own.
+    /// For each position whether the device has a session of its own.
     fn online(&self, catalog: &Catalog) -> Vec<bool> {
         let mut online = vec![false; self.entries.len()];
         let devices = catalog.sessions.iter().filter(|session| is_own(session));
@@ -219,7 +219,7 @@ impl Catalog {
         sessions.filter(|session| is_own(session)).map(|session| session.opened_at).min()
     }
 
-    /// When a device was last heard of while it had a session, or when that ended.
+    /// When a device was last seen while it had a session, or when that ended.
     pub fn offline_since(&self, device: &Device) -> Option<Timestamp> {
         let known = self.monitoring(&device.id)?;
         known.last_disconnect_time.max(known.last_online_time)

@@ -146,7 +146,7 @@ pub struct Device {
 }
 
 impl Device {
-    /// What rules look at.
+    /// The values that rules match on.
     pub fn traits(&self) -> Traits<'_> {
         Traits { id: self.id.as_str(), name: &self.name, labels: &self.labels }
     }
@@ -169,8 +169,8 @@ pub struct Broker {
     pub id: BrokerId,
     /// Its folder, name and the like.
     pub attributes: SpaceAttributes,
-    /// Whether RETAIN counts in what its clients publish. Brokers from before that was possible go on ignoring it until
-    /// they are told otherwise: many clients set the flag on everything, and would fill the store unasked.
+    /// Whether RETAIN counts in what its clients publish. Brokers created before this option keep ignoring it until it
+    /// is turned on: many clients set the flag on everything, and would fill the store unasked.
     pub retained: bool,
 }
 
@@ -202,14 +202,14 @@ pub struct StoredMessage {
     pub topic: Arc<str>,
     /// Never empty: an empty payload clears the topic (U-T20).
     pub payload: Bytes,
-    /// What came with it, in the encoding of MQTT 5.
+    /// Its properties, in the encoding of MQTT 5.
     pub properties: Bytes,
     /// The QoS it was published with.
     pub qos: QoS,
     /// Index of the log entry that stored it.
     pub index: u64,
-    /// Of its command within that entry. Snapshots leave it out: it matters to subscriptions that began in the same entry
-    /// only, and a node that takes in a snapshot closes their sessions.
+    /// The offset of its command within that entry. Snapshots leave it out: it matters to subscriptions that began in
+    /// the same entry only, and a node that installs a snapshot closes their sessions.
     pub offset: u32,
     /// When it was published.
     pub at: Timestamp,

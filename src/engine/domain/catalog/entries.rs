@@ -53,8 +53,8 @@ impl AttributesPatch {
 }
 
 impl Catalog {
-    /// The change with whole fields in the place of single entries, as they are now: for a log that knows no others. Only right if
-    /// no other change comes before it.
+    /// The change with whole fields in the place of single entries, as they are now: for a log that knows no others.
+    /// Only right if no other change comes before it.
     ///
     /// # Errors
     /// [`Rejection`], as when it is applied.

@@ -36,7 +36,7 @@ pub enum Outcome {
     },
     /// Of changing subscriptions.
     SubscriptionsChanged {
-        /// Of the command.
+        /// The position of the command.
         position: LogPosition,
         /// For each filter that was to be added, in their order: the granted QoS, or failure if there were too many.
         codes: Vec<SubackCode>,
@@ -50,7 +50,7 @@ pub enum Outcome {
 /// A consequence that others must act upon, in the order in which it happened.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A registry or broker came to be, so its topic space exists.
+    /// A registry or broker was created, so its topic space exists.
     SpaceCreated {
         /// The space.
         space: SpaceId,
@@ -60,8 +60,8 @@ pub enum Event {
         /// The registry.
         registry: RegistryId,
     },
-    /// What devices may do with the free topics of their registry may have changed: by its rules, or by what these look
-    /// at in one device. Their subscriptions are to be cut anew.
+    /// What devices may do with the free topics of their registry may have changed: by its rules, or by the values of
+    /// one device that they match on. Their subscriptions are to be narrowed again.
     RightsChanged {
         /// The registry.
         registry: RegistryId,
@@ -98,7 +98,7 @@ pub enum Event {
         topic: CanonicalTopic,
         /// The message.
         payload: Bytes,
-        /// What came with it, in the encoding of MQTT 5.
+        /// Its properties, in the encoding of MQTT 5.
         properties: Bytes,
         /// Its QoS.
         qos: QoS,
@@ -118,9 +118,9 @@ pub enum Event {
     SubscriptionsChanged {
         /// The session after the change.
         session: Arc<Session>,
-        /// What it has newly, also what replaces a subscription to the same filter.
+        /// The added subscriptions, including those that replace one with the same filter.
         added: Vec<(SmolStr, SubscriptionOptions)>,
-        /// What it has no longer, also what was replaced; to be acted upon before `added`.
+        /// The removed subscriptions, including replaced ones; to be acted upon before `added`.
         removed: Vec<(SmolStr, SubscriptionOptions)>,
     },
     /// A session ended, on any node, with the subscriptions that it had.

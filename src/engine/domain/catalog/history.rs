@@ -104,8 +104,8 @@ impl Catalog {
         }
     }
 
-    /// Before one more comes in, so that it stays whatever the time on it: after a step back of the clock it is the
-    /// oldest, and clients read the operation that they have just been answered with.
+    /// Runs before an operation is added, so that the new one stays whatever its timestamp: after a step back of the
+    /// clock it is the oldest, and clients read the operation that they have just been answered with.
     fn make_room_for_operation(&mut self, entity: &str) {
         // Counted instead of remembered: nearly all entities are devices with one operation.
         let held = || self.index.operations_by_entity.of(entity);
@@ -124,7 +124,7 @@ impl Catalog {
         }
     }
 
-    /// Before one more comes in, for the same reason.
+    /// Runs before a key is added, for the same reason.
     fn make_room_for_key(&mut self) {
         for _ in 0..FORGOTTEN_PER_MUTATION_MAX {
             if (self.idempotency.len() as u64) < self.limits.idempotency_keys_max.max(1) {

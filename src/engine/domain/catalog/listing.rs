@@ -32,7 +32,7 @@ impl Listing {
         self.starting(container, Bound::Unbounded)
     }
 
-    /// Those of a page and all behind them.
+    /// Those of a page and all after them.
     pub(super) fn page<'a>(
         &'a self,
         container: &str,

@@ -23,7 +23,7 @@ use crate::mqtt::properties::Properties;
 /// What one stored message counts for beyond its topic and payload, in bytes.
 pub const MESSAGE_OVERHEAD_BYTES: u64 = 128;
 
-/// Messages that are removed at once because their time is over, at most: no command may take long.
+/// Maximum number of expired messages removed at once: no command may take long.
 const EXPIRED_MAX: usize = 32;
 
 /// The topics of one space in string order.
@@ -37,7 +37,7 @@ pub(super) struct Messages {
     counts: OrdMap<Holder, u64>,
     /// The free topics whose message a device has published: they go with it.
     published: OrdSet<(DeviceId, Arc<str>)>,
-    /// Those that are to be forgotten at some time.
+    /// The messages that expire.
     expiring: OrdSet<(Timestamp, SpaceId, Arc<str>)>,
     bytes: u64,
 }
@@ -96,7 +96,7 @@ impl Catalog {
         self.has_stored_messages(space) && self.keeps_retained(space)
     }
 
-    /// The stored message of the first topic behind `after` that a valid filter over canonical topics matches.
+    /// The stored message of the first topic after `after` that a valid filter over canonical topics matches.
     pub(super) fn stored_after(
         &self,
         space: &SpaceId,
@@ -106,8 +106,8 @@ impl Catalog {
         matches_from(self.messages.by_space.get(space)?, filter, Bound::Excluded(after.to_owned())).next()
     }
 
-    /// The stored messages behind the topic `after` that a valid filter over canonical topics matches, in string order; all
-    /// if the filter is empty.
+    /// The stored messages after the topic `after` that a valid filter over canonical topics matches, in string order;
+    /// all if the filter is empty.
     pub(super) fn stored_behind<'a>(
         &'a self,
         space: &SpaceId,
@@ -135,7 +135,7 @@ impl Catalog {
         if canonical.is_free() && !payload.is_empty() && !self.keeps_retained(&space) {
             return Err(Rejection::NotPermanent { topic });
         }
-        // Also if the message is refused for lack of room: nobody could see what goes any more.
+        // Even if the message is then refused for lack of room: expired messages are no longer visible anyway.
         self.messages.forget_expired(at);
         let message = StoredMessage {
             topic,
@@ -306,7 +306,7 @@ impl Messages {
         self.release(&old);
     }
 
-    /// Removes some of the messages whose time is over. Until then they are only not given out any more.
+    /// Removes some expired messages. Until then they are only hidden from readers.
     fn forget_expired(&mut self, now: Timestamp) {
         for _ in 0..EXPIRED_MAX {
             let Some((at, space, topic)) = self.expiring.get_min().cloned() else { return };
@@ -339,7 +339,7 @@ impl Messages {
     }
 
     /// Forgets what is stored under the topics of a device that goes away (U-T21), and what it has published to free
-    /// topics unless somebody else has replaced it.
+    /// topics unless another publisher has replaced it.
     pub(super) fn remove_device(&mut self, registry: &RegistryId, device: &DeviceId) {
         let space = SpaceId::Registry(registry.clone());
         let prefix = format!("{DEVICES}/{device}/");
@@ -371,13 +371,13 @@ impl StoredMessage {
         (self.topic.len() + self.payload.len() + self.properties.len()) as u64 + MESSAGE_OVERHEAD_BYTES
     }
 
-    /// When nobody is to get it any more, if ever.
+    /// When it expires, if ever.
     pub fn expires_at(&self) -> Option<Timestamp> {
         let seconds = Properties::from_checked(&self.properties).expiry_s()?;
         Some(self.at.plus_seconds(seconds.into()))
     }
 
-    /// What comes with it at a time: how long it lasts counts down. `None` if its time is over.
+    /// Its properties at a given time, with the expiry interval counted down. `None` if it has expired.
     pub fn properties_at(&self, now: Timestamp) -> Option<Bytes> {
         let Some(end) = self.expires_at() else { return Some(self.properties.clone()) };
         let left = end.nanoseconds.saturating_sub(now.nanoseconds).div_ceil(1_000_000_000);
@@ -393,13 +393,13 @@ impl StoredMessage {
 
 /// The messages whose topics a filter matches, in string order.
 ///
-/// Looks at one topic after the other, and where a topic differs from the filter at some level, continues at the next
-/// place where a match could stand. So topics under other names cost nothing, however many there are.
+/// Visits the topics in order, and where a topic differs from the filter at some level, continues at the next position
+/// where a match is possible. So topics under other names cost nothing, however many there are.
 fn matches<'a>(topics: &'a SpaceMessages, filter: &str) -> impl Iterator<Item = &'a Arc<StoredMessage>> {
     matches_from(topics, filter, Bound::Included(String::new()))
 }
 
-/// The same from a place on.
+/// The same from a given position on.
 fn matches_from<'a>(
     topics: &'a SpaceMessages,
     filter: &str,
@@ -422,13 +422,13 @@ fn matches_from<'a>(
     })
 }
 
-/// What a topic that the search came to means for it.
+/// The result of comparing one topic with the filter.
 enum Step {
-    /// It is one.
+    /// It matches.
     Match,
-    /// It is none; the next could stand here.
+    /// It does not match; the next match could be here.
     Continue(Bound<String>),
-    /// It is none, and none follows.
+    /// It does not match, and no later topic does.
     End,
 }
 
@@ -458,7 +458,7 @@ fn compare(topic: &str, levels: &[String]) -> Step {
     }
 }
 
-/// Where, after `topic`, a topic with `level` below `parent` (with its slash) could stand.
+/// Where, after `topic`, a topic with `level` below `parent` (with its slash) could be.
 fn seek(topic: &str, parent: &str, level: &str) -> Step {
     let exact = format!("{parent}{level}");
     if topic < exact.as_str() {
@@ -471,7 +471,7 @@ fn seek(topic: &str, parent: &str, level: &str) -> Step {
     if parent.is_empty() { Step::End } else { Step::Continue(behind_subtree(parent)) }
 }
 
-/// The first string behind all that start with `prefix`, which ends with a slash: `0` follows `/` in ASCII.
+/// The first string after all that start with `prefix`, which ends with a slash: `0` follows `/` in ASCII.
 fn behind_subtree(prefix: &str) -> Bound<String> {
     Bound::Included(format!("{}0", &prefix[..prefix.len() - 1]))
 }

@@ -1,9 +1,9 @@
 //! The catalog: everything that the server remembers about its resources, as one deterministic machine.
 //!
-//! [`Catalog::apply`] takes one [`Command`] at a time and checks every rule against the state at that moment; time,
+//! [`Catalog::apply`] takes one [`Command`] at a time and checks every rule against the current state; time,
 //! identifiers and hashes of secrets come in the command. So any two nodes that apply the same commands in the same
-//! order hold the same state. The machine reads no clock, draws no random number and iterates over no map whose
-//! order may differ between nodes. Cloning it is cheap (the tables are persistent maps), which gives snapshots.
+//! order hold the same state. The machine reads no clock, draws no random number and iterates over no map whose order
+//! may differ between nodes. Cloning it is cheap (the tables are persistent maps), which gives snapshots.
 
 pub mod command;
 pub mod entity;

@@ -133,7 +133,7 @@ pub enum OperationResponse {
     Export(Arc<Export>),
 }
 
-/// A client's mark on a request, so that a retry does not act twice (U-P9).
+/// A client's key for a request, so that a retry does not act twice (U-P9).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct IdempotencyKey {
     /// The API method; a key used with another method is another key.

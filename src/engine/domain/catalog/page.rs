@@ -10,10 +10,10 @@ use crate::domain::timestamp::Timestamp;
 /// Entries of a page when the request says 0.
 pub const PAGE_SIZE_DEFAULT: usize = 100;
 
-/// Most entries of a page in most listings.
+/// Maximum number of entries of a page in most listings.
 pub const PAGE_SIZE_MAX: usize = 1_000;
 
-/// Most entries of a page of devices.
+/// Maximum number of entries of a page of devices.
 pub const DEVICES_PAGE_SIZE_MAX: usize = 20_000;
 
 /// Longest token, in characters.
@@ -24,7 +24,7 @@ const TOKEN_VERSION: u8 = 1;
 /// Which page of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PageRequest {
-    /// Most entries to return, at least 1.
+    /// Maximum number of entries to return, at least 1.
     pub size: usize,
     /// Where the previous page ended; `None` for the first page.
     pub after: Option<PageToken>,

@@ -88,7 +88,7 @@ impl Catalog {
         }
     }
 
-    /// The log options of a registry or broker, or of the registry of a device; `None` if nobody has this id.
+    /// The log options of a registry or broker, or of the registry of a device; `None` if no entity has this id.
     pub fn log_options_of(&self, id: &str) -> Option<&LogOptions> {
         match self.principal(id)?.space() {
             SpaceId::Registry(id) => {
@@ -113,7 +113,7 @@ impl Catalog {
         self.tokens.get(self.index.tokens_by_hash.get(hash)?)
     }
 
-    /// When a device was last heard of; `None` if never.
+    /// When a device was last seen; `None` if never.
     pub fn monitoring(&self, device: &DeviceId) -> Option<&Arc<MonitoringRecord>> {
         self.monitoring.get(device)
     }

@@ -61,7 +61,7 @@ pub enum Record {
         /// The message.
         message: Arc<StoredMessage>,
     },
-    /// When a device was last heard of.
+    /// When a device was last seen.
     Monitoring {
         /// The device.
         device: DeviceId,
@@ -95,8 +95,8 @@ pub enum ImportError {
 }
 
 impl Catalog {
-    /// The whole state, each item once, in an order that depends on the state only. What an item needs stands before
-    /// it: a registry before its devices, a device before its credentials, an epoch before its sessions.
+    /// The whole state, each item once, in an order that depends on the state only. What an item needs comes before it:
+    /// a registry before its devices, a device before its credentials, an epoch before its sessions.
     pub fn records(&self) -> impl Iterator<Item = Record> {
         let certificates = self.credentials.iter().flat_map(|(owner, held)| {
             held.certificates.iter().map(|certificate| Record::Certificate {

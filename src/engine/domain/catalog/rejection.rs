@@ -52,7 +52,7 @@ pub enum Rejection {
     AliasConflict {
         /// The new alias.
         alias: SmolStr,
-        /// The alias in its way.
+        /// The alias that it conflicts with.
         with: SmolStr,
         /// The device that has that.
         device: DeviceId,
@@ -70,19 +70,19 @@ pub enum Rejection {
     RuleHidden {
         /// A pattern of the new rule.
         pattern: SmolStr,
-        /// The alias in its way.
+        /// The alias that it conflicts with.
         alias: SmolStr,
         /// The device that has that.
         device: DeviceId,
     },
-    /// Somebody else has changed the rules meanwhile.
+    /// Another change has replaced the rules meanwhile.
     #[error("revision: the rules of registry {registry} have revision {current} now (got {given})")]
     OldRevision {
         /// The registry.
         registry: RegistryId,
         /// The revision that was to be replaced.
         given: u64,
-        /// The one that there is.
+        /// The current revision.
         current: u64,
     },
     /// An alias or its target breaks a rule of form (U-T13, U-T14).
@@ -122,7 +122,7 @@ pub enum Rejection {
     /// A token has this secret already.
     #[error("a token with this secret already exists")]
     TokenTaken,
-    /// The last administrator's token must not be revoked: nobody could make another.
+    /// The last administrator's token must not be revoked: no caller could make another.
     #[error("token {id:?} is the last one with role administrator")]
     LastAdministrator {
         /// The token.
@@ -135,7 +135,7 @@ pub enum Rejection {
         /// The topic.
         topic: Arc<str>,
     },
-    /// The epoch of the node, in which the session was to be opened, is over: the node was given up meanwhile.
+    /// The epoch of the node, in which the session was to be opened, is over: the node was evicted meanwhile.
     #[error("the epoch of node {node} is over")]
     EpochOver {
         /// The node.

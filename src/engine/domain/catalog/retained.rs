@@ -1,12 +1,12 @@
 //! What new subscriptions are still to be sent of the retained messages on free topics.
 //!
 //! They are read from the catalog piece by piece, in the order of their topics, as fast as the client takes them. So
-//! the memory for a reader depends on its subscriptions only, and each topic has the value of the moment in which it is
-//! read. A message that is newer than the subscription was delivered live and is skipped: nobody gets an old value after
-//! a newer one.
+//! the memory for a reader depends on its subscriptions only, and each topic has the value that it has when it is read.
+//! A message that is newer than the subscription was delivered live and is skipped: no client gets an old value after a
+//! newer one.
 //!
-//! Rights are those of the moment, too: the reader's, and the publisher's. A message whose publisher could not send it
-//! any more is nobody's business (A18).
+//! Rights are also checked at the time of reading: the reader's, and the publisher's. A message whose publisher could
+//! not send it any more is not delivered (A18).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,10 +25,10 @@ use crate::domain::subscription::SubscriptionOptions;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 
-/// The place of one session in the retained messages of its space.
+/// The position of one session in the retained messages of its space.
 #[derive(Debug, Default)]
 pub struct RetainedReader {
-    /// By filter, those that are not through.
+    /// By filter, the subscriptions that are not finished.
     subscriptions: BTreeMap<SmolStr, Subscription>,
     /// For each pattern the topic that it comes to next, with its filter and number. Begins with the empty topic, which
     /// does not exist.
@@ -38,7 +38,7 @@ pub struct RetainedReader {
 #[derive(Debug)]
 struct Subscription {
     granted: SubscriptionOptions,
-    /// Of the command that began it.
+    /// The position of the command that began it.
     position: LogPosition,
     /// What the filter selects of the free topics, with the topic that each pattern comes to next.
     patterns: Vec<(SmolStr, Option<Arc<str>>)>,
@@ -49,11 +49,11 @@ struct Subscription {
 pub struct DueMessage<'a> {
     /// The message.
     pub message: &'a StoredMessage,
-    /// What comes with it at this moment, in the encoding of MQTT 5.
+    /// Its current properties, in the encoding of MQTT 5.
     pub properties: Bytes,
     /// The QoS for the reader.
     pub qos: QoS,
-    /// The numbers of the subscriptions that it is sent for.
+    /// The identifiers of the subscriptions that it is sent for.
     pub identifiers: BTreeSet<u32>,
 }
 
@@ -63,7 +63,7 @@ impl RetainedReader {
         self.next.is_empty()
     }
 
-    /// A subscription has begun with the command at `position`. One to the same filter that is not through begins anew, so
+    /// A subscription has begun with the command at `position`. An unfinished one with the same filter restarts, so
     /// there are never more than the session may have.
     pub fn add(
         &mut self,
@@ -94,7 +94,7 @@ impl RetainedReader {
         }
     }
 
-    /// The message that stands next. `None` if it is not for the reader, or gone.
+    /// The next message. `None` if it is not for the reader, or gone.
     pub fn look<'a>(
         &self,
         catalog: &'a Catalog,
@@ -116,7 +116,7 @@ impl RetainedReader {
         Some(DueMessage { message, properties: message.properties_at(now)?, qos, identifiers })
     }
 
-    /// Goes on behind what stands next.
+    /// Advances past the next message.
     pub fn advance(&mut self, catalog: &Catalog, reader: &Principal) {
         let Some((topic, ..)) = self.next.first().cloned() else { return };
         let space = reader.space();
@@ -141,7 +141,7 @@ impl RetainedReader {
     }
 }
 
-/// What a filter selects of the free topics, by the rules of this moment.
+/// What a filter selects of the free topics, by the current rules.
 fn patterns(catalog: &Catalog, reader: &Principal, filter: &SmolStr) -> Vec<SmolStr> {
     if filter.starts_with('$') {
         return Vec::new();

@@ -36,7 +36,7 @@ impl Catalog {
         Ok((OperationMetadata::SetRules { id }, OperationResponse::Registry(registry)))
     }
 
-    /// Puts rules in the place of those that a registry has.
+    /// Replaces the rules of a registry.
     pub(super) fn replace_rules(&mut self, registry: &RegistryId, rules: Rules, events: &mut Vec<Event>) {
         let known = self.rules.get(registry).cloned().unwrap_or_default();
         if rules != known.rules {
@@ -56,7 +56,7 @@ impl Catalog {
         hidden.map_or(Ok(()), Err)
     }
 
-    /// What rules look at in a device may have changed. Nobody is told if no rules look at it.
+    /// The values of a device that rules match on may have changed. No event is emitted if the registry has no rules.
     pub(super) fn traits_changed(&self, before: &Device, after: &Device, events: &mut Vec<Event>) {
         let is_same = before.name == after.name && before.labels == after.labels;
         if !is_same && self.rules.get(&after.registry_id).is_some_and(|known| !known.rules.is_empty()) {

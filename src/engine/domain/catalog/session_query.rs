@@ -22,7 +22,7 @@ pub struct SessionFilter {
     pub entity: Option<SmolStr>,
     /// Those on one node, by its Raft identifier.
     pub node: Option<u32>,
-    /// Those whose client identifier begins so.
+    /// Those whose client identifier has this prefix.
     pub client_id_prefix: SmolStr,
     /// Those in folders in which this token may read.
     pub reader: Option<Arc<ApiToken>>,
@@ -98,7 +98,7 @@ impl Catalog {
     }
 
     /// How many registries, devices and brokers have a session of their own, and not only one that an API token has
-    /// opened. Looks at all sessions, so do this on a view.
+    /// opened. Scans all sessions, so do this on a view.
     pub fn online(&self) -> (usize, usize, usize) {
         let own = self.sessions.iter().filter(|it| !matches!(it.credential, CredentialReference::Token(_)));
         let principals: HashSet<&Principal> = own.map(|session| &session.principal).collect();
@@ -123,7 +123,7 @@ impl Catalog {
         self.sessions.count_of_space(space)
     }
 
-    /// Up to `size` spaces behind `after` that have sessions, in order, with how many.
+    /// Up to `size` spaces after `after` that have sessions, in order, with how many.
     pub fn spaces_with_sessions(&self, after: Option<&SpaceId>, size: usize) -> Vec<(SpaceId, u64)> {
         self.sessions.spaces(after).take(size).map(|(space, count)| (space.clone(), count)).collect()
     }

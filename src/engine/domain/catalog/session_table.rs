@@ -1,8 +1,8 @@
 //! The table of sessions, the epochs that they live in, and what is derived from them.
 //!
-//! Every node holds the sessions of all nodes, so memory counts here. The indices hold hashes instead of texts; whoever
-//! looks something up compares with the session itself. The hash may differ between versions of the server, so nothing
-//! that others see may depend on the order in which it sorts.
+//! Every node holds the sessions of all nodes, so memory counts here. The indices hold hashes instead of texts; a
+//! look-up compares with the session itself. The hash may differ between versions of the server, so nothing that others
+//! see may depend on the order in which it sorts.
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::ops::Bound;
@@ -124,7 +124,7 @@ impl Sessions {
         self.counts_by_space.get(space).copied().unwrap_or_default()
     }
 
-    /// The spaces behind `after` that have sessions, in order, with the count of each.
+    /// The spaces after `after` that have sessions, in order, with the count of each.
     pub(super) fn spaces(&self, after: Option<&SpaceId>) -> impl Iterator<Item = (&SpaceId, u64)> {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         self.counts_by_space
@@ -148,7 +148,7 @@ impl Sessions {
         self.table.insert(id, session);
     }
 
-    /// Puts a session in place of its former self, which differs in its subscriptions at most.
+    /// Replaces a session with a new version that differs at most in its subscriptions.
     pub(super) fn update(&mut self, session: Arc<Session>) {
         self.table.insert(session.id, session);
     }

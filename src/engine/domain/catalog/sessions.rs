@@ -18,13 +18,13 @@ use crate::domain::session::{CloseCause, Session, SessionId};
 use crate::domain::subscription::{SubscriptionOptions, Subscriptions};
 use crate::mqtt::packet::subscribe::SubackCode;
 
-/// Most bytes of all topic filters of one session. A limit of the storage's format, far above what the limits of
+/// Maximum bytes of all topic filters of one session. A limit of the storage's format, far above what the limits of
 /// filters per session and of characters per filter allow by default; beyond it filters are refused.
 pub const SUBSCRIPTION_BYTES_MAX: usize = 512 * 1024;
 
 impl Catalog {
-    /// A node begins an epoch, or serves no longer: sessions of its other epochs end. `index` is the position in the log
-    /// of what says so.
+    /// A node begins an epoch, or serves no longer: sessions of its other epochs end. `index` is the position in the
+    /// log of what says so.
     pub fn node_changed(&mut self, index: u64, node: u32, epoch: Option<u64>, events: &mut Vec<Event>) {
         self.applied_index = index;
         self.sessions.set_epoch(node, epoch);
@@ -44,7 +44,7 @@ impl Catalog {
         let OpenSession { id, epoch, principal, client_id, credential, peer, at, version } = input;
         self.check_epoch(id, epoch)?;
         admitted(self, &principal, &credential)?;
-        // A node that uses a place again has ended the session before; if it could not say so, this does.
+        // A node that reuses a slot has ended the previous session; if it could not log that, the session ends here.
         self.end_session(id, CloseCause::Closed, events);
         self.check_clients(&principal)?;
         let replaced = self.sessions.of_client(&principal, &client_id);

@@ -112,8 +112,8 @@ impl Catalog {
         self.certificates_are_clean
     }
 
-    /// The same without sessions and the nodes that hold them, and without what the cluster knows of it: what outlives its
-    /// cluster.
+    /// The same without sessions and the nodes that hold them, and without what the cluster knows of it: what outlives
+    /// its cluster.
     #[must_use]
     pub fn without_sessions(&self) -> Self {
         Self { sessions: Sessions::default(), certificates_are_clean: false, ..self.clone() }

@@ -24,13 +24,13 @@ pub struct StoredQuery {
 pub struct StoredPage {
     /// In string order of their topics.
     pub messages: Vec<Arc<StoredMessage>>,
-    /// Whether there are more behind the last one.
+    /// Whether there are more after the last one.
     pub more: bool,
 }
 
 impl StoredMessage {
-    /// The id of whom the message counts for: the device or registry that a permanent topic belongs to, or the device that
-    /// published to a free one. Other free topics are those of the space itself.
+    /// The id of the entity that the message counts for: the device or registry that a permanent topic belongs to, or
+    /// the device that published to a free one. Other free topics are those of the space itself.
     pub fn holder<'a>(&'a self, space: &'a SpaceId) -> &'a str {
         if self.topic.starts_with('$') {
             return self.topic.split('/').nth(1).unwrap_or_default();
@@ -40,8 +40,8 @@ impl StoredMessage {
 }
 
 impl Catalog {
-    /// The stored messages behind the topic `after`: at most `size`, and no more than have `bytes_max` bytes together unless
-    /// it is one alone. May look at all messages of the space, so do this on a view.
+    /// The stored messages after the topic `after`: at most `size`, and no more than have `bytes_max` bytes together
+    /// unless it is one alone. May scan all messages of the space, so do this on a view.
     pub fn stored_page(&self, filter: &StoredQuery, after: &str, size: usize, bytes_max: u64) -> StoredPage {
         let mut page = StoredPage::default();
         let mut bytes = 0;

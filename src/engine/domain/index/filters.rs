@@ -12,7 +12,7 @@ use crate::mqtt::topic::{has_wildcard, levels_match};
 /// Up to this many filters are a plain list: a device has one to four, and comparing them is faster than any search.
 const FEW_MAX: usize = 8;
 
-/// Filters and who stands behind them.
+/// Filters and their subscribers.
 #[derive(Debug)]
 pub(super) enum FilterIndex<K> {
     /// At most [`FEW_MAX`] filters.
@@ -34,7 +34,7 @@ impl<K> Default for FilterIndex<K> {
 }
 
 impl<K: Copy + Ord> FilterIndex<K> {
-    /// Adds a subscriber behind `filter` or replaces what it was granted. Returns whether it is new.
+    /// Adds a subscriber to `filter` or replaces what it was granted. Returns whether it is new.
     pub(super) fn insert(&mut self, filter: &SmolStr, own: Subscriber<K>, granted: Grant) -> bool {
         match self {
             Self::Few(few) => {
@@ -60,7 +60,7 @@ impl<K: Copy + Ord> FilterIndex<K> {
         }
     }
 
-    /// Removes a subscriber behind `filter`. Returns whether it was there.
+    /// Removes a subscriber from `filter`. Returns whether it was there.
     pub(super) fn remove(&mut self, filter: &SmolStr, own: Subscriber<K>) -> bool {
         match self {
             Self::Few(few) => {

@@ -1,4 +1,4 @@
-//! Free topics of registries against the definition: each delivery asked of each filter and each right.
+//! Free topics of registries against the definition: each delivery checked against each filter and each right.
 
 use std::collections::BTreeMap;
 

@@ -17,7 +17,7 @@ pub struct Matches<K> {
     spare: Vec<Vec<(K, Grant)>>,
 }
 
-/// Those who receive a message under one name.
+/// The subscribers that receive a message under one name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NameGroup<K> {
     /// The topic name to put on the wire.
@@ -38,7 +38,7 @@ impl<K: Copy + Ord> Matches<K> {
         Self::default()
     }
 
-    /// Whether nobody receives the message.
+    /// Whether the message has no receiver.
     pub fn is_empty(&self) -> bool {
         self.groups.is_empty()
     }

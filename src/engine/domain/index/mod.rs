@@ -1,11 +1,11 @@
 //! The subscriptions of one topic space: which sessions receive a message, and under which name.
 //!
 //! Invariants: one canonical index serves canonical, `$me` and dollar-less subscriptions alike; what is stored is
-//! already narrowed to what its subscriber may read, so a match never needs a permission check; nothing stays behind of a
-//! removed subscription; no change stops the readers for long, however many subscriptions there are. The last is why the
-//! maps are trees: growing a hash map of half a million devices takes a tenth of a second under the write lock.
+//! already narrowed to what its subscriber may read, so a match never needs a permission check; a removed subscription
+//! leaves nothing behind; no change stops the readers for long, however many subscriptions there are. The last is why
+//! the maps are trees: growing a hash map of half a million devices takes a tenth of a second under the write lock.
 //!
-//! In reading order: `subscribers` (who stands behind one filter), `trie` (filters with wildcards), `filters` (all
+//! In reading order: `subscribers` (the subscribers of one filter), `trie` (filters with wildcards), `filters` (all
 //! filters below one scope), `matches` (what a look-up yields), and here the space as a whole.
 
 mod filters;
@@ -136,7 +136,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
     /// Replaces what the session of a device gets of the free topics of its registry. Returns whether that is a change.
     ///
     /// Other patterns are computed again when they have to go; these are remembered, because the rules by which they
-    /// were cut may be others by then.
+    /// were narrowed may have changed by then.
     pub fn select_free(&mut self, subscriber: K, selection: FreeSelection) -> bool {
         let before = self.selected.get(&subscriber).map(AsRef::as_ref).unwrap_or_default();
         if *before == *selection {
@@ -163,7 +163,8 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
     }
 
     /// Takes from `other` all that [`Self::select_free`] has put there, except that the `kept` subscribers stay as they
-    /// are here. `other` gets what is replaced. For registries only: brokers have their subscriptions in the same place.
+    /// are here. `other` gets what is replaced. For registries only: brokers have their subscriptions in the same
+    /// place.
     pub fn swap_free(&mut self, other: &mut Self, kept: impl Iterator<Item = K>) {
         for subscriber in kept {
             other.select_free(subscriber, self.selected.remove(&subscriber).unwrap_or_default());
@@ -172,9 +173,9 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         std::mem::swap(&mut self.selected, &mut other.selected);
     }
 
-    /// Finds who receives a message of `topic`: one copy per distinct (subscriber, name) with all that its filters were granted
-    /// (U-T7). `aliases` are those of the device that the topic addresses, as (alias, target); empty for other topics.
-    /// What `out` held before is dropped, its memory is reused.
+    /// Finds who receives a message of `topic`: one copy per distinct (subscriber, name) with all that its filters were
+    /// granted (U-T7). `aliases` are those of the device that the topic addresses, as (alias, target); empty for other
+    /// topics. What `out` held before is dropped, its memory is reused.
     pub fn matches(&self, topic: &CanonicalTopic, aliases: &[(&str, &str)], out: &mut Matches<K>) {
         out.clear();
         let suffix = topic.suffix();
@@ -208,7 +209,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         }
     }
 
-    /// The alias filters of those who may read `topic`.
+    /// The alias filters of the subscribers that may read `topic`.
     fn alias_filters(&self, topic: &CanonicalTopic) -> Option<&FilterIndex<K>> {
         let filters = match topic.class() {
             TopicClass::Device { kind, .. } if reads(Side::Registry, *kind) => Some(&self.registry_aliases),
@@ -241,8 +242,8 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
     }
 }
 
-/// Removes something below an entry of `map`, and the entry when nothing is left in it. `remove` tells whether it found
-/// something and whether the entry is empty afterwards.
+/// Removes something below an entry of `map`, and the entry when nothing is left in it. `remove` returns whether it
+/// found something and whether the entry is empty afterwards.
 fn remove_below<V>(
     map: &mut BTreeMap<DeviceId, V>,
     id: &DeviceId,

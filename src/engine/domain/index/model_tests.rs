@@ -1,4 +1,4 @@
-//! The index against the definition: every subscription asked one by one.
+//! The index against the definition: every subscription checked one by one.
 
 use std::collections::BTreeMap;
 
@@ -67,7 +67,7 @@ fn every_short_filter() -> Vec<String> {
     filters
 }
 
-/// A filter: one that somebody is granted, or any text that looks like one.
+/// A filter: one that some principal is granted, or any text that looks like one.
 fn filter_text() -> impl Strategy<Value = String> {
     let names = names();
     let mut useful = every_short_filter();
@@ -164,8 +164,8 @@ fn found(
 proptest! {
     #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
 
-    /// Sessions subscribe, change and unsubscribe at random; then every topic finds what the definition says, nobody
-    /// matches a topic that he may not read, and after the last removal nothing is left.
+    /// Sessions subscribe, change and unsubscribe at random; then every topic finds what the definition says, no
+    /// session matches a topic that it may not read, and after the last removal nothing is left.
     #[test]
     fn index_agrees_with_the_definition(
         steps in prop::collection::vec((0u8..20, filter_text(), any::<bool>(), 0u8..4), 1..60),
@@ -255,7 +255,7 @@ proptest! {
     }
 }
 
-/// The byte that tells filters of one session apart does its job: different filters never share a place.
+/// The byte that tells filters of one session apart does its job: different filters never share a entry.
 #[test]
 fn form_and_pattern_determine_the_filter() {
     let names = names();

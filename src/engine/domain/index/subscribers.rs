@@ -1,4 +1,4 @@
-//! Who stands behind one filter: mostly nobody or one session, sometimes a hundred thousand.
+//! The subscribers of one filter: usually none or one, sometimes a hundred thousand.
 
 use std::collections::BTreeMap;
 

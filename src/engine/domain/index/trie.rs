@@ -14,9 +14,9 @@ use crate::domain::subscription::Grant;
 pub(super) struct Trie<K> {
     children: Children<K>,
     plus: Option<Box<Trie<K>>>,
-    /// Behind the filter that ends with `#` after this node.
+    /// Subscribers of the filter that ends with `#` after this node.
     hash: SubscriberSet<K>,
-    /// Behind the filter that ends at this node.
+    /// Subscribers of the filter that ends at this node.
     here: SubscriberSet<K>,
 }
 
@@ -41,7 +41,7 @@ impl<K> Default for Trie<K> {
 }
 
 impl<K: Copy + Ord> Trie<K> {
-    /// Adds a subscriber behind `filter` or replaces what it was granted. Returns whether it is new.
+    /// Adds a subscriber to `filter` or replaces what it was granted. Returns whether it is new.
     pub(super) fn insert(&mut self, filter: &str, own: Subscriber<K>, granted: Grant) -> bool {
         let mut node = self;
         for level in filter.split('/') {
@@ -54,12 +54,12 @@ impl<K: Copy + Ord> Trie<K> {
         node.here.insert(own, granted)
     }
 
-    /// Removes a subscriber behind `filter`, and the nodes that nothing needs any more. Returns whether it was there.
+    /// Removes a subscriber from `filter`, and the nodes that nothing needs any more. Returns whether it was there.
     pub(super) fn remove(&mut self, filter: &str, own: Subscriber<K>) -> bool {
         self.remove_below(Some(filter), own)
     }
 
-    /// Removes behind the levels that are left of the filter; `None` if it ends at this node.
+    /// Removes along the remaining levels of the filter; `rest` is `None` if it ends at this node.
     fn remove_below(&mut self, rest: Option<&str>, own: Subscriber<K>) -> bool {
         let Some(rest) = rest else {
             return self.here.remove(own);

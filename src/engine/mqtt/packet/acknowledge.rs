@@ -22,8 +22,8 @@ pub struct Acknowledgement {
 /// Decodes PUBACK, PUBREC, PUBREL or PUBCOMP. Reason String and user properties of version 5 are checked and dropped.
 ///
 /// # Errors
-/// [`Violation::Truncated`], [`Violation::TrailingBytes`], [`Violation::PacketIdentifierZero`], in version 5 a reason or
-/// property that does not belong there.
+/// [`Violation::Truncated`], [`Violation::TrailingBytes`], [`Violation::PacketIdentifierZero`], in version 5 a reason
+/// or property that does not belong there.
 #[inline]
 pub fn decode(frame: &Frame<'_>, version: Version) -> Result<Acknowledgement, Violation> {
     let packet_type = frame.header.packet_type;
@@ -74,8 +74,8 @@ pub fn encode_puback(out: &mut Vec<u8>, packet_identifier: PacketIdentifier) {
     put_short(out, PacketType::Puback, packet_identifier);
 }
 
-/// Appends PUBACK, PUBREC, PUBREL or PUBCOMP, in the short form if the reason is [`Reason::Success`]. Versions before 5 have
-/// no other form, and say nothing of the reason.
+/// Appends PUBACK, PUBREC, PUBREL or PUBCOMP, in the short form if the reason is [`Reason::Success`]. Versions before 5
+/// have no other form, and say nothing of the reason.
 #[inline]
 pub fn encode_acknowledgement(
     out: &mut Vec<u8>,
@@ -108,8 +108,8 @@ fn put_short(out: &mut Vec<u8>, packet_type: PacketType, packet_identifier: Pack
     out.extend_from_slice(&[packet_type.first_byte(), 2, high, low]);
 }
 
-/// Appends UNSUBACK, in version 5 with a reason for each filter in the order of the UNSUBSCRIBE (MQTT 5, 3.11.3-1). Earlier
-/// versions answer known and unknown filters alike (MQTT-3.10.4-5).
+/// Appends UNSUBACK, in version 5 with a reason for each filter in the order of the UNSUBSCRIBE (MQTT 5, 3.11.3-1).
+/// Earlier versions answer known and unknown filters alike (MQTT-3.10.4-5).
 pub fn encode_unsuback(
     out: &mut Vec<u8>,
     version: Version,

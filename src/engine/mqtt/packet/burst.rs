@@ -17,7 +17,7 @@ const FULL_BYTES: usize = 8 * 1024;
 pub struct BurstPattern<'a> {
     /// A topic name that is known to be valid.
     pub topic: &'a str,
-    /// That of their sender. In version 5 they have no properties.
+    /// The version of their sender. In version 5 they have no properties.
     pub version: Version,
     /// No payload is larger.
     pub payload_bytes_max: usize,

@@ -75,12 +75,12 @@ pub struct ConnectProperties<'a> {
     pub wants_problem_information: bool,
     /// Name of an enhanced authentication.
     pub authentication_method: Option<&'a str>,
-    /// What the client says first in it. Never without a method.
+    /// The client's first data for it. Never without a method.
     pub authentication_data: Option<&'a [u8]>,
 }
 
 impl Default for ConnectProperties<'_> {
-    /// What counts for a client that says nothing of it.
+    /// The values for a client that sends none of these properties.
     fn default() -> Self {
         Self {
             session_expiry_s: 0,
@@ -175,8 +175,8 @@ pub fn decode_first<'a>(frame: &Frame<'a>) -> Result<ConnectRef<'a>, ConnectErro
 /// and a user name or password that is announced but missing at the end of the packet is none.
 ///
 /// # Errors
-/// [`ConnectError::UnacceptableProtocolLevel`] as soon as name and level are read, for every level but 4 and 5 under `MQTT`
-/// and 3 under `MQIsdp` (U-M1), or the violation by which the connection must close.
+/// [`ConnectError::UnacceptableProtocolLevel`] as soon as name and level are read, for every level but 4 and 5 under
+/// `MQTT` and 3 under `MQIsdp` (U-M1), or the violation by which the connection must close.
 pub fn decode<'a>(frame: &Frame<'a>) -> Result<ConnectRef<'a>, ConnectError> {
     let mut reader = FieldReader::new(frame.body);
     let version = read_version(&mut reader)?;
@@ -347,8 +347,8 @@ pub fn check_client_identifier(connect: &ConnectRef<'_>) -> Result<(), ClientIde
     Ok(())
 }
 
-/// What a server of version 5 announces in its CONNACK (3.2.2.3). Nothing is written of the default, which is what counts for
-/// a client that reads nothing of it.
+/// What a server of version 5 announces in its CONNACK (3.2.2.3). Default values are not written, because a client
+/// assumes them for absent properties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnackProperties<'a> {
     /// How long the session is kept, in seconds, if not as the client asked.
@@ -412,8 +412,8 @@ impl ConnackProperties<'_> {
     }
 }
 
-/// Appends CONNACK. Session present is always written as 0 with a reason that refuses (MQTT-3.2.2-4). Versions before 5 get the
-/// return code of the reason, and no properties.
+/// Appends CONNACK. Session present is always written as 0 with a reason that refuses (MQTT-3.2.2-4). Versions before 5
+/// get the return code of the reason, and no properties.
 pub fn encode_connack(
     out: &mut Vec<u8>,
     version: Version,

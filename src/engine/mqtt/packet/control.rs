@@ -14,7 +14,8 @@ use crate::mqtt::violation::Violation;
 /// A DISCONNECT of a client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DisconnectRef {
-    /// Why the client leaves; always [`Reason::Success`] before MQTT 5. [`Reason::DisconnectWithWill`] asks for the will.
+    /// Why the client leaves; always [`Reason::Success`] before MQTT 5. [`Reason::DisconnectWithWill`] asks for the
+    /// will.
     pub reason: Reason,
     /// How long the session is kept, if the client has changed its mind since CONNECT.
     pub session_expiry_s: Option<u32>,
@@ -52,7 +53,7 @@ pub fn decode_disconnect(frame: &Frame<'_>, version: Version) -> Result<Disconne
     Ok(DisconnectRef { reason, session_expiry_s })
 }
 
-/// Checks AUTH. Its content is for nobody: no authentication method is offered.
+/// Checks AUTH. Its content is not used: no authentication method is offered.
 ///
 /// # Errors
 /// [`Violation::ReservedPacketType`] before MQTT 5; then a reason or property that does not belong there.
@@ -81,8 +82,8 @@ pub fn encode_pingresp(out: &mut Vec<u8>) {
     out.extend_from_slice(&[PacketType::Pingresp.first_byte(), 0]);
 }
 
-/// Appends DISCONNECT of a server, which exists in version 5 only. The caller leaves the text out if the client does not want
-/// one, or if the packet would be too large for it (MQTT 5, 3.14.2-3).
+/// Appends DISCONNECT of a server, which exists in version 5 only. The caller leaves the text out if the client does
+/// not want one, or if the packet would be too large for it (MQTT 5, 3.14.2-3).
 pub fn encode_disconnect(out: &mut Vec<u8>, reason: Reason, reason_string: Option<&str>) {
     let start = out.len();
     out.push(reason.byte());

@@ -58,8 +58,8 @@ pub fn decode_client_packet<'a>(frame: &Frame<'a>, version: Version) -> Result<C
     decode_next_packet(frame, version, "")
 }
 
-/// As [`decode_client_packet`], which is given a topic name that the client has published to before: it need not be checked
-/// again.
+/// As [`decode_client_packet`], which is given a topic name that the client has published to before: it need not be
+/// checked again.
 ///
 /// # Errors
 /// As [`decode_client_packet`].

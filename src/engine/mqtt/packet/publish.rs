@@ -46,12 +46,14 @@ pub struct PublishRef<'a> {
     pub topic_alias: Option<u16>,
 }
 
-/// Decodes PUBLISH of a client: no allocation, one check of the UTF-8 and one pass over the topic name. `known` is a topic
-/// name of an earlier packet of the same connection, or empty: most clients publish to one, which is checked once.
+/// Decodes PUBLISH of a client: no allocation, one check of the UTF-8 and one pass over the topic name. `known` is a
+/// topic name of an earlier packet of the same connection, or empty: most clients publish to one, which is checked
+/// once.
 ///
 /// # Errors
 /// QoS 3 (MQTT-3.3.1-4), DUP with QoS 0 (MQTT-3.3.1-2), framing, an ill-formed, empty or wildcard topic name
-/// (MQTT-1.5.3-1, MQTT-4.7.3-1, MQTT-3.3.2-2), packet identifier 0 (MQTT-2.3.1-1), in version 5 the rules of its properties.
+/// (MQTT-1.5.3-1, MQTT-4.7.3-1, MQTT-3.3.2-2), packet identifier 0 (MQTT-2.3.1-1), in version 5 the rules of its
+/// properties.
 #[inline]
 pub fn decode<'a>(frame: &Frame<'a>, version: Version, known: &'a str) -> Result<PublishRef<'a>, Violation> {
     let start = Start::read(frame, known)?;
@@ -65,7 +67,7 @@ pub fn decode<'a>(frame: &Frame<'a>, version: Version, known: &'a str) -> Result
     }
 }
 
-/// As [`decode`], for PUBLISH of a server, which may tell the subscriptions that the message matched.
+/// As [`decode`], for PUBLISH of a server, which may name the subscriptions that the message matched.
 ///
 /// # Errors
 /// As [`decode`].
@@ -116,7 +118,7 @@ impl<'a> Start<'a> {
         self.reader.rest().get(at) == Some(&0)
     }
 
-    /// What follows the topic name if that is no property.
+    /// What follows the topic name, in a packet without properties.
     #[inline]
     fn read_rest(mut self, version: Version) -> Result<PublishRef<'a>, Violation> {
         if !self.is_checked {
@@ -245,7 +247,7 @@ pub fn encode_publish_head(
         let [high, low] = alias.to_be_bytes();
         [PropertyIdentifier::TopicAlias as u8, high, low]
     });
-    // The alias stands where a server has its identifiers.
+    // The alias goes where a server has its identifiers.
     let identifiers = alias.as_ref().map_or(&[][..], |alias| alias);
     let properties = SentProperties { identifiers, message: publish.properties };
     let properties = version.has_properties().then_some(&properties);

@@ -238,8 +238,8 @@ impl From<SubackCode> for Reason {
     }
 }
 
-/// Appends SUBACK with one reason per filter, in the order of the SUBSCRIBE (MQTT-3.8.4-5). Versions before 5 know one error
-/// only, 0x80.
+/// Appends SUBACK with one reason per filter, in the order of the SUBSCRIBE (MQTT-3.8.4-5). Versions before 5 know one
+/// error only, 0x80.
 pub fn encode_suback(
     out: &mut Vec<u8>,
     version: Version,

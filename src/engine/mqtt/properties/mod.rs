@@ -1,5 +1,5 @@
-//! Properties of MQTT 5 (2.2.2). [`Properties`] are those that travel with a message: they stay in their encoding from the
-//! sender to its subscribers. All others are read from and written to the fields of their packets.
+//! Properties of MQTT 5 (2.2.2). [`Properties`] are those that travel with a message: they stay in their encoding from
+//! the sender to its subscribers. All others are read from and written to the fields of their packets.
 
 pub(in crate::mqtt) mod reader;
 pub(in crate::mqtt) mod writer;
@@ -13,9 +13,9 @@ use crate::mqtt::field::{FieldReader, field_length, put_field};
 use crate::mqtt::packet_type::PacketType;
 use crate::mqtt::violation::Violation;
 
-/// What travels with a message, in MQTT 5's encoding and the sender's order, without the length in front: the properties
-/// of a PUBLISH or a will except Topic Alias, Subscription Identifier and Will Delay. Two slices, because the one that does
-/// not travel may stand in the middle; equal ones have the same bytes, wherever they are cut.
+/// What travels with a message, in MQTT 5's encoding and the sender's order, without the length in front: the
+/// properties of a PUBLISH or a will except Topic Alias, Subscription Identifier and Will Delay. Two slices, because
+/// the one that does not travel may be in the middle; equal ones have the same bytes, wherever they are cut.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Properties<'a> {
     parts: [&'a [u8]; 2],
@@ -113,7 +113,7 @@ impl<'a> Properties<'a> {
     }
 
     /// Appends the same with another Message Expiry Interval, or with one if there was none: for what was stored, whose
-    /// interval goes on while it waits (MQTT-3.3.2-6).
+    /// interval counts down while it waits (MQTT-3.3.2-6).
     pub fn write_with_expiry(&self, expiry_s: u32, out: &mut Vec<u8>) {
         let start = out.len();
         self.parts.into_iter().for_each(|part| out.extend_from_slice(part));
@@ -128,8 +128,8 @@ impl<'a> Properties<'a> {
 /// A property that travels with a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Property<'a> {
-    /// 1 says that the payload is text. Nobody here checks that it is: a server need not (MQTT 5, 3.3.2.3.2), and it would
-    /// cost every message a look at its payload.
+    /// 1 says that the payload is text. This is not verified: a server need not (MQTT 5, 3.3.2.3.2), and it would cost
+    /// every message a scan of its payload.
     PayloadFormat(u8),
     /// Seconds after which the message is not delivered any more.
     MessageExpiry(u32),
@@ -224,8 +224,8 @@ fn values(properties: &[u8]) -> impl Iterator<Item = (PropertyIdentifier, Proper
 
 /// The properties of a PUBLISH or a will.
 pub(in crate::mqtt) struct MessageProperties<'a> {
-    /// Those that travel. If a server puts Subscription Identifiers at several places between them, some stay there, and
-    /// [`Properties::iter`] leaves them out.
+    /// Those that travel. If a server puts Subscription Identifiers at several positions between them, some stay there,
+    /// and [`Properties::iter`] leaves them out.
     pub(in crate::mqtt) travelling: Properties<'a>,
     /// The Topic Alias of a PUBLISH, or the Will Delay Interval of a will.
     pub(in crate::mqtt) staying: Option<u32>,

@@ -63,7 +63,7 @@ impl<'a> PropertyReader<'a> {
         let byte = self.reader.byte("property identifier")?;
         let property =
             PropertyIdentifier::from_byte(byte).ok_or(Violation::PropertyUnknown { identifier: byte })?;
-        // Whether the packet can be read at all comes before what it should say.
+        // A malformed value is reported before a rule that the property breaks.
         let value = read_value(&mut self.reader, property).map_err(|violation| match violation {
             Violation::Truncated { .. } => Violation::PropertyTruncated { property },
             other => other,
@@ -96,7 +96,7 @@ impl<'a> Iterator for PropertyReader<'a> {
     }
 }
 
-/// Reads the value behind an identifier.
+/// Reads the value after an identifier.
 pub(super) fn read_value<'a>(
     reader: &mut FieldReader<'a>,
     property: PropertyIdentifier,
@@ -113,7 +113,7 @@ pub(super) fn read_value<'a>(
     })
 }
 
-/// Reads over the value behind an identifier without looking at it.
+/// Skips the value after an identifier without checking it.
 pub(super) fn skip_value(
     reader: &mut FieldReader<'_>,
     property: PropertyIdentifier,

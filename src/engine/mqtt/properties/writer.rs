@@ -39,7 +39,8 @@ pub(in crate::mqtt) fn put_data(
     put_field(out, value)
 }
 
-/// Appends a text for people. One that no string can hold is cut: before U+0000 (MQTT-1.5.4-2), or where it is too long.
+/// Appends a text for people. One that no string can hold is cut: before U+0000 (MQTT-1.5.4-2), or where it is too
+/// long.
 pub(in crate::mqtt) fn put_note(out: &mut Vec<u8>, property: PropertyIdentifier, text: &str) {
     let end = text.find('\0').unwrap_or(text.len()).min(FIELD_BYTES_MAX);
     let text = &text[..text.floor_char_boundary(end)];

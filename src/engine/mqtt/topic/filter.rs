@@ -74,7 +74,7 @@ impl<'a> TopicFilter<'a> {
     }
 }
 
-/// Where the filter machine stands inside the current level.
+/// Where the filter machine is inside the current level.
 #[derive(Clone, Copy)]
 enum Position {
     /// Before its first byte.

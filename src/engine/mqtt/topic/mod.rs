@@ -21,7 +21,7 @@ pub use name::{TopicNameError, validate_topic_name};
 /// Longest topic name or filter, in bytes: its length has 16 bits (MQTT-4.7.3-3).
 pub const TOPIC_BYTES_MAX: usize = u16::MAX as usize;
 
-/// Most levels of a topic name or filter. Documented topics have fewer than ten; a subtopic of 1024
+/// Maximum number of levels of a topic name or filter. Documented topics have fewer than ten; a subtopic of 1024
 /// characters may have more, and is then refused: a publish as a violation, a filter with 0x80.
 pub const TOPIC_LEVELS_MAX: usize = 200;
 

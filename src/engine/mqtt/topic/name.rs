@@ -37,8 +37,8 @@ pub enum TopicNameError {
     },
 }
 
-/// Checks that `topic` may stand in a PUBLISH or as a will topic. Part of every publish: one pass over the
-/// bytes without branches, a second one only for names of at least [`TOPIC_LEVELS_MAX`] bytes.
+/// Checks that `topic` may appear in a PUBLISH or as a will topic. Part of every publish: one pass over the bytes
+/// without branches, a second one only for names of at least [`TOPIC_LEVELS_MAX`] bytes.
 ///
 /// # Errors
 /// The first rule broken, in the order of the variants but for the length.
@@ -53,7 +53,7 @@ pub fn validate_topic_name(topic: &str) -> Result<(), TopicNameError> {
     Ok(())
 }
 
-/// The rare rest of [`validate_topic_name`]: finds out what is wrong, or that a long name is in order.
+/// The rare rest of [`validate_topic_name`]: finds out what is wrong, or that a long name is valid.
 #[cold]
 fn explain(topic: &str) -> Result<(), TopicNameError> {
     let bytes = topic.len();

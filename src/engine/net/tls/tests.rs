@@ -105,7 +105,7 @@ impl Echo {
             .unwrap()
     }
 
-    /// Shakes hands, has one line echoed, and returns the certificate the server saw.
+    /// Runs the handshake, has one line echoed, and returns the certificate the server saw.
     fn round_trip(&mut self, arguments: &[&str]) -> Result<Option<CertificateDer<'static>>, String> {
         let mut client = self.client(arguments);
         client.stdin.as_mut().unwrap().write_all(b"hello\n").unwrap();
@@ -153,7 +153,7 @@ fn der(path: &Path) -> CertificateDer<'static> {
 const EC: &[&str] = &["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"];
 const RSA: &[&str] = &["-newkey", "rsa:2048"];
 
-/// A certificate valid in the given years only (OpenSSL 3.0 cannot be told a start).
+/// A certificate valid in the given years only (OpenSSL 3.0 has no option for the start date).
 fn valid_in(directory: &Path, name: &str, from_year: i32, to_year: i32) {
     let mut params = rcgen::CertificateParams::default();
     params.not_before = rcgen::date_time_ymd(from_year, 1, 1);
@@ -229,7 +229,7 @@ fn rsa_1024_works_without_forcing_the_client_when_tls13_is_off() {
     assert_eq!(echo.round_trip(&files), Ok(Some(der(&certificate))));
 }
 
-/// What a client most wants counts, unless it is only the longer key of the same cipher.
+/// The client's first choice counts, unless it is only the longer key of the same cipher.
 #[test]
 fn aes_128_is_taken_unless_the_client_wants_another_cipher() {
     let echo = echo(TlsSettings::default());
@@ -329,7 +329,7 @@ fn bytes_that_are_not_tls_are_refused_at_once() {
     assert_eq!(rest.first(), Some(&0x15), "a TLS alert record is expected, got {rest:?}");
 }
 
-/// Who shows another device's certificate but signs with a key of his own is not that device.
+/// A client that presents another device's certificate but signs with its own key is not that device.
 #[test]
 fn a22_a_certificate_without_its_key_fails_the_handshake() {
     use rustls::pki_types::pem::PemObject;

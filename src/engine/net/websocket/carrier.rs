@@ -21,10 +21,10 @@ const FRAME_BYTES_MAX: usize = 512 * 1024;
 /// Maximum number of pieces in one write.
 const PIECES_MAX: usize = 64;
 
-/// Room for heads and control frames that is kept while nothing is written.
+/// Buffer capacity for frame headers and control frames that is kept while nothing is written.
 const OUT_BYTES_KEPT: usize = 16;
 
-/// How far it has come.
+/// The stage of a WebSocket.
 #[derive(Debug)]
 enum WebSocketStage {
     /// The request is not complete.
@@ -33,9 +33,9 @@ enum WebSocketStage {
         websockets: Arc<WebSockets>,
     },
     Open(Opened),
-    /// The client gets an answer and then the end: `None` if it asked for the end.
+    /// The client gets an answer and then the connection ends; `None` if the client asked for the close.
     Ending(Option<Cause>),
-    /// The end was reported. What still comes is read for the sake of the socket and means nothing.
+    /// The end was reported. Further input is read only to drain the socket, and ignored.
     Ended(Option<Cause>),
 }
 
@@ -44,13 +44,13 @@ enum WebSocketStage {
 pub struct Carrier {
     stage: WebSocketStage,
     frames: Frames,
-    /// Goes out before anything else: a response, control frames, the head of a data frame.
+    /// Goes out before anything else: a response, control frames, the header of a data frame.
     out: Vec<u8>,
-    /// How much payload the last head has announced that is not written yet. Meanwhile no other frame may begin.
+    /// How much payload the last header has announced that is not written yet. Meanwhile no other frame may begin.
     announced: usize,
     /// The payload of the last ping. Earlier ones that were not answered yet need no answer (RFC 6455, 5.5.3).
     ping: Option<Vec<u8>>,
-    /// What to close with, until it was said.
+    /// The close code, until it is sent.
     close: Option<CloseCode>,
     is_closed: bool,
     /// The stream below may hold bytes back.
@@ -106,7 +106,7 @@ impl Carrier {
         self.received(stream, task, buffer, start)
     }
 
-    /// Handles what was read into the buffer behind `start`, and leaves only payload there.
+    /// Handles what was read into the buffer after `start`, and leaves only payload there.
     pub fn received(
         &mut self,
         stream: &mut (impl AsyncWrite + Unpin),
@@ -170,7 +170,7 @@ impl Carrier {
         })
     }
 
-    /// Says goodbye, and then reports the end: as such if the client wanted it, else as an error.
+    /// Sends the last bytes, then reports the end: as a normal end if the client asked for it, else as an error.
     fn poll_end(
         &mut self,
         stream: &mut (impl AsyncWrite + Unpin),
@@ -194,7 +194,7 @@ impl Carrier {
         if self.announced == 0 {
             let offered: usize = pieces.iter().map(|piece| piece.len()).sum();
             if offered == 0 || self.is_closed {
-                // Behind a close frame nobody reads.
+                // The client reads nothing after a close frame.
                 return Poll::Ready(Ok(offered));
             }
             self.put_pong();
@@ -224,7 +224,7 @@ impl Carrier {
         }
     }
 
-    /// Writes what the client is to be told beside payload, as far as that is possible between two frames.
+    /// Writes pending output other than payload, as far as that is possible between two frames.
     pub fn poll_answers(
         &mut self,
         stream: &mut (impl AsyncWrite + Unpin),
@@ -252,7 +252,7 @@ impl Carrier {
         Poll::Ready(Ok(()))
     }
 
-    /// Tells the client that the server ends the connection.
+    /// Notifies the client that the server ends the connection.
     pub fn poll_close(
         &mut self,
         stream: &mut (impl AsyncWrite + Unpin),

@@ -1,4 +1,4 @@
-//! Frames of a client, taken apart where they lie: what remains of the bytes is their payload.
+//! Frames of a client, decoded in place: only their payload remains in the buffer.
 
 use std::io::Cursor;
 
@@ -7,7 +7,7 @@ use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
 use crate::domain::connection_event::{Cause, Refusal};
 
-/// The longest head of a frame.
+/// The longest frame header.
 const HEAD_BYTES_MAX: usize = 14;
 
 /// The longest payload of a control frame (RFC 6455, 5.5).
@@ -18,7 +18,7 @@ const CONTROL_BYTES_MAX: u64 = 125;
 pub struct Misuse {
     /// For the log.
     pub cause: Cause,
-    /// What the client is told.
+    /// The close code for the client.
     pub code: CloseCode,
 }
 
@@ -31,14 +31,14 @@ const fn broken(problem: &'static str) -> Misuse {
     misuse(problem, CloseCode::Protocol)
 }
 
-/// What came beside payload.
+/// What arrived other than payload.
 #[derive(Debug, PartialEq, Eq)]
 pub enum FrameEvent {
     /// A ping, which is to be answered with its payload.
     Ping(Vec<u8>),
-    /// The client ends the connection. Nothing behind it counts.
+    /// The client ends the connection. Everything after it is ignored.
     Close,
-    /// The same, because of what the client did.
+    /// The connection ends because of the client's misuse.
     Misuse(Misuse),
 }
 
@@ -52,11 +52,11 @@ struct PartialFrame {
     mask: [u8; 4],
 }
 
-/// Takes frames apart, whatever their borders and those of reads. It keeps no payload, so that a client that announces a
+/// Decodes frames, regardless of frame and read boundaries. It keeps no payload, so that a client that announces a
 /// large frame costs nothing; how large a packet may be is decided where packets are known.
 #[derive(Debug, Default)]
 pub struct Frames {
-    /// The beginning of a head that is not complete yet.
+    /// The beginning of a header that is not complete yet.
     head: [u8; HEAD_BYTES_MAX],
     head_bytes: usize,
     frame: Option<PartialFrame>,
@@ -112,7 +112,7 @@ impl Frames {
         }
     }
 
-    /// Reads the head of a frame; the number says how many of the bytes belong to it.
+    /// Reads the header of a frame; the number says how many of the bytes belong to it.
     fn begin(&mut self, bytes: &[u8]) -> Result<(usize, Option<PartialFrame>), Misuse> {
         let kept = self.head_bytes;
         let more = bytes.len().min(HEAD_BYTES_MAX - kept);
@@ -124,7 +124,7 @@ impl Frames {
             self.head_bytes = kept + more;
             return Ok((more, None));
         };
-        // What was kept was no complete head, so this one ends among the new bytes.
+        // The kept bytes were not a complete header, so this one ends among the new bytes.
         let consumed = usize::try_from(cursor.position()).unwrap_or(kept) - kept;
         self.head_bytes = 0;
         self.check(&header, length)?;
@@ -160,7 +160,7 @@ impl Frames {
     }
 }
 
-/// Takes the mask off and turns it, so that it begins with the part for the byte behind `bytes`.
+/// Unmasks `bytes` and rotates the mask, so that it begins with the part for the next byte.
 fn unmask(bytes: &mut [u8], mask: &mut [u8; 4]) {
     let mut groups = bytes.chunks_exact_mut(4);
     for group in &mut groups {

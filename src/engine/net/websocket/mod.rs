@@ -1,15 +1,15 @@
 //! MQTT over WebSocket, on the ports of plain MQTT: browsers can speak nothing else.
 //!
 //! The first byte tells them apart: a WebSocket begins with `GET`, and no packet of MQTT with a `G`. From then on a
-//! [`ClientStream`] is either the stream below it or the payload of binary frames, whose borders mean nothing
+//! [`ClientStream`] is either the stream below it or the payload of binary frames, whose boundaries mean nothing
 //! (MQTT-6.0.0-2).
 //!
 //! Reading order: [`request`] opens a WebSocket, [`frames`] reads what comes, `carrier` writes and keeps both apart.
 //!
-//! The library reads requests and the heads of frames. Its own type for connections is not used: it reserves as many bytes as a
-//! frame announces, before any login, and keeps buffers for idle connections. Here payload is handed on as it arrives, and
-//! what is written lies in the outbox of the connection until the socket takes it. So a WebSocket meets the same limits as
-//! plain MQTT, and an idle one costs 250 bytes more.
+//! The library reads requests and the frame headers. Its own type for connections is not used: it reserves as many
+//! bytes as a frame announces, before any login, and keeps buffers for idle connections. Here payload is handed on as
+//! it arrives, and what is written stays in the outbox of the connection until the socket takes it. So a WebSocket
+//! meets the same limits as plain MQTT, and an idle one costs 250 bytes more.
 
 mod carrier;
 mod frames;
@@ -34,7 +34,8 @@ const GET: u8 = b'G';
 /// What all WebSockets of a node share.
 #[derive(Debug, Default)]
 pub struct WebSockets {
-    /// Web pages whose visitors may log in by nothing but the certificate that their browser shows, by origin; `*`: all.
+    /// Web pages whose visitors may log in by nothing but the certificate that their browser presents, by origin; `*`:
+    /// all.
     pub origins: Vec<String>,
     /// How many were opened.
     pub opened: AtomicU64,

@@ -9,10 +9,10 @@ use crate::domain::connection_event::{self, Cause};
 /// The longest request.
 pub const REQUEST_BYTES_MAX: usize = 8 * 1024;
 
-/// Where MQTT is; the shorter one for clients that cannot be given any.
+/// The paths of MQTT; the shorter one is for clients that cannot be given a path.
 const PATHS: [&str; 2] = ["/mqtt", "/"];
 
-/// The names of MQTT as a sub-protocol: the registered one (MQTT-6.0.0-3), and the one that old clients know alone.
+/// The names of MQTT as a sub-protocol: the registered one (MQTT-6.0.0-3), and the only one that old clients know.
 const PROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
 
 /// What is answered.
@@ -85,7 +85,7 @@ const NO_PROTOCOL: HttpRefusal = HttpRefusal {
     },
 };
 
-/// Answers what has come of a request; `None` if more of it is needed.
+/// Answers the request received so far; `None` if more of it is needed.
 pub fn answer(received: &[u8], origins: &[String]) -> Option<HttpAnswer> {
     let refuse = |refusal: &HttpRefusal| {
         let bytes = refusal.response();
@@ -125,8 +125,8 @@ fn open(request: &Request) -> Result<Vec<u8>, &'static HttpRefusal> {
     Ok(bytes)
 }
 
-/// Browsers name the origin of the page, and no page can change that. One whose host is the one that was asked is no
-/// stranger: this server has no pages, and clients that are no browsers (Paho) say so of themselves.
+/// Browsers name the origin of the page, and no page can change that. An origin with the requested host is not foreign:
+/// this server has no pages, and non-browser clients (Paho) send such an origin.
 fn is_of_foreign_page(headers: &HeaderMap, origins: &[String]) -> bool {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
     headers.get_all(header::ORIGIN).iter().any(|origin| {

@@ -46,8 +46,8 @@ fn texts(catalog: &Catalog) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn private_keys_that_were_stored_are_gone_once_the_cluster_writes_the_second_format() {
-    // A file with certificate and key was stored whole: in the credentials, and in the operation even after the certificate
-    // was deleted.
+    // A file with certificate and key was stored whole: in the credentials, and in the operation even after the
+    // certificate was deleted.
     let directory = tempfile::tempdir().expect("a directory");
     let made = |()| rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
     let (kept, deleted, alone) = (made(()), made(()), made(()));

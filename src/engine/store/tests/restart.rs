@@ -20,7 +20,7 @@ use crate::store::{
     ApplyObserver, CatalogHandle, Effects, MutationContext, NoPeers, Store, StoreError, StoreOptions, open,
 };
 
-/// Remembers what it was told, with the state that went with it.
+/// Records the events that it gets, with the state at each.
 #[derive(Default)]
 pub(super) struct Recorder {
     events: Mutex<Vec<(u64, Event)>>,
@@ -34,12 +34,12 @@ impl ApplyObserver for Recorder {
 }
 
 impl Recorder {
-    /// What it was told since the last call.
+    /// The events since the last call.
     pub(super) fn take(&self) -> Vec<(u64, Event)> {
         std::mem::take(&mut self.events.lock())
     }
 
-    /// What it was told last.
+    /// The last event.
     pub(super) fn last(&self) -> (u64, Event) {
         self.events.lock().last().cloned().expect("it was told something")
     }
@@ -148,7 +148,7 @@ async fn a_change_is_visible_when_it_is_acknowledged_and_a_refusal_says_why() {
     let last = recorder.events.lock().last().cloned();
     assert!(matches!(last, Some((_, Event::PermanentSet { .. }))), "told before the answer: {last:?}");
     store.shutdown().await;
-    // The node has given up its epoch before it closed.
+    // The node has ended its epoch before it closed.
     let refused = catalog.mutate(sample::create_registry("r2"), context()).await;
     let is_certain = matches!(refused, Err(StoreError::Unavailable { may_have_applied: false, .. }));
     assert!(is_certain || refused == Err(StoreError::Closing), "{refused:?}");

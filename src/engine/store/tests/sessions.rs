@@ -1,4 +1,4 @@
-//! Sessions through the handle: over a restart, in the observer's eyes, and on a nearly full disk.
+//! Sessions through the handle: over a restart, as the observer sees them, and on a nearly full disk.
 
 use std::path::Path;
 use std::sync::Arc;

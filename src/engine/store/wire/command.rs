@@ -116,7 +116,7 @@ fn permanent_to_wire(message: &SetPermanent, format: u32) -> pb::SetPermanent {
     }
 }
 
-/// Nobody has the node 0.
+/// No node has the identifier 0.
 fn origin_from_wire(node: u64, number: u64) -> Option<SessionId> {
     let parts = |pair: u64| Some((u32::try_from(pair >> 32).ok()?, u32::try_from(pair & 0xffff_ffff).ok()?));
     let ((node, generation), (shard, index)) = (parts(node)?, parts(number)?);

@@ -53,7 +53,7 @@ pub enum WireError {
         /// Its value.
         value: i64,
     },
-    /// A field has a form that cannot be.
+    /// A field has an impossible form.
     #[error("{field} is malformed")]
     Malformed {
         /// Which field.

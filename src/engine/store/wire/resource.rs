@@ -277,7 +277,7 @@ fn role_from_wire(role: i32) -> Result<Role, WireError> {
     }
 }
 
-/// Releases that do not know grants refuse a token without a role, and read one with both as one with less.
+/// Releases that do not know grants refuse a token without a role, and read one with both as having fewer rights.
 pub(super) fn token_to_wire(token: &ApiToken) -> pb::ApiToken {
     let grants = token.grants.iter().map(|grant| pb::api_token::Grant {
         folder_id: grant.folder_id.to_string(),
@@ -327,7 +327,7 @@ pub(super) fn qos_from_wire(qos: u32) -> Result<QoS, WireError> {
     }
 }
 
-/// Releases that write format 1 stop at what they cannot decode, at every start anew: they never see QoS 2.
+/// Releases that write format 1 stop at what they cannot decode, at every start: they never see QoS 2.
 pub(super) fn qos_to_wire(qos: QoS, format: u32) -> u32 {
     let known = if format < MQTT_5_FORMAT { qos.min(QoS::AtLeastOnce) } else { qos };
     known.bits().into()

@@ -196,7 +196,7 @@ async fn a_will_goes_to_other_nodes_behind_what_its_client_has_published() {
     ping(&mut witness).await;
     let expected = [message("a", QoS::AtMostOnce, b"last"), message("wills/a", QoS::AtMostOnce, b"gone")];
     assert_eq!(world.sent(), expected);
-    // Whoever comes back for the session has to find it, so that it can wait for the will.
+    // A client that reconnects to the session has to find it, so that it can wait for the will.
     assert_eq!(world.environment.catalog.read(Catalog::session_count), 2);
     let chunks = world.links.messages(OTHER).len() as u64;
     world.peers.acknowledged(OTHER, chunks);

@@ -62,7 +62,7 @@ async fn a_session_is_in_the_log_as_long_as_its_connection() {
     until("its end is in the log", || world.sessions() == 0).await;
 }
 
-/// The session was opened when nobody was left to close it.
+/// The session was opened after its connection had ended, so nothing closed it.
 #[actix_rt::test]
 async fn a_connection_that_ends_while_its_session_is_opened_leaves_none_behind() {
     let world = World::new().await;
@@ -90,7 +90,7 @@ async fn who_loses_the_right_to_a_session_loses_the_connection() {
     assert_eq!((world.sessions(), world.subscriptions()), (0, 0));
 }
 
-/// What a fenced node reads it keeps, and what it has to say it keeps too.
+/// A fenced node holds back both what it reads and what it has to write.
 #[actix_rt::test]
 async fn nothing_is_handled_or_acknowledged_without_a_lease() {
     let world = World::new().await;

@@ -1,4 +1,4 @@
-//! What was not as it should be, in words for people.
+//! What differs from the fleet file, in human-readable form.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -137,7 +137,7 @@ impl fmt::Display for Difference {
             Self::Entry { word, key, before: Some(before), after: Some(after) } => {
                 write!(f, "{word} {key}: {} -> {}", or_nothing(before), or_nothing(after))
             }
-            // The target of a new alias is long, and mostly has an id in it that nobody knows yet.
+            // The target of a new alias is long, and mostly has an id in it that is not known yet.
             Self::Entry { word: "label", key, after: Some(after), .. } if !after.is_empty() => {
                 write!(f, "label {key}: {after}")
             }

@@ -99,8 +99,8 @@ pub enum PutEntity {
     },
 }
 
-/// A registry as a device names it. By name it can be one whose id is not known yet, because its own command is on
-/// the way.
+/// A registry as a device names it. By name it can be one whose id is not known yet, because its own command is still
+/// pending.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum RegistryReference {
     /// By id.

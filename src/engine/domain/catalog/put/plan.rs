@@ -364,7 +364,7 @@ impl PutAttributes {
         known.map(SmolStr::new).or_else(|| self.id.clone()).unwrap_or_else(|| self.fresh_id.clone())
     }
 
-    /// Puts the fields into an entity. Of one that is created, name and description go without saying.
+    /// Puts the fields into an entity. For a new one, name and description are not listed as differences.
     fn put(
         &self,
         name: &mut SmolStr,

@@ -141,7 +141,7 @@ fn alias_pages_continue_within_a_device() {
     assert!(fixture.catalog.aliases_page(&RegistryId::new("r3"), &PageRequest::first(9)).items.is_empty());
 }
 
-/// `sensors/#` was granted, and silent for ever, without a word anywhere.
+/// `sensors/#` was granted and never matched anything, and nothing reported that.
 #[test]
 fn subscriptions_that_nothing_can_reach_are_known() {
     let mut fixture = Fixture::new();

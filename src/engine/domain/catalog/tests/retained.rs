@@ -284,7 +284,7 @@ fn a_message_that_expires_counts_down_and_then_makes_room() {
     assert_eq!(fixture.read(&broker(), &["#"]), ["a=x", "b=x"]);
 }
 
-/// A message behind the subscription in the same entry came twice: live, and as a retained one.
+/// A message after the subscription in the same entry came twice: live, and as a retained one.
 #[test]
 fn within_one_log_entry_only_what_precedes_the_subscription_is_retained_for_it() {
     let mut fixture = Fixture::new();

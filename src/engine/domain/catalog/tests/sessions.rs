@@ -43,7 +43,7 @@ fn open(fixture: &Fixture, id: SessionId, entity: &str, client_id: &str) -> Open
     }
 }
 
-/// The fixture with a password `p` for everybody, and nodes 1 and 2 that serve.
+/// The fixture with a password `p` for every entity, and nodes 1 and 2 that serve.
 fn fixture() -> Fixture {
     let mut fixture = Fixture::new();
     for entity in ["r", "r2", "d1", "d2", "d3", "b"] {
@@ -139,7 +139,7 @@ fn what_was_revoked_meanwhile_gets_no_session() {
     let (device, stranger) = (open(&fixture, id(1, 1), "d1", ""), open(&fixture, id(1, 2), "d2", ""));
     let principal = stranger.principal.clone();
     let refused = |why| Err(Rejection::NotAdmitted(why));
-    // The password of another entity, and a certificate that nobody has.
+    // The password of another entity, and a certificate that no entity has.
     let foreign = OpenSession { credential: CredentialReference::Certificate([1; 32]), ..stranger };
     assert_eq!(fixture.apply(Command::OpenSession(foreign.clone())), refused(NotAdmitted::CredentialRemoved));
     fixture.done(add_certificate("d1", 1));
@@ -224,7 +224,7 @@ fn subscriptions_keep_their_order_and_a_filter_is_there_once() {
     assert_eq!(codes, [zero, one, one].map(SubackCode::Granted));
     fixture.events.clear();
 
-    // The same filter again: new QoS, same place, even at the limit; the old one is reported as removed.
+    // The same filter again: new QoS, same position, even at the limit; the old one is reported as removed.
     assert_eq!(fixture.change(id(1, 1), &[(long, zero)], &[], 3), Ok(vec![SubackCode::Granted(zero)]));
     assert_eq!(fixture.subscriptions(id(1, 1)), [("a", zero), (long, zero), ("b", one)].map(own));
     let session = Arc::clone(fixture.catalog.session(id(1, 1)).expect("open"));
@@ -272,7 +272,7 @@ fn too_many_subscriptions_are_refused_one_by_one_and_nothing_new_is_no_event() {
     assert_eq!(fixture.change(id(1, 1), &[("d", qos)], &["a"], 2), Ok(vec![granted]));
 }
 
-/// Two sessions for everybody, on two nodes; `d1` has one by certificate, too.
+/// Two sessions for every entity, on two nodes; `d1` has one by certificate, too.
 fn crowded() -> Fixture {
     let mut fixture = fixture();
     fixture.done(add_certificate("d1", 1));
@@ -376,7 +376,7 @@ fn sessions_are_counted_and_listed_by_space_entity_node_and_client_identifier() 
     let nobody = SessionFilter { entity: Some("nobody".into()), ..all.clone() };
     assert_eq!(fixture.listed(&nobody), []);
 
-    // Pages go on behind their token, whatever ends in between, and repeat nothing.
+    // Pages continue after their token, whatever ends in between, and repeat nothing.
     for filter in [all, in_space, of_device, SessionFilter { node: Some(1), ..SessionFilter::default() }] {
         let expected = fixture.listed(&filter);
         let mut found = Vec::new();

@@ -1,4 +1,4 @@
-//! Topic rules as a part of the state: revisions, conflicts with aliases, who is told.
+//! Topic rules as a part of the state: revisions, conflicts with aliases, events.
 
 use super::{Fixture, create_registry, device};
 use crate::domain::catalog::{
