@@ -3,7 +3,7 @@
 //! This package is what people and tools use: configuration, API, console and command line, and the node that they make
 //! of [`rookery_engine`].
 //!
-//! The modules stand in reading order; each imports modules of lower rank only (see ARCHITECTURE.md).
+//! The modules are listed in reading order; each imports modules of lower rank only (see ARCHITECTURE.md).
 
 mod config;
 mod console;

@@ -1,4 +1,4 @@
-//! The operations listener: `/metrics`, `/livez`, `/readyz` over plain HTTP, for machines inside of the house.
+//! The operations listener: `/metrics`, `/livez`, `/readyz` over plain HTTP, for the internal network.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use rookery_engine::observe::health::Checks;
 use rookery_engine::observe::metrics::Metrics;
 use tokio::net::TcpListener;
 
-/// How long answers may take that are under way when the listener stops. A client that never finishes its request
-/// must not keep the node from stopping.
+/// How long answers in progress may take when the listener stops. A client that never finishes its request must not
+/// keep the node from stopping.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
 /// What the listener shows.

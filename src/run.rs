@@ -62,14 +62,14 @@ fn report(result: anyhow::Result<ExitCode>) -> ExitCode {
     }
 }
 
-/// The last words of a node. It ends even if nobody reads them, so that it can be started again.
+/// Prints a node's final error. The process ends even if the output is not read, so that it can be restarted.
 fn complain(text: &str, code: ExitCode) -> ExitCode {
-    // There is nobody left to tell.
+    // There is nowhere left to report a failure.
     let _ = say(io::stderr(), format!("{}\n", plain_text::lines(text)), PATIENCE);
     code
 }
 
-/// Runs a node until it is told to stop.
+/// Runs a node until it gets a stop signal.
 async fn serve(config: &Config, release: &Release) -> anyhow::Result<()> {
     let _log = logging::start(
         config.log.format == LogFormat::Json,
@@ -111,7 +111,8 @@ async fn serve(config: &Config, release: &Release) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Root may have started a node by hand whose service has a user of its own: that must be able to go on with what was written.
+/// Root may have started the node by hand although its service has its own user, who must be able to use the files
+/// written.
 fn hand_over(data_dir: &Path) {
     let given = FileOwner::of_node(data_dir, data_dir).and_then(|owner| owner.take(data_dir));
     if let Err(error) = given {
@@ -119,14 +120,14 @@ fn hand_over(data_dir: &Path) {
     }
 }
 
-/// Says how to go on after the first start, if the node has made itself what that needs.
+/// Says how to go on after the first start, if the node made its own certificate and token.
 fn guide(config: &Config, node: &app::RunningNode) {
     if config.security.tls.is_some() || config.security.admin_token_file.is_some() {
         return;
     }
     let (data_dir, is_alone) = (&config.node.data_dir, config.cluster.founds_alone());
     let next = next::after_first_start(data_dir, node.listeners(), is_alone);
-    // Nothing depends on it: whoever has stopped the terminal reads it later or never.
+    // Nothing depends on this output, so a stopped terminal does not block the node.
     let _ = say(io::stderr(), format!("{next}\n"), Duration::ZERO);
 }
 

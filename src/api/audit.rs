@@ -1,8 +1,8 @@
-//! Who has changed what, or was refused: the audit log, and a line for each call in the node's log, from where it can be
-//! shipped.
+//! Who has changed what, or was refused: the audit log, and a line for each call in the node's log, from where it can
+//! be shipped.
 //!
-//! A change is worth a record each. Refused calls cost their caller nothing, so of those that are alike one a minute is
-//! written down; the next record says how many were not.
+//! Every change gets a record. Refused calls cost their caller nothing, so similar ones are recorded once a minute; the
+//! next record says how many were skipped.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,26 +22,27 @@ const TARGET: &str = "rookery::audit";
 /// Longest reason that is kept, in characters.
 const ERROR_CHARACTERS_MAX: usize = 300;
 
-/// The resource that an answer is about. Handlers put it into the extensions of an answer whose request could not name it.
+/// The resource that an answer is about. Handlers put it into the extensions of an answer whose request could not name
+/// it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Concerned(pub SmolStr);
 
-/// A call, as the log wants to know it.
+/// A call, as the audit log records it.
 #[derive(Debug, Clone, Default)]
 pub struct AuditedCall {
     /// What was called.
     pub event_type: &'static str,
-    /// By whom; `None` if nobody was known.
+    /// The caller's token; `None` if the caller is unknown.
     pub token: Option<Arc<ApiToken>>,
     /// From where.
     pub address: Option<IpAddr>,
     /// What it was about; empty if that is nothing or not known.
     pub resource_id: String,
-    /// The folder of that.
+    /// The folder of that resource.
     pub folder_id: String,
 }
 
-/// What makes a refused call one of its own.
+/// The key by which refused calls count as similar.
 #[derive(PartialEq, Eq, Hash)]
 struct Alike {
     event_type: &'static str,
@@ -55,7 +56,7 @@ struct Alike {
 #[derive(Default)]
 pub struct Auditor {
     log: AuditLog,
-    /// Of callers without a good token, so that they cannot crowd out the others.
+    /// A separate throttle for callers without a valid token, so that they cannot crowd out the others.
     strangers: Mutex<LogThrottle<Alike>>,
     known: Mutex<LogThrottle<Alike>>,
 }
@@ -66,7 +67,7 @@ impl Auditor {
         Self { log, ..Self::default() }
     }
 
-    /// Writes down how a call ended, in both logs.
+    /// Records how a call ended, in both logs.
     pub fn note(&self, call: AuditedCall, outcome: Result<(), &Status>) {
         let Some(record) = self.record(call, outcome) else { return };
         let AuditRecord { event_type, subject_id, subject_name, address, resource_id, .. } = &record;
@@ -87,14 +88,14 @@ impl Auditor {
         self.log.write(record);
     }
 
-    /// Writes down one change of a call that makes many, in the audit log only.
+    /// Records one change of a call that makes many, in the audit log only.
     pub fn keep(&self, call: AuditedCall, outcome: Result<(), &Status>) {
         if let Some(record) = self.record(call, outcome) {
             self.log.write(record);
         }
     }
 
-    /// The record of a call; `None` if one like it was refused a moment ago.
+    /// The record of a call; `None` if a similar one was refused recently.
     fn record(&self, call: AuditedCall, outcome: Result<(), &Status>) -> Option<AuditRecord> {
         let (code, error, left_out) = match outcome {
             Ok(()) => (0, String::new(), 0),

@@ -1,5 +1,5 @@
-//! How new the state must be that a call is answered from. Like the role it follows from the method's path; a caller may ask for
-//! less by metadata.
+//! How recent the state must be from which a call is answered. Like the role, it follows from the method's path; a
+//! caller may relax it through metadata.
 
 use std::time::Duration;
 
@@ -24,8 +24,8 @@ const PATIENCE_BEST_EFFORT: Duration = Duration::from_secs(1);
 pub enum Consistency {
     /// Everything that any node has acknowledged before the call; UNAVAILABLE if that is not known.
     Linearizable,
-    /// The same if the cluster can be asked at once, else what this node knows: for operators, who ask when something is wrong,
-    /// and for changes, which the log decides on anyway.
+    /// The same if the cluster answers quickly, otherwise what this node knows. For operators, who ask when something
+    /// is wrong, and for changes, which the log decides anyway.
     BestEffort,
     /// What this node knows.
     Local,
@@ -37,7 +37,7 @@ pub fn is_read(method: &str) -> bool {
 }
 
 impl Consistency {
-    /// Of a method, `/package.Service/Method`.
+    /// The consistency of a method, `/package.Service/Method`.
     fn of_method(path: &str) -> Self {
         let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
         match (service, method) {
@@ -49,7 +49,7 @@ impl Consistency {
                 | "rookery.admin.v1.BackupService",
                 _,
             ) => Self::BestEffort,
-            // A copy of the fleet must not lack what was acknowledged, nor must what is stored.
+            // An export or a read of stored messages must include everything that was acknowledged.
             ("rookery.fleet.v1.FleetService", "Export")
             | ("rookery.messages.v1.MessageService", "ReadStored") => Self::Linearizable,
             // Messages flow also while there is no leader.
@@ -62,7 +62,7 @@ impl Consistency {
         }
     }
 
-    /// Of a call.
+    /// The consistency of a call.
     ///
     /// # Errors
     /// A violation of [`ALLOW_STALE`].
@@ -74,7 +74,7 @@ impl Consistency {
         }
     }
 
-    /// How long the call may wait for the newest state; `None` if neither it nor its caller says.
+    /// How long the call may wait for the newest state; `None` if neither the consistency nor the caller sets a limit.
     pub fn patience(self, headers: &HeaderMap) -> Option<Duration> {
         // A part of the time is kept for the answer.
         let of_caller = deadline(headers).map(|deadline| deadline.mul_f64(0.9).min(PATIENCE_MAX));
@@ -85,7 +85,7 @@ impl Consistency {
     }
 }
 
-/// The time that the caller gives the call: at most eight digits and a unit. The transport refuses what is none.
+/// The time that the caller gives the call: at most eight digits and a unit. The transport refuses any other form.
 fn deadline(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(DEADLINE)?.to_str().ok()?;
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;

@@ -15,8 +15,8 @@ use super::validate::FieldViolation;
 /// Most certificates in one create request; the catalog's own limit per entity is usually lower (U-D8).
 pub const CERTIFICATES_PER_REQUEST_MAX: usize = 100;
 
-/// Reads a certificate text: the first certificate in it is the identity (U-A4, U-P10). A text of certificates alone is kept as
-/// it is; of any other the certificates are, so that no private key beside them is stored.
+/// Reads a certificate text: the first certificate in it is the identity (U-A4, U-P10). A text with only certificates
+/// is kept as it is. Of any other text only the certificates are kept, so that no private key is stored.
 ///
 /// # Errors
 /// A violation of `field` if the text is empty, too long or holds no certificate.

@@ -1,8 +1,8 @@
 //! A live view of messages: an MQTT session of a registry or broker whose client is this module.
 //!
-//! So narrowing, limits, other nodes and the list of sessions are those of every client. The session gets everything
-//! with QoS 0 and is always read at once, whatever becomes of the messages, so a view holds up no publisher. What its
-//! caller does not take is left out and counted.
+//! So narrowing, limits, forwarding between nodes and the list of sessions work as for any client. The session gets
+//! everything with QoS 0 and is always read at once, so a view never holds up a publisher. Messages that its caller
+//! does not take are dropped and counted.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -31,25 +31,25 @@ use tonic::Status;
 use super::convert;
 use super::error::ApiError;
 
-/// Messages that a view gets in one second; what exceeds it is left out.
+/// Most messages that a view gets in one second; the rest are dropped.
 pub const MESSAGES_PER_SECOND_MAX: u32 = 500;
 
-/// Bytes of messages that wait for the caller of a view; what exceeds it is left out.
+/// Most bytes of messages that wait for the caller of a view; the rest are dropped.
 const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// How often left-out messages are reported while no others come, and how long [`MESSAGES_PER_SECOND_MAX`] counts.
+/// How often dropped messages are reported while no others arrive, and the window of [`MESSAGES_PER_SECOND_MAX`].
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Free bytes of the buffer before each read from the session.
 const READ_BYTES: usize = 64 * 1024;
 
-/// Whatever the server sends is taken.
+/// Accepts whatever the server sends.
 const LIMITS: FrameLimits = FrameLimits { packet_bytes_max: REMAINING_LENGTH_MAX };
 
 /// Opens MQTT sessions for callers of the API, without any socket.
 pub trait SessionOpener: Send + Sync {
-    /// A connection on which the caller, who is at `peer`, is the registry or broker `principal` by the right of
-    /// `token`. The session is asked for by CONNECT, as always.
+    /// A connection on which the caller at `peer` acts as the registry or broker `principal`, authorized by `token`.
+    /// The session is opened by CONNECT, as usual.
     fn connect(
         &self,
         principal: Principal,
@@ -70,7 +70,7 @@ fn lost() -> Status {
     Status::unavailable("the session of this view has ended: it was closed, or the node stops")
 }
 
-/// What we encode is as long as it was given, so an error is the caller's.
+/// The caller's input determines the length of what is encoded, so an error is the caller's.
 fn unusable(error: impl std::fmt::Display) -> Status {
     Status::invalid_argument(format!("filter: {error}"))
 }
@@ -83,10 +83,10 @@ impl Viewer {
     pub async fn subscribe(stream: DuplexStream, client_id: &str, filter: &str) -> Result<Self, Status> {
         let mut viewer = Self { stream, received: Vec::new(), consumed: 0 };
         let connect = ConnectRef {
-            // Messages have their properties then.
+            // With MQTT 5, messages keep their properties.
             version: Version::V5,
             clean_session: true,
-            // The connection cannot be silent without having ended.
+            // An in-memory connection needs no keep-alive.
             keep_alive_s: 0,
             client_id,
             ..ConnectRef::default()
@@ -133,7 +133,7 @@ impl Viewer {
         Some(frame)
     }
 
-    /// Hands messages on until the caller or the session has gone.
+    /// Forwards messages until the caller or the session has gone.
     pub async fn run(mut self, caller: ViewSender) {
         let ViewSender { sender, room } = caller;
         let mut second = interval(SECOND);
@@ -181,12 +181,12 @@ impl Viewer {
         }
         let mut packet = Vec::new();
         encode_disconnect(&mut packet, Version::V5, DisconnectRef::default());
-        // Without it the session ends all the same.
+        // The session ends even if this is not sent.
         let _ = self.send(&packet).await;
     }
 }
 
-/// The session has ended. A caller that has not taken everything by then is told as soon as it has.
+/// The session has ended. A caller that is behind learns this after it has read the remaining answers.
 async fn say_farewell(sender: &mpsc::Sender<Waiting>, room: Arc<Semaphore>, left_out: u64) {
     let answer = pb::FollowResponse { message: None, left_out };
     if let Ok(place) = room.try_acquire_many_owned(0)
@@ -213,17 +213,17 @@ fn refused(reason: Reason) -> Status {
     }
 }
 
-/// An answer, with its place among those that wait.
+/// An answer, with the permit for its share of the queue.
 pub type Waiting = Result<(pb::FollowResponse, OwnedSemaphorePermit), Status>;
 
-/// The way to the caller of a view.
+/// The channel to the caller of a view.
 pub struct ViewSender {
     sender: mpsc::Sender<Waiting>,
     room: Arc<Semaphore>,
 }
 
 impl ViewSender {
-    /// A way, and its other end.
+    /// The sender and its receiver.
     pub fn new() -> (Self, mpsc::Receiver<Waiting>) {
         let (sender, receiver) = mpsc::channel(MESSAGES_PER_SECOND_MAX as usize);
         (Self { sender, room: Arc::new(Semaphore::new(WAITING_BYTES_MAX)) }, receiver)
@@ -247,7 +247,7 @@ mod tests {
         let mut packet = Vec::new();
         let publish = PublishRef { topic: "a", payload: &[7; 20_000], ..PublishRef::default() };
         encode_publish(&mut packet, Version::V5, &publish).unwrap();
-        // All of it is taken while nobody reads the answers.
+        // The view reads all of it although the answers are not read.
         for _ in 0..SENT {
             session.write_all(&packet).await.unwrap();
         }

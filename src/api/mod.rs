@@ -1,8 +1,9 @@
-//! The management API: gRPC services over the catalog, REST as another form of the same calls, the access check in front
-//! of both, and the one table from domain errors to status codes.
+//! The management API: gRPC services over the catalog, REST as another form of the same calls, the access check in
+//! front of both, and the one table from domain errors to status codes.
 //!
 //! Invariants: this module knows no socket and no TLS; `net` hands it byte streams. Wire types stop here: below this
-//! module only domain types are seen. Without a token a caller learns the node's health and how to get one, and nothing else.
+//! module only domain types are seen. Without a token a caller learns the node's health and how to get one, and nothing
+//! else.
 
 pub mod access;
 pub mod audit;

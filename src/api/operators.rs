@@ -16,7 +16,7 @@ use tokio::sync::broadcast;
 use tonic::{Code, Status};
 use zeroize::Zeroizing;
 
-/// The cluster as this node knows it, without asking anybody.
+/// The cluster as this node knows it, without asking other nodes.
 #[derive(Debug, Clone)]
 pub struct Overview {
     /// Identifier of the cluster; empty while the node belongs to none.
@@ -35,7 +35,7 @@ pub struct Overview {
     pub members: Vec<ClusterMember>,
 }
 
-/// Somebody who would get a message.
+/// A session that would get a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Match {
     /// The session.
@@ -55,7 +55,7 @@ pub enum MemberChange {
     Promote(u64),
     /// Makes the voter the leader.
     TransferLeadership(u64),
-    /// Lets leases last so many milliseconds.
+    /// Sets the duration of leases, in milliseconds.
     SetLease(u32),
 }
 
@@ -97,7 +97,7 @@ pub trait Operators: Send + Sync + 'static {
     /// Why there is none.
     fn backup(&self) -> BoxFuture<'_, Result<(u64, std::fs::File), String>>;
 
-    /// The last events, and those to come. Who reads too slowly misses some.
+    /// The last events, and those to come. A slow reader misses some.
     fn events(&self) -> (Vec<ClusterEvent>, broadcast::Receiver<ClusterEvent>);
 }
 
@@ -123,11 +123,11 @@ pub async fn ask(
 pub struct ClusterAnswers<T> {
     /// Names of nodes, each with its answer.
     pub told: Vec<(String, T)>,
-    /// Those that did not answer, or whose release does not know the question.
+    /// Nodes that did not answer, or whose release does not know the question.
     pub silent_nodes: Vec<String>,
 }
 
-/// Asks all members at the same time. `take` takes the expected answer.
+/// Asks all members at the same time. `take` extracts the expected answer.
 pub async fn ask_all<T>(
     operators: &dyn Operators,
     question: &question::Question,
@@ -148,7 +148,7 @@ pub async fn ask_all<T>(
     answers
 }
 
-/// What a refusal is called by nodes that know no number of it.
+/// Names of refusals, for nodes that do not know the numeric codes.
 const NAMES: [(&str, Code); 3] = [
     ("NOT_FOUND", Code::NotFound),
     ("INVALID_ARGUMENT", Code::InvalidArgument),

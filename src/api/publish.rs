@@ -1,6 +1,7 @@
-//! The door through which the API's Publish enters the message path (U-P6).
+//! The entry point of the API's Publish into the message path (U-P6).
 //!
-//! The path itself lives in modules that this one does not see, so whoever builds the server hands in a [`Publisher`].
+//! The path itself lives in modules that this one does not see, so the code that builds the server hands in a
+//! [`Publisher`].
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -23,7 +24,7 @@ pub struct ApiMessage<'a> {
 }
 
 impl<'a> ApiMessage<'a> {
-    /// One of QoS 1, as the published API has them.
+    /// A message with QoS 1, as the published API sends them.
     pub fn new(topic: &'a str, payload: Bytes) -> Self {
         Self { topic, payload, properties: Bytes::new(), qos: QoS::AtLeastOnce, retain: false }
     }
@@ -31,7 +32,7 @@ impl<'a> ApiMessage<'a> {
 
 /// Publishes messages with the rules of an inbound MQTT publish.
 pub trait Publisher: Send + Sync {
-    /// Publishes on behalf of a principal that existed a moment ago. The same names, permissions and storage apply as
+    /// Publishes on behalf of a principal that was just looked up. The same names, permissions and storage apply as
     /// over MQTT, except that monitoring data does not change. Answers once the message is accepted, and on disk if it
     /// is stored.
     fn publish<'a>(
@@ -44,7 +45,7 @@ pub trait Publisher: Send + Sync {
 /// Why a message was not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PublishError {
-    /// The topic is no topic name: with a wildcard, a forbidden character or too many levels.
+    /// The topic is not a valid topic name: with a wildcard, a forbidden character or too many levels.
     #[error("topic: {rule} (got {topic:?})")]
     InvalidTopic {
         /// The topic as given.

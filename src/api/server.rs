@@ -136,7 +136,7 @@ where
     let routes = routes(&backend, HealthApi::start(ready, end), &limits)?;
     let rest = RestLayer {
         request_bytes_max: limits.request_bytes_max,
-        // Before the server gives the call up in the words of gRPC.
+        // Before the server's own timeout, which answers in gRPC.
         call_timeout: limits.call_timeout.mul_f64(0.95),
     };
     let bearers = Bearers::new(backend.catalog, backend.operators);

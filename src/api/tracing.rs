@@ -57,7 +57,7 @@ where
     }
 }
 
-/// The status code of gRPC. It stands in the headers of an answer without a message, so an error is found there.
+/// The status code of gRPC. It is in the headers of an answer without a message, so an error is found there.
 fn status_code(headers: &HeaderMap) -> i64 {
     let code = headers.get("grpc-status").and_then(|code| code.to_str().ok());
     code.and_then(|code| code.parse().ok()).unwrap_or(0)

@@ -1,8 +1,8 @@
 //! Which fields an Update changes: those of its mask, or all without one. A path that does not exist is refused (U-P5).
 //!
-//! A path names a field, or one entry of it after a dot: `labels.site`, `log_options.min_level`. A key with other characters than
-//! letters, digits, `_` and `-` stands in backticks, in which a backtick is written twice. An entry that is named and not
-//! given is removed. That is the form of AIP-161.
+//! A path names a field, or one entry of it after a dot: `labels.site`, `log_options.min_level`. A key with other
+//! characters than letters, digits, `_` and `-` is enclosed in backticks, in which a backtick is written twice. An
+//! entry that is named and not given is removed. That is the form of AIP-161.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +64,7 @@ fn split(path: &str) -> Option<(String, Option<String>)> {
     let key = match entry.strip_prefix('`').and_then(|entry| entry.strip_suffix('`')) {
         Some(quoted) => {
             let key = quoted.replace("``", "`");
-            // Each backtick is one of two.
+            // Every backtick inside must be doubled.
             (quoted.len() - key.len() == key.matches('`').count()).then_some(key)?
         }
         None => {

@@ -33,21 +33,21 @@ use super::{audit_log, connection_log, device_history, disk};
 use crate::api::operators;
 use crate::logging;
 
-/// How long a shard may take to look at one of its connections.
+/// How long a shard may take to inspect one of its connections.
 const INSPECTION_MAX: Duration = Duration::from_secs(2);
 
-/// Sessions in one answer about backlogs.
+/// Most sessions in one answer about backlogs.
 const BACKLOGS_MAX: usize = 1000;
 
 /// How long a status waits for the hash of a large state.
 const HASH_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// What changes beside the storage and the message path.
+/// The state of the node outside the storage and the message path.
 #[derive(Clone)]
 pub struct Standings {
-    /// Whether the node leaves service.
+    /// Whether the node is draining.
     pub drain: Arc<Drain>,
-    /// What clients see.
+    /// The state of the certificate that clients see.
     pub certificate: Arc<CertificateStanding>,
     /// What members share with each other.
     pub trust: Arc<SharedTrust>,
@@ -109,7 +109,7 @@ impl NodeAnswers {
                 Ok(answer) => Answer { answer: Some(answer), ..Answer::default() },
                 Err(refusal) => operators::refusal(&refusal),
             },
-            // A newer version asks something that this one does not know: no answer says so.
+            // A question from a newer release that this one does not know. The empty answer says so.
             None => Answer::default(),
         };
         Ok(Bytes::from(answer.encode_to_vec()))
@@ -200,7 +200,7 @@ impl NodeAnswers {
         if known && has_shard && is_own { Ok(OutboxSlot::from(id)) } else { Err(not_found()) }
     }
 
-    /// The sessions of this node for whose clients most waits: those of all shards, each of which may have the largest.
+    /// The sessions of this node with the largest backlogs. Asks every shard, since any of them may have the largest.
     async fn backlogs(&self, count: u32) -> Result<Backlogs, Status> {
         let count = (count as usize).min(BACKLOGS_MAX);
         let asked = self.environment.shards.iter().map(|shard| {
@@ -312,8 +312,8 @@ impl NodeAnswers {
             .collect()
     }
 
-    /// The hash of the state of this moment. While another call computes it, or if that takes long, the one before: it
-    /// says which index it is of.
+    /// The hash of the current state. If another call is computing it, or that takes long, returns the previous hash,
+    /// which carries its log index.
     async fn state_hash(&self) -> StateHash {
         let Ok(mut known) = Arc::clone(&self.hash).try_lock_owned() else {
             return self.last_hash.lock().clone();

@@ -16,7 +16,7 @@ use tokio::io::DuplexStream;
 use crate::api::error::ApiError;
 use crate::api::follow::SessionOpener;
 
-/// Bytes on the way in each direction. What does not fit waits where it would wait for a socket.
+/// Bytes buffered in each direction. What does not fit waits, as it would for a full socket.
 const BUFFER_BYTES: usize = 256 * 1024;
 
 /// Spreads the sessions over the connection threads.
@@ -27,7 +27,7 @@ pub struct ApiSessions {
 }
 
 impl ApiSessions {
-    /// On these threads.
+    /// Opens sessions on these threads.
     pub fn new(environment: &Arc<Environment>, arbiters: &[Arbiter]) -> Self {
         let arbiters = arbiters.iter().map(Arbiter::handle).collect();
         Self { environment: Arc::clone(environment), arbiters, next: AtomicUsize::new(0) }

@@ -1,4 +1,4 @@
-//! Warns when a node is to join others, and is in another cluster than they are.
+//! Warns when a node is configured to join other nodes, but belongs to a different cluster.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::config::Config;
 
 /// Runs as long as the node.
 pub async fn tell(store: Arc<Store>, config: Config, origin: NodeOrigin) {
-    // A directory that has no place yet will be where it is led.
+    // A data directory that belongs to no cluster yet joins the configured one.
     if !origin.has_place {
         return;
     }

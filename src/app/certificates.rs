@@ -1,7 +1,7 @@
-//! Takes a renewed server certificate while the node runs. Connections and handshakes that exist keep the old one. One
-//! that the node made for itself is renewed here when that is due, also because the clock was set.
+//! Loads a renewed server certificate while the node runs. Existing connections and handshakes keep the old one. A
+//! certificate that the node issued to itself is renewed here when due, including after the clock was set.
 //!
-//! The files are read and compared, not watched: that notices a file that is written in place, one that is replaced,
+//! The files are polled and compared, not watched: that notices a file that is written in place, one that is replaced,
 //! and a link that points elsewhere (as Kubernetes renews secrets), on every file system.
 
 use std::path::PathBuf;
@@ -20,11 +20,10 @@ use super::first_start;
 use crate::config::Config;
 use crate::pki::{self, ServerIdentity, ServerNames, Validity, joint, validity};
 
-/// Time between two looks at the files.
+/// Time between two checks of the files.
 const LOOK: Duration = Duration::from_secs(10);
 
-/// Files that do not fit each other are complained about after so many looks: one may have been replaced before the
-/// other.
+/// Unusable files are reported after this many checks: certificate and key may be replaced one after the other.
 const LOOKS_UNTIL_COMPLAINT: u32 = 2;
 
 /// What is known of the certificate in use, for operators.
@@ -34,12 +33,12 @@ pub struct CertificateStanding {
     expires_s: AtomicU64,
     /// Whether the files hold something else that cannot be used.
     is_stale: AtomicBool,
-    /// Whether the node still has to find out which CA its cluster has.
+    /// Whether the node still has to find out which CA its cluster uses.
     is_unsettled: AtomicBool,
 }
 
 impl CertificateStanding {
-    /// A certificate was just taken into use.
+    /// Records the certificate that is now in use.
     pub fn note(&self, identity: &ServerIdentity) {
         let expires = identity.not_after().duration_since(UNIX_EPOCH).unwrap_or_default();
         self.expires_s.store(expires.as_secs(), Ordering::Relaxed);
@@ -51,7 +50,7 @@ impl CertificateStanding {
         i64::try_from(self.expires_s.load(Ordering::Relaxed)).unwrap_or(i64::MAX)
     }
 
-    /// Whether clients that trust the CA of the cluster would refuse the node, because it has still to take that over.
+    /// Whether clients that trust the cluster's CA would refuse the node, because it has not adopted that CA yet.
     pub fn is_unsettled(&self) -> bool {
         self.is_unsettled.load(Ordering::Relaxed)
     }
@@ -73,7 +72,7 @@ impl CertificateStanding {
     }
 }
 
-/// Looks at the files of one node.
+/// Polls the certificate files of one node.
 pub struct CertificateWatch {
     config: Config,
     /// The TLS sides of all listeners.
@@ -81,15 +80,15 @@ pub struct CertificateWatch {
     standing: Arc<CertificateStanding>,
     /// The certificate in use.
     identity: ServerIdentity,
-    /// What it was to cover, if the node has made it.
+    /// The names that it must cover, if the node issued it.
     names: ServerNames,
-    /// What the files held when they were used last.
+    /// Digest of the files when they were last loaded.
     used: Option<[u8; 32]>,
-    /// What they held when they could not be used, and how often that was seen.
+    /// Digest of files that could not be used, and the number of checks that saw it.
     refused: Option<([u8; 32], u32)>,
-    /// Whether it was said that clients refuse the certificate.
+    /// Whether the log already says that clients refuse the certificate.
     has_told: bool,
-    /// Whether the clock was right enough to judge by when it was looked at last.
+    /// Whether the clock was plausible enough to judge validity at the last check.
     is_clock_set: bool,
 }
 
@@ -112,7 +111,7 @@ impl CertificateWatch {
         this
     }
 
-    /// Runs as long as the node. Whoever wants a look at once says so by `now`.
+    /// Runs as long as the node. Notifying `now` triggers a check at once.
     pub async fn run(mut self, now: Arc<Notify>) {
         let mut looks = tokio::time::interval(LOOK);
         looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -136,7 +135,7 @@ impl CertificateWatch {
         self.standing.is_unsettled.store(is_unsettled, Ordering::Relaxed);
     }
 
-    /// Says once that clients refuse the certificate in use.
+    /// Logs once that clients refuse the certificate in use.
     fn tell_refusal(&mut self, now: SystemTime) {
         let validity = self.identity.key().cert.first().and_then(Validity::of);
         let problem = validity.and_then(|validity| validity.problem(now));
@@ -146,8 +145,8 @@ impl CertificateWatch {
         self.has_told = problem.is_some();
     }
 
-    /// Whether the node must make itself another certificate: the one that it has is worn, lacks an address that the
-    /// machine has got, or is not of the CA that it has now.
+    /// Whether the node must issue itself a new certificate: the current one is due for renewal, lacks a new address of
+    /// the machine, or is not signed by the current CA.
     fn is_due(&mut self, now: SystemTime, is_asked: bool) -> bool {
         if self.config.security.tls.is_some() {
             return false;
@@ -170,7 +169,7 @@ impl CertificateWatch {
             self.standing.is_stale.store(false, Ordering::Relaxed);
             return;
         }
-        // Nothing to read: in the middle of being replaced, or gone. What is in use stays.
+        // The files are being replaced, or are gone. The certificate in use stays.
         if held.is_none() && !is_due && !is_asked {
             return;
         }
@@ -181,7 +180,7 @@ impl CertificateWatch {
                     certificates = self.identity.key().cert.len(),
                     "a new server certificate is in use"
                 );
-                // One that was made just now is not what the files held before.
+                // Issuing a certificate has changed the files since they were read.
                 let made = is_due.then(|| content(&first_start::certificate_files(&self.config))).flatten();
                 (self.used, self.refused) = (made.or(held), None);
             }
@@ -199,7 +198,7 @@ impl CertificateWatch {
         Ok(())
     }
 
-    /// Says once for each content of the files why it cannot be used; and whenever somebody has asked.
+    /// Logs why the files cannot be used: once for each content, and on every requested check.
     fn complain(&mut self, content: [u8; 32], error: &str, is_asked: bool) {
         let looks = match self.refused {
             Some((known, looks)) if known == content => looks.saturating_add(1),
@@ -238,7 +237,7 @@ mod tests {
     use super::*;
     use crate::config::{Flags, Sources, load};
 
-    /// A certificate and its key in `directory`, made anew.
+    /// Writes a new certificate and its key to `directory`.
     fn make(directory: &Path) {
         pki::open_or_create(directory, &ServerNames::new(&[]), clock::system_time()).unwrap();
     }
@@ -318,7 +317,7 @@ mod tests {
         look(&mut watch);
         watch.look(UNIX_EPOCH, false);
         assert_eq!(leaf(&watch), first, "a clock that is not set says nothing about a certificate");
-        // Found on disk: what was made while the clock was years ahead.
+        // The disk holds certificates that were issued while the clock was years ahead.
         let pki = directory.path().join("pki");
         let ahead = now + Duration::from_secs(4 * 365 * 24 * 3600);
         fs::remove_file(pki.join("server.pem")).unwrap();

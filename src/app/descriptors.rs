@@ -6,7 +6,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// One in this many descriptors is never used for MQTT connections.
 const RESERVED_PART: u64 = 4;
 
-/// Descriptors that MQTT connections never get, at most.
+/// Upper limit of the descriptors that are reserved in this way.
 const RESERVED_MAX: u64 = 2048;
 
 /// How many connections of each kind the process may have open.
@@ -22,7 +22,7 @@ pub struct ConnectionShares {
 pub fn shares(mqtt_max: usize, api_max: usize) -> ConnectionShares {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    // Where raising is refused the soft limit counts.
+    // If raising is refused, the soft limit applies.
     let files = match setrlimit(Resource::Nofile, raised) {
         Ok(()) => limit.maximum,
         Err(_) => limit.current,
@@ -39,7 +39,7 @@ pub fn shares(mqtt_max: usize, api_max: usize) -> ConnectionShares {
     shares
 }
 
-/// `files` is the limit of open files; `None` is none.
+/// `files` is the limit of open files; `None` means unlimited.
 fn divide(files: Option<u64>, mqtt_max: usize, api_max: usize) -> ConnectionShares {
     let Some(files) = files else { return ConnectionShares { mqtt: mqtt_max, api: api_max } };
     let reserved = (files / RESERVED_PART).min(RESERVED_MAX);

@@ -1,4 +1,4 @@
-//! What this node knows of clients that are wondered about: the connections of a device, and clients that were refused.
+//! What this node knows for diagnosing clients: the connections of a device, and clients that were refused.
 
 use std::time::Instant;
 
@@ -16,13 +16,13 @@ use rookery_proto::rookery::node::v1 as pb;
 
 use crate::api::convert::timestamp;
 
-/// Records that are looked through: a device that was refused every second for hours has had a session before.
+/// Most records to scan. A device that was refused every second for hours may have had a session before that.
 const RECORDS_MAX: usize = 10_000;
 
-/// Happenings of one answer, each of them one record or several of the same kind in a row.
+/// Most events in one answer. An event is one record, or several consecutive records of the same kind.
 const HAPPENINGS_MAX: usize = 50;
 
-/// Refused clients of one answer about a device.
+/// Most refused clients in one answer about a device.
 const REFUSED_MAX: usize = 50;
 
 /// What happened to the connections of a device on this node.
@@ -44,7 +44,7 @@ pub async fn of_device(log: ConnectionLog, asked: pb::AskDevice) -> Result<pb::D
     Ok(pb::DeviceHistory { happenings: happenings(records), refused })
 }
 
-/// Whether a client has shown anything that the device has. Who asks decides what it means.
+/// Whether a client presented the id, name or address of the device. The asking node decides what that means.
 fn may_be(client: &RefusedClient, device: &pb::AskDevice) -> bool {
     let is_named =
         |text: &str| !text.is_empty() && [&device.id, &device.name].into_iter().any(|it| it == text);
@@ -53,7 +53,7 @@ fn may_be(client: &RefusedClient, device: &pb::AskDevice) -> bool {
         || is_unnamed && client.address.to_string() == device.address
 }
 
-/// The records, oldest first, as happenings, newest first.
+/// Groups the records (oldest first) into events (newest first).
 fn happenings(records: Vec<ConnectionRecord>) -> Vec<pb::Happening> {
     let mut found: Vec<pb::Happening> = Vec::new();
     for record in records.into_iter().rev() {
@@ -79,7 +79,7 @@ fn happening(record: ConnectionRecord) -> pb::Happening {
     pb::Happening { at, first_at: at, times: 1, code, subject, text: record.message }
 }
 
-/// Texts of one kind differ in ports.
+/// Compares codes too, because the texts of equal events differ in port numbers.
 fn is_same(one: &pb::Happening, other: &pb::Happening) -> bool {
     let has_code = !one.code.is_empty() && (&one.code, &one.subject) == (&other.code, &other.subject);
     has_code || one.text == other.text
@@ -117,7 +117,7 @@ fn converted(client: &RefusedClient, with_certificate: bool) -> pb::RefusedClien
     }
 }
 
-/// The time of day of a moment before `now`, by the clock as it is set now.
+/// The wall-clock time of an instant before `now`, by the current setting of the clock.
 fn time_of_day(moment: Instant, now: Instant) -> WireTimestamp {
     let ago = u64::try_from(now.saturating_duration_since(moment).as_nanos()).unwrap_or(u64::MAX);
     timestamp(Timestamp::from_nanoseconds(clock::now().nanoseconds.saturating_sub(ago)))

@@ -1,9 +1,9 @@
-//! A disk that is full: a node refuses changes then and goes on serving, so the log must say it.
+//! Logs a full disk. The node then refuses changes but goes on serving, so operators need to see it in the log.
 
 use rookery_engine::store::NodeStatus;
 use tokio::sync::watch;
 
-/// What is wrong with the disk of a node: less is free than must stay free.
+/// Describes the shortage if the free disk space is below the reserve.
 pub fn shortage(status: &NodeStatus) -> Option<String> {
     shortage_of(status.disk_free_bytes, status.disk_reserve_bytes)
 }
@@ -18,13 +18,13 @@ fn mib(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }
 
-/// Whether it was said that the disk is full.
+/// Whether the full disk has been logged.
 #[derive(Debug, Default)]
 struct DiskWarning(bool);
 
 impl DiskWarning {
-    /// What is to be said now: that the disk is full, or that it is not any more. That is so when a tenth more than
-    /// necessary is free, lest a disk at the limit be worth a line each second.
+    /// What to log now: that the disk is full, or that it has space again. The latter needs a tenth more than the
+    /// reserve, so that a disk at the limit does not log a line each second.
     fn next(&mut self, free: u64, reserve: u64) -> Option<Result<String, String>> {
         match shortage_of(free, reserve) {
             Some(shortage) if !self.0 => {
@@ -40,7 +40,7 @@ impl DiskWarning {
     }
 }
 
-/// Says in the log when the disk becomes full, and when it has room again. Ends with the storage.
+/// Logs when the disk becomes full, and when it has space again. Ends with the storage.
 pub async fn watch(mut status: watch::Receiver<NodeStatus>) {
     let mut told = DiskWarning::default();
     loop {

@@ -50,12 +50,12 @@ pub struct Doors {
     pub addresses: Vec<(&'static str, SocketAddr)>,
     /// The MQTT listeners; aborting one closes its socket and unfinished handshakes.
     mqtt: Vec<JoinHandle<()>>,
-    /// The API and operations, which end when `stop` is set.
+    /// The listeners of the API and of operations, which end when `stop` is set.
     others: Vec<JoinHandle<()>>,
     stop: watch::Sender<bool>,
-    /// Has the certificates looked at at once.
+    /// Triggers an immediate check of the certificates.
     look: Arc<Notify>,
-    /// What callers of the API do is written there.
+    /// Records what callers of the API do.
     pub audit_log: AuditLog,
 }
 
@@ -67,7 +67,7 @@ impl Doors {
         }
     }
 
-    /// Takes a renewed certificate into use now instead of a little later.
+    /// Loads a renewed certificate now instead of at the next check.
     pub fn look_at_certificates(&self) {
         self.look.notify_one();
     }
@@ -159,7 +159,7 @@ pub async fn open(
             }
         }));
     }
-    // Open since the storage is: peers are no clients.
+    // Opened earlier, with the storage: peers are not clients.
     doors.addresses.extend(parts.store.peer_address().map(|address| ("peer", address)));
     Ok(doors)
 }

@@ -1,5 +1,6 @@
-//! Taking the node out of service: no new sessions, leadership to another node, and its sessions ended at a bounded
-//! rate, so that a fleet moves without a storm. And ending some of them only, so that clients spread over new nodes.
+//! Takes the node out of service: refuses new sessions, transfers leadership, and ends its sessions at a bounded rate,
+//! so that the fleet moves without a reconnect storm. Can also end only some sessions, to spread clients over new
+//! nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,28 +23,28 @@ const LEADERSHIP_MAX: Duration = Duration::from_secs(3);
 /// Sessions ended per second to spread clients, if the request gives no rate: spreading is not urgent.
 const SHED_RATE: u32 = 50;
 
-/// How often a node that stops looks whether clients are left.
+/// How often a stopping node checks whether clients are left.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Sessions are ended in this many steps per second, if the rate has enough for them.
+/// Sessions are ended in this many steps per second, if the rate is high enough.
 const STEPS_PER_SECOND: u32 = 50;
 
-/// Sessions listed at a time, while the catalog can be read only.
+/// Most sessions listed at a time.
 const LISTED_MAX: usize = 5_000;
 
-/// Drains a node, once at a time.
+/// Drains a node, one drain at a time.
 pub struct Drain {
     store: Arc<Store>,
     environment: Arc<Environment>,
     runtime: Handle,
-    /// Sessions ended per second when nothing else is said.
+    /// Sessions ended per second by default.
     rate: u32,
     running: Mutex<Option<JoinHandle<()>>>,
     shedding: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Drain {
-    /// For a running node; works on `runtime`, and ends `rate` sessions per second if nothing else is said.
+    /// For a running node; works on `runtime`, and ends `rate` sessions per second by default.
     pub fn new(store: Arc<Store>, environment: Arc<Environment>, runtime: Handle, rate: u32) -> Self {
         Self { store, environment, runtime, rate, running: Mutex::default(), shedding: Mutex::default() }
     }
@@ -77,7 +78,7 @@ impl Drain {
         }
         self.stop_shedding();
         self.environment.entrance.set_draining(true);
-        // A leader that ends costs an election; but the node does not wait long for a successor.
+        // Stopping a leader costs an election, but the node does not wait long for a successor.
         let _ = timeout(LEADERSHIP_MAX, give_up_leadership(&self.store)).await;
         tokio::select! {
             () = end_sessions(&self.environment, self.rate) => {}
@@ -85,8 +86,8 @@ impl Drain {
         }
     }
 
-    /// Ends up to `sessions` sessions, while the node stays in service, and no more of those of the call before.
-    /// Returns how many: none while the node drains, which ends all of them.
+    /// Ends up to `sessions` sessions while the node stays in service, and cancels the rest of the previous call.
+    /// Returns how many: 0 while the node drains, which ends all of them.
     pub fn shed(&self, sessions: u32, sessions_per_second: u32) -> u64 {
         let rate = if sessions_per_second == 0 { SHED_RATE } else { sessions_per_second };
         self.stop_shedding();
@@ -105,7 +106,7 @@ impl Drain {
         count
     }
 
-    /// What was to be spread is drained now, or spread in another way: the two rates must not add up.
+    /// Cancels the shedding in progress when a drain or new shedding replaces it: the two rates must not add up.
     fn stop_shedding(&self) {
         if let Some(shedding) = self.shedding.lock().take() {
             shedding.abort();
@@ -129,8 +130,7 @@ fn sessions_left(environment: &Environment) -> u64 {
     environment.catalog.sessions_of_node_count(own_node(environment))
 }
 
-/// A drained node should not lead: what follows may be its end. A cluster in which no other node can lead keeps its
-/// leader.
+/// A drained node should not lead, since it may be stopped next. If no other node can lead, it stays the leader.
 async fn give_up_leadership(store: &Store) {
     let status = store.status().borrow().clone();
     if status.leader_id != Some(status.node_id) {
@@ -148,7 +148,7 @@ async fn give_up_leadership(store: &Store) {
     }
 }
 
-/// No client is connected, or the node could not even say in the log that one has gone.
+/// Waits until no client is connected, or the node has lost its lease and cannot record disconnects in the log.
 async fn nobody_is_left(environment: &Environment) {
     let open = || environment.shards.iter().map(|shard| shard.counters.connections_open.get()).sum::<u64>();
     while open() > 0 && environment.lease.is_valid() {
@@ -156,7 +156,7 @@ async fn nobody_is_left(environment: &Environment) {
     }
 }
 
-/// Sessions of this node, up to a number of them.
+/// Up to `max` sessions of this node.
 fn sessions_here(environment: &Environment, max: usize) -> Vec<SessionId> {
     let filter = SessionFilter { node: Some(own_node(environment)), ..SessionFilter::default() };
     let sessions = environment.catalog.view().sessions(&filter, &PageRequest::first(max)).items;
@@ -170,7 +170,7 @@ fn close(environment: &Environment, id: SessionId, reason: CloseReason) {
     }
 }
 
-/// How a rate is kept: some sessions at a time.
+/// Keeps a rate by ending a few sessions in each step.
 struct Pace {
     sessions: usize,
     steps: Interval,
@@ -180,7 +180,7 @@ impl Pace {
     fn of(rate: u32) -> Pace {
         let (sessions, every) = step(rate);
         let mut steps = interval(every);
-        // To catch up on a step that was late would be a burst, which the rate is there to prevent.
+        // Catching up on a late step would cause the burst that the rate is meant to prevent.
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // The first step waits as well: it may follow the last one of a drain that this one takes over from.
         steps.reset();
@@ -188,8 +188,8 @@ impl Pace {
     }
 }
 
-/// How many sessions to end in a step, and the time between two steps, so that no second, wherever it begins, has more
-/// than `rate` of them. Small rates are kept but for the step that a second may begin with.
+/// How many sessions to end in a step, and the time between two steps, so that no window of one second has more than
+/// `rate` of them. A small rate can be exceeded by the one step at the start of the window.
 fn step(rate: u32) -> (usize, Duration) {
     let rate = rate.max(1);
     let sessions = (rate / STEPS_PER_SECOND).max(1);
@@ -198,7 +198,7 @@ fn step(rate: u32) -> (usize, Duration) {
     (usize::try_from(sessions).unwrap_or(usize::MAX), Duration::from_nanos(every))
 }
 
-/// Ends these sessions, some in each step. Those that have gone by themselves take no part in a step.
+/// Ends these sessions, some in each step. Sessions that have already ended do not count.
 async fn end_these(environment: &Environment, ids: &[SessionId], pace: &mut Pace, reason: &CloseReason) {
     let mut ids = ids.iter();
     loop {
@@ -218,7 +218,7 @@ async fn end_these(environment: &Environment, ids: &[SessionId], pace: &mut Pace
 async fn end_sessions(environment: &Environment, rate: u32) {
     let mut pace = Pace::of(rate);
     while sessions_left(environment) > 0 {
-        // Those that were asked and are still there are asked again.
+        // Sessions that are still open from the previous round are asked to end again.
         let ids = sessions_here(environment, LISTED_MAX);
         end_these(environment, &ids, &mut pace, &CloseReason::ShuttingDown).await;
     }

@@ -24,19 +24,19 @@ use crate::api::grpc::token::fresh_secret;
 use crate::config::{Cluster, Config, NODE_NAME_BYTES_MAX};
 use crate::pki::{self, ServerIdentity, ServerNames, ServerPkiError, joint, names};
 
-/// A shorter token of an operator is complained about.
+/// An operator's token that is shorter than this causes a warning.
 const TOKEN_BYTES_ADVISED: usize = 16;
 
-/// What shows that a node has its place in a cluster, in the storage.
+/// The file in the storage that shows that the node belongs to a cluster.
 pub const IDENTITY_FILE: &str = "identity.json";
 
-/// How earlier releases called a node that was given no name.
+/// The default node name of earlier releases.
 const FORMER_NAME: &str = "rookery-0";
 
 /// The file that holds the administrator's token, in the data directory.
 pub const ADMIN_TOKEN_FILE: &str = "admin.token";
 
-/// Keeps the storage of a node aside that is to join its cluster again as a new one.
+/// Moves the storage aside if the node is marked to rejoin its cluster as a new node.
 pub fn rejoin(data_dir: &Path, cluster: &Cluster) -> Result<(), NodeStartError> {
     let failed = || NodeStartError::system(format!("data directory {}", data_dir.display()));
     if !rejoin::is_marked(data_dir).map_err(failed())? {
@@ -73,13 +73,13 @@ pub fn prepare_data_dir(path: &Path) -> Result<(), NodeStartError> {
 
 /// What is known of a node before its storage is opened.
 pub struct NodeOrigin {
-    /// Whether the directory has its place in a cluster since an earlier start.
+    /// Whether the directory already belongs to a cluster from an earlier start.
     pub has_place: bool,
 }
 
 impl NodeOrigin {
-    /// Looks at the data directory and, before the first start, at the addresses; and marks the private CA of a node
-    /// that may come into a cluster which has another.
+    /// Inspects the data directory and, before the first start, checks the addresses. Marks the private CA as unsettled
+    /// if the node may join a cluster that has another CA.
     pub fn of(config: &Config) -> Result<Self, NodeStartError> {
         let has_place = config.node.data_dir.join(STORAGE_DIRECTORY).join(IDENTITY_FILE).exists();
         if !has_place {
@@ -95,9 +95,8 @@ impl NodeOrigin {
         Ok(Self { has_place })
     }
 
-    /// The name of the node, and whether one that the cluster has on record of it counts more, because nobody has
-    /// chosen this one. Without a name a new node is called like its machine; earlier releases gave all of them the
-    /// same.
+    /// The name of the node, and whether it is only a default, which the name on record in the cluster overrides. A new
+    /// node defaults to the host name; earlier releases gave all nodes the same name.
     pub fn node_name(&self, config: &Config) -> (String, bool) {
         match &config.node.name {
             Some(name) => (name.clone(), false),
@@ -113,7 +112,7 @@ fn short(mut name: String) -> String {
     name
 }
 
-/// Where the node's own CA is, and what it issues.
+/// The directory of the node's own CA and of the certificates that it issues.
 pub(super) fn own_certificates(config: &Config) -> PathBuf {
     config.node.data_dir.join("pki")
 }
@@ -148,11 +147,11 @@ pub fn certificate_files(config: &Config) -> (PathBuf, PathBuf) {
 /// The node that founded the cluster, by its Raft identifier.
 pub(super) const FOUNDER: u32 = 1;
 
-/// How this node sees to it that there is an administrator.
+/// Makes sure that there is an administrator's token.
 pub struct Administrator {
     catalog: CatalogHandle,
     own_node: OwnNode,
-    /// Of the token that the operator gives in a file.
+    /// Hash of the token that the operator gives in a file.
     given: Option<TokenHash>,
     /// Where the founder's first token is written.
     path: PathBuf,
@@ -165,9 +164,9 @@ impl Administrator {
         Ok(Self { catalog, own_node, given, path: config.node.data_dir.join(ADMIN_TOKEN_FILE) })
     }
 
-    /// Makes the token of the given file known; or, on the node that founded the cluster and if there is no
-    /// administrator yet, makes a token and writes it to `admin.token` in the data directory (mode 0600). Other nodes
-    /// take the tokens that the cluster has.
+    /// Registers the token of the given file; or, on the node that founded the cluster and if there is no administrator
+    /// yet, makes a token and writes it to `admin.token` in the data directory (mode 0600). Other nodes take the tokens
+    /// that the cluster has.
     async fn ensure(&self) -> Result<(), StoreError> {
         if let Some(hash) = self.given {
             return self.catalog.ensure_token_of_file(hash).await.map(|_| ());
@@ -176,8 +175,8 @@ impl Administrator {
             return Ok(());
         }
         let secret = fresh_secret(&fresh_id());
-        // Written first: a crash in between leaves a file that the next start replaces, never a token that nobody
-        // knows.
+        // Written first: a crash in between leaves a file that the next start replaces, never a valid token without a
+        // file.
         write_secret(&self.path, &secret).map_err(|error| StoreError::Unavailable {
             reason: error.to_string(),
             may_have_applied: false,
@@ -185,7 +184,7 @@ impl Administrator {
         self.catalog.ensure_administrator(hash_secret(secret.as_bytes())).await.map(|_| ())
     }
 
-    /// Does so now if the cluster can store it, otherwise as soon as it can.
+    /// Ensures the administrator now if the cluster can store it, otherwise as soon as it can.
     pub async fn appoint(self, lease: &Lease, service: &Threads) -> Result<(), StoreError> {
         match lease.is_valid() {
             true => self.ensure().await,
@@ -222,7 +221,7 @@ fn given_token(file: &Path) -> Result<TokenHash, NodeStartError> {
     Ok(hash_secret(token.as_bytes()))
 }
 
-/// Writes a secret for the owner only: the whole of it or nothing.
+/// Writes a secret atomically, readable by the owner only.
 pub fn write_secret(path: &Path, secret: &str) -> Result<(), NodeStartError> {
     let write = || {
         let temporary = path.with_extension("new");
@@ -231,7 +230,7 @@ pub fn write_secret(path: &Path, secret: &str) -> Result<(), NodeStartError> {
         writeln!(file, "{secret}")?;
         file.sync_all()?;
         fs::rename(&temporary, path)?;
-        // The name too: after a power loss the token would be in force, and in no file.
+        // Sync the directory too: otherwise a power loss could leave the token valid but its file missing.
         match path.parent() {
             Some(parent) => fs::File::open(parent)?.sync_all(),
             None => Ok(()),
@@ -240,8 +239,8 @@ pub fn write_secret(path: &Path, secret: &str) -> Result<(), NodeStartError> {
     write().map_err(NodeStartError::system(format!("secret file {}", path.display())))
 }
 
-/// Refuses a first start whose addresses are taken before it makes anything: the directory would have its place in a
-/// cluster.
+/// Refuses a first start whose addresses are in use, before anything is created: afterwards the directory would already
+/// belong to a cluster.
 fn check_addresses(config: &Config) -> Result<(), NodeStartError> {
     let listen = &config.listen;
     let mqtts = listen.mqtts.iter().map(|address| ("mqtts", *address));

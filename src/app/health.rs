@@ -1,4 +1,4 @@
-//! What `/livez`, `/readyz` and the health service of the API look at.
+//! What `/livez`, `/readyz` and the health service of the API check.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::certificates::CertificateStanding;
 use super::disk;
 use super::parts::DoorParts;
 
-/// A connection thread that has not moved for this long is taken for dead.
+/// A connection thread that makes no progress for this long counts as dead.
 const SHARD_SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// Whether the process works: `/livez`.
@@ -35,7 +35,7 @@ pub fn readiness(parts: &DoorParts<'_>, certificate: &Arc<CertificateStanding>) 
     ])
 }
 
-/// Whether every connection thread turns its wheel. Never depends on the disk or on other nodes.
+/// Whether every connection thread advances its timer wheel. Never depends on the disk or on other nodes.
 fn shards_move(shards: &Shards) -> Check {
     let shards = shards.clone();
     let run = move || {
@@ -65,7 +65,7 @@ fn has_joined(own_node: OwnNode) -> Check {
     Check { name: "membership", run: Arc::new(run) }
 }
 
-/// Clients that know the CA of the cluster must find a node that has it.
+/// Clients that trust the cluster's CA must only reach nodes that have adopted it.
 fn is_trusted(certificate: &Arc<CertificateStanding>) -> Check {
     let certificate = Arc::clone(certificate);
     let run = move || match certificate.is_unsettled() {
@@ -85,15 +85,15 @@ fn storage_serves(parts: &DoorParts<'_>) -> Check {
     let run = move || {
         let status = status.borrow();
         match status.state {
-            // A full disk refuses changes, and sessions come and go: no reason to send clients away. That changes when
-            // not even they can be stored.
+            // A full disk refuses changes, but sessions still open and close, so the node stays ready until even
+            // sessions cannot be stored.
             NodeState::StorageFull if status.disk_free_bytes < status.disk_reserve_bytes / 2 => {
                 Err(format!("disk is full: {} bytes free", status.disk_free_bytes))
             }
             NodeState::Starting | NodeState::StorageFailed | NodeState::ReplicaFailed | NodeState::Closed => {
                 Err(format!("{} {}", status.state, status.failure.as_deref().unwrap_or_default()))
             }
-            // Whether there is a leader says the lease.
+            // The lease check covers whether there is a leader.
             _ => Ok(disk::shortage(&status)),
         }
     };

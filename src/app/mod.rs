@@ -1,7 +1,7 @@
 //! The composition root: builds the modules bottom-up, and stops them in reverse.
 //!
 //! Threads: one arbiter per connection thread (each a shard); a runtime for Raft, storage, the API and operations; a
-//! runtime for accepting and shaking hands, so that a storm of handshakes starves neither; the threads that verify
+//! runtime for accepts and TLS handshakes, so that a storm of handshakes starves neither; the threads that verify
 //! passwords.
 
 mod answers;
@@ -70,7 +70,7 @@ pub enum NodeStartError {
     /// The storage cannot be opened.
     #[error("storage")]
     Storage(#[from] OpenError),
-    /// The storage does not take what the first start writes.
+    /// The storage refuses what the first start writes.
     #[error("storage")]
     FirstWrite(#[from] StoreError),
     /// The certificates.
@@ -92,7 +92,7 @@ pub enum NodeStartError {
         /// Why it cannot.
         error: std::io::Error,
     },
-    /// The operator holds a format that the release does not write.
+    /// The operator pins a format that this release does not write.
     #[error("cluster.hold_format must be {formats} (is {given}): this release writes no other format")]
     HoldFormat {
         /// What was given.
@@ -100,7 +100,7 @@ pub enum NodeStartError {
         /// What the release writes.
         formats: Formats,
     },
-    /// The node is to join its cluster again, and would found one of its own.
+    /// The node is marked to rejoin its cluster, but has no address to join and would found a new one.
     #[error("this node is to join its cluster again (rookery node rejoin), so it needs --join")]
     RejoinNowhere,
     /// A file or thread.
@@ -129,7 +129,7 @@ pub struct RunningNode {
     arbiters: Vec<Arbiter>,
     /// Raft, storage, the API and operations.
     service: Threads,
-    /// Accepting and shaking hands.
+    /// Accepts and TLS handshakes.
     entrance: Threads,
 }
 
@@ -271,7 +271,7 @@ fn answer_questions(
     Ok(standings)
 }
 
-/// What goes on beside the work of the node: sessions that have still to end, its lease, its disk.
+/// Starts the background tasks that watch sessions still to be ended, the lease and the disk.
 fn watch(service: &Threads, store: &store::Store, environment: &Arc<Environment>, config: &Config) {
     service.spawn(Arc::clone(&environment.session_leases).retry().boxed());
     let (lease, entrance) = (environment.lease.clone(), Arc::clone(&environment.entrance));
@@ -280,7 +280,7 @@ fn watch(service: &Threads, store: &store::Store, environment: &Arc<Environment>
     service.spawn(disk::watch(store.status()).boxed());
 }
 
-/// Notes which node this is as soon as it is known: a node that has still to join learns it later.
+/// Notes which node this is as soon as it is known: a node that has yet to join learns it later.
 fn learn_own_node(own_node: OwnNode, mut status: watch::Receiver<NodeStatus>, service: &Threads) {
     let learn = move |status: &NodeStatus| {
         let id = u32::try_from(status.node_id).expect("identifiers of nodes are counted from 1");
@@ -324,7 +324,7 @@ fn outbox_limits(limits: &Limits, shards: usize) -> OutboxLimits {
     }
 }
 
-/// What one connection may hold while the outboxes of the node are above their limit together.
+/// What one connection may hold while the total of the node's outboxes is above its limit.
 const OVERLOADED_BYTES_MAX: usize = 64 * 1024;
 
 fn connection_settings(limits: &Limits) -> ConnectionSettings {

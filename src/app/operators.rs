@@ -25,7 +25,7 @@ use crate::api::convert::timestamp;
 use crate::api::operators::{Match, MemberChange, Operators, Overview};
 use crate::config::Config;
 
-/// A caller that is further behind misses events.
+/// A caller that lags by more than this many events misses some.
 const EVENTS_BEHIND_MAX: usize = 256;
 
 /// Answers from the store, and asks other nodes through it.
@@ -37,7 +37,7 @@ pub struct ClusterOperators {
     events: broadcast::Sender<ClusterEvent>,
     /// Known when the listeners are open.
     mqtts_port: OnceLock<u16>,
-    /// Signs tokens on a node without a listener for peers, which has no key of a cluster: they end with its process.
+    /// Signs tokens on a node without a peer listener, which has no cluster key. Such tokens expire with the process.
     own_token_key: Zeroizing<[u8; 32]>,
 }
 
@@ -60,7 +60,7 @@ impl ClusterOperators {
                 match events.recv().await {
                     Ok(event) => {
                         let Some(operators) = passing_on.upgrade() else { return };
-                        // Nobody may be watching.
+                        // It is fine if there is no subscriber.
                         let _ = operators.events.send(operators.event(&event));
                     }
                     Err(broadcast::error::RecvError::Lagged(_)) => {}
@@ -71,7 +71,7 @@ impl ClusterOperators {
         operators
     }
 
-    /// Notes where clients get in.
+    /// Records the port of MQTT over TLS.
     pub fn note_mqtts_port(&self, port: u16) {
         // Of several listeners the first one counts.
         let _ = self.mqtts_port.set(port);

@@ -17,7 +17,7 @@ pub struct DoorParts<'a> {
     pub environment: &'a Arc<Environment>,
     /// The storage.
     pub store: &'a Store,
-    /// Who verifies passwords.
+    /// Verifies passwords.
     pub verifier: &'a Arc<PasswordVerifier>,
     /// The node and the cluster, for operators.
     pub operators: &'a Arc<ClusterOperators>,

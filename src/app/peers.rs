@@ -1,4 +1,4 @@
-//! The way to the other nodes of the cluster: the listener, and the secret that admits a node.
+//! The connection to the other nodes of the cluster: the listener, and the secret that admits a node.
 
 use std::fs;
 use std::io;
@@ -39,7 +39,7 @@ pub fn options(config: &Config) -> Result<Option<PeerOptions>, NodeStartError> {
 
 fn bind(config: &Config) -> Result<Option<TcpListener>, NodeStartError> {
     let Some(address) = config.listen.peer else { return Ok(None) };
-    // Who runs one node and gives no address for peers has none, and may run a second node beside it.
+    // A single node with no explicit peer address can do without one, so a second node can run on the same machine.
     let may_do_without = !config.listen.peer_is_given && config.cluster.founds_alone();
     match TcpListener::bind(address) {
         Ok(listener) => Ok(Some(listener)),
@@ -83,7 +83,7 @@ fn read_secret(path: &Path) -> Result<Zeroizing<Vec<u8>>, NodeStartError> {
         return Err(NodeStartError::System { what, error: io::Error::new(io::ErrorKind::InvalidData, text) });
     }
     if text::has_mark(secret) {
-        // Clusters run with it, so it stays what it is.
+        // Existing clusters use the secret with the mark, so it is not stripped.
         tracing::warn!(
             file = %path.display(),
             "the join secret begins with a byte-order mark, which counts as a part of it: the file must be the same on all nodes"

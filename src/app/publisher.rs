@@ -11,7 +11,7 @@ use rookery_engine::store::StoreError;
 
 use crate::api::publish::{ApiMessage, PublishError, Publisher};
 
-/// What the published API takes whatever the configuration says, in bytes.
+/// The payload size that the published API accepts regardless of the configuration, in bytes.
 const PUBLISHED_BYTES_MAX: usize = 262_144;
 
 /// The message path of this node, as the API sees it.
@@ -44,7 +44,7 @@ impl Publisher for MessagePath {
                 return Err(PublishError::PropertiesTooLarge { bytes, max });
             }
             if bytes > 0 {
-                // Nodes of a release before MQTT 5 would store the message without them.
+                // Nodes of a release before MQTT 5 would store the message without its properties.
                 self.0.catalog.until_mqtt_5().await.map_err(|error| not_stored(&error))?;
             }
             let message = publisher::ExternalMessage { topic, payload, properties, qos, retain };
@@ -87,8 +87,8 @@ mod tests {
 
     #[test]
     fn a_device_that_was_deleted_meanwhile_is_not_found() {
-        // The message was on its way to the log when the device went. RESOURCE_EXHAUSTED was the answer, which official
-        // clients retry.
+        // The device was deleted while the message was in flight to the log. The answer must not be RESOURCE_EXHAUSTED,
+        // which official clients retry.
         let gone = Rejection::NotFound { resource: Resource::Device, id: "are0".into() };
         assert_eq!(not_stored(&gone.into()), PublishError::NotFound { id: "are0".to_owned() });
     }

@@ -10,7 +10,7 @@ pub fn release() -> Release {
     Release { version: env!("CARGO_PKG_VERSION").to_owned(), formats: FORMATS }
 }
 
-/// The release as this node shows it to others: an operator may hold back the newest format.
+/// The release as this node shows it to others: an operator may pin a format below the newest.
 pub(super) fn held(release: &Release, config: &Config) -> Result<Release, NodeStartError> {
     let Some(newest) = config.cluster.hold_format else { return Ok(release.clone()) };
     let formats = release.formats.up_to(newest);

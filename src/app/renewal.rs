@@ -1,4 +1,4 @@
-//! SIGHUP: what is kept in files is read or opened anew, and the node goes on.
+//! SIGHUP: reloads or reopens files while the node keeps running.
 
 use std::convert::Infallible;
 

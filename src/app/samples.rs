@@ -138,11 +138,11 @@ fn total(environment: &Environment, times: impl Fn(&ShardHandle) -> &Histogram) 
     shards.fold(Histogram::default().distribution(), Distribution::plus)
 }
 
-/// Of each registry and broker, under the names of the original where it has them (U-I9).
+/// Traffic of each registry and broker, under the metric names of the original where it has them (U-I9).
 fn traffic(environment: &Environment) -> Vec<Family> {
     let mut families = TRAFFIC.map(|(name, help, _)| Family { name, help, values: Vec::new() });
     let mut spaces = environment.spaces.all();
-    // The same ones at every scrape.
+    // Sorted, so that every scrape keeps the same ones.
     spaces.sort_unstable_by(|one, other| one.id.as_str().cmp(other.id.as_str()));
     for space in spaces.iter().take(SPACES_MAX) {
         let (first, label, id) = match &space.id {
@@ -163,7 +163,7 @@ const SPACES_MAX: usize = 10_000;
 /// How a number of a space is read.
 type Reading = fn(&Traffic) -> SampleValue;
 
-/// Of registries and brokers by turns.
+/// The traffic metrics, alternating between registries and brokers.
 const TRAFFIC: [(&str, &str, Reading); 6] = [
     ("iot_registry_connections", "Connections of the registry and its devices", connections),
     ("iot_broker_connections", "Connections of the broker", connections),

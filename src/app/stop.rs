@@ -14,13 +14,13 @@ use tokio::time::timeout_at;
 use super::RunningNode;
 use crate::logging;
 
-/// Exit code of a process that was told twice to stop.
+/// Exit code after a second stop signal.
 const EXIT_INTERRUPTED: i32 = 130;
 
-/// How often the number of open connections is looked at while they end.
+/// How often the number of open connections is polled while they end.
 const POLL: Duration = Duration::from_millis(20);
 
-/// How long the end waits for other nodes to take what is on its way to them.
+/// How long shutdown waits for other nodes to take the messages in flight to them.
 const SENT_MAX: Duration = Duration::from_secs(2);
 
 /// SIGTERM and SIGINT. Registered before anything is bound, so that no signal is missed.
@@ -68,8 +68,8 @@ impl RunningNode {
             shard.control(Control::CloseAll(CloseReason::ShuttingDown));
         }
         let clean = timeout_at(deadline, all_closed(&self.environment)).await.is_ok();
-        // What they sent last, and their wills, must be with the other nodes before this one says that it has ended.
-        // One that cannot be reached does not hold up the end.
+        // The last messages and wills of the clients must reach the other nodes before this one reports that it has
+        // stopped. An unreachable node does not hold up the shutdown.
         let _ = tokio::time::timeout(SENT_MAX, all_sent(&self.store)).await;
         tracing::info!(clean, "MQTT clients are disconnected");
         self.doors.close_others().await;
@@ -96,7 +96,7 @@ impl RunningNode {
 
 async fn all_sent(store: &Store) {
     loop {
-        // The shards ship at the end of their turn.
+        // The shards hand over their buffers at the end of their turn.
         tokio::time::sleep(POLL).await;
         if store.links().statistics().iter().all(|link| link.load.backlog_bytes == 0) {
             return;

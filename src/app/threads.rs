@@ -1,4 +1,4 @@
-//! A runtime with threads of its own that may be let go anywhere.
+//! A runtime with threads of its own that may be dropped anywhere.
 
 use std::ops::Deref;
 

@@ -9,8 +9,8 @@ use rookery_engine::input::{file, key, pem};
 use super::error::CliError;
 use super::output::note;
 
-/// The certificates of a file; `-` is standard input. Whatever else the file holds, such as the private key, does not leave
-/// this program.
+/// The certificates of a file; `-` is standard input. Whatever else the file holds, such as the private key, does not
+/// leave this program.
 ///
 /// # Errors
 /// [`CliError`], which names the file and what it is instead.

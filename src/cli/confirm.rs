@@ -1,4 +1,5 @@
-//! Questions before what cannot be undone. Only a person at a terminal is asked: scripts go on as if the answer were yes.
+//! Confirmation of actions that cannot be undone. Only a person at a terminal is asked: scripts go on as if the answer
+//! were yes.
 
 use std::io::{Write as _, stderr, stdin};
 
@@ -9,12 +10,12 @@ use super::error::CliError;
 use super::output::terminal;
 
 impl Confirmed {
-    /// Whether there is somebody to ask who has not answered yet.
+    /// Whether there is a user at a terminal who has not confirmed yet.
     pub fn must_ask(self) -> bool {
         !self.yes && terminal::can_answer()
     }
 
-    /// Goes on if nobody must be asked, or the answer is yes.
+    /// Succeeds if no confirmation is needed, or the answer is yes.
     ///
     /// # Errors
     /// [`CliError::NotDone`] for every other answer.

@@ -1,7 +1,7 @@
-//! `rookery doctor`: looks at a machine and a configuration before, or while, a node runs on it.
+//! `rookery doctor`: checks a machine and a configuration before, or while, a node runs on it.
 //!
-//! Each check says what it found and, if that is not well, what follows and what to do. It changes nothing: the file whose
-//! writes it times has no name.
+//! Each check says what it found and, if that is a problem, the consequence and what to do. It changes nothing: the
+//! file whose writes it times has no name.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -25,10 +25,10 @@ use super::output::{print_object, terminal, write};
 use crate::config::{self, Config, Sources};
 use crate::pki::{self, ServerIdentity, Validity};
 
-/// With fewer a node of a fleet runs out of connections.
+/// With fewer file descriptors, a node that serves a fleet runs out of connections.
 const DESCRIPTORS_WANTED: u64 = 65_536;
 
-/// Below so much free disk a node should not be started.
+/// A node should not be started with less free disk space than this.
 const FREE_WANTED: u64 = 2 * 1024 * 1024 * 1024;
 
 /// Writes that are timed.
@@ -40,7 +40,7 @@ const SYNC_SLOW: Duration = Duration::from_millis(20);
 /// A median above this endangers the cluster: an entry must be on a follower's disk within 225 ms.
 const SYNC_TOO_SLOW: Duration = Duration::from_millis(150);
 
-/// Time before the end of a certificate from which on it is worth a word.
+/// Warn when a certificate expires within this time.
 const CERTIFICATE_SOON: Duration = Duration::from_secs(30 * 24 * 3600);
 
 const COLUMNS: &[Column] = &[NAME, Column::new("RESULT", "result"), Column::new("FINDING", "finding")];
@@ -240,7 +240,7 @@ fn certificate(config: &Config) -> CheckResult {
     }
 }
 
-/// Whether clients that look at dates take the certificates of a file now, and for how long.
+/// Whether clients that check dates accept the certificates of a file now, and for how long.
 fn validity(file: &Path, identity: &ServerIdentity) -> CheckResult {
     let (name, now, file) = ("certificate", clock::system_time(), file.display());
     let problem = |certificate| Validity::of(certificate)?.problem(now);
@@ -260,7 +260,7 @@ fn validity(file: &Path, identity: &ServerIdentity) -> CheckResult {
     finding(name, verdict, format!("{file} is valid for {} more days", left.as_secs() / 86_400))
 }
 
-/// Whether the node is in the cluster that it is told to join.
+/// Whether the node is in the cluster that it is configured to join.
 async fn membership(config: &Config) -> Option<CheckResult> {
     let name = "cluster";
     if config.cluster.join.is_empty() {
@@ -275,7 +275,7 @@ async fn membership(config: &Config) -> Option<CheckResult> {
 
 /// Whether the names of the other nodes have addresses.
 fn names(config: &Config) -> Vec<CheckResult> {
-    // The own name usually stands among those to join.
+    // The node's own name is usually among those to join.
     let addresses: BTreeSet<&String> = config.cluster.join.iter().chain(&config.cluster.advertise).collect();
     let check = |address: &String| match address.to_socket_addrs() {
         Ok(mut found) => match found.next() {

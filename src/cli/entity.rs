@@ -1,4 +1,4 @@
-//! Finding who logs in, whatever kind it is of: sessions and routes are asked for by the id of a registry, device or broker.
+//! Finds a registry, device or broker without knowing its kind: sessions and routes are requested by its id.
 
 use rookery_engine::domain::id::{GENERATED_ID_CHARACTERS, GENERATED_ID_PREFIX, check};
 
@@ -8,13 +8,14 @@ use super::client::Client;
 use super::error::CliError;
 use super::resource::{BROKER, DEVICE, REGISTRY, ResourceKind, id_in};
 
-/// Everybody who can have a session.
+/// The kinds that can have a session.
 pub const ENTITIES: &[&ResourceKind] = &[&REGISTRY, &DEVICE, &BROKER];
 
-/// Everybody who has a topic space.
+/// The kinds that have a topic space.
 pub const SPACES: &[&ResourceKind] = &[&REGISTRY, &BROKER];
 
-/// The id of the one of these kinds that has this id or name. It is asked for when something is wrong, so an old answer will do.
+/// The id of the resource of these kinds that has this id or name. Used when something is wrong, so a stale answer will
+/// do.
 ///
 /// # Errors
 /// [`CliError::NotFound`] if there is none, [`CliError::Ambiguous`] if there are several.
@@ -38,7 +39,7 @@ async fn search(
     text: &str,
 ) -> Result<String, CliError> {
     let references: [fn(String) -> Reference; 2] = [Reference::Id, Reference::Name];
-    // No name is taken for an id: the same text may be both.
+    // Ids are tried before names: the same text may be both.
     for reference in references {
         let mut found = Vec::new();
         for kind in kinds {
@@ -61,11 +62,11 @@ async fn search(
     Err(CliError::NotFound { kind, name: text.to_owned() })
 }
 
-/// The user name to log in with: the id of whom `text` names, if the API can be asked. Where it cannot, the text is sent as it
-/// is, and the server says what it thinks of it.
+/// The user name to log in with: the id of the resource that `text` names, if the API can be asked. Otherwise the text
+/// is sent as it is, and the server decides.
 ///
 /// # Errors
-/// As [`id_of`], when the API knows nobody of that name, or several.
+/// As [`id_of`], when the API knows no resource of that name, or several.
 pub async fn login(arguments: &ClientArguments, text: &str) -> Result<String, CliError> {
     let is_generated =
         text.len() == GENERATED_ID_CHARACTERS && text.starts_with(GENERATED_ID_PREFIX) && check(text).is_ok();

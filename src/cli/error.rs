@@ -1,4 +1,4 @@
-//! What goes wrong in a command, said to a person: what happened, and what to do next.
+//! Errors of a command, worded for the user: what happened, and what to do next.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -38,7 +38,7 @@ pub enum CliError {
         flag: &'static str,
         /// The rule.
         rule: String,
-        /// The value, if it is no secret.
+        /// The value, if it is not secret.
         value: String,
     },
     /// A password breaks the policy or was not given.
@@ -50,7 +50,7 @@ pub enum CliError {
     /// No token was given.
     #[error("no access token is given")]
     NoToken,
-    /// Nothing says which servers to trust.
+    /// No CA is known by which to trust a server.
     #[error("no CA is given, and this system knows none")]
     NoAuthority,
     /// The API could not be reached.
@@ -94,7 +94,7 @@ pub enum CliError {
     /// The server answered in an unexpected way.
     #[error("unexpected answer of the server: {0}")]
     Answer(String),
-    /// What was asked for did not come about.
+    /// The requested action did not happen.
     #[error("{0}")]
     NotDone(String),
     /// The MQTT side failed.
@@ -166,15 +166,15 @@ impl CliError {
 /// What keeps a connection from being made, as far as it matters for what to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Obstacle {
-    /// The server's certificate is signed by nobody who is known.
+    /// The server's certificate is signed by an unknown CA.
     UnknownIssuer,
-    /// It is signed by somebody else than the file says that was given.
+    /// It is signed by a CA other than the one in the given file.
     OtherIssuer,
     /// The server's certificate is for other names.
     OtherName,
     /// Something else is wrong with the server's certificate.
     Certificate,
-    /// Anything else; it may pass.
+    /// Anything else; it may be temporary.
     Other,
 }
 

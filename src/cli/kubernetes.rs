@@ -1,5 +1,5 @@
-//! Asks Kubernetes why a pod ends. A pod cannot tell fewer replicas from a restart, and only a node that does not come back may
-//! leave the cluster.
+//! Asks Kubernetes why a pod ends. A pod cannot tell a scale-down from a restart, and only a node that does not come
+//! back may leave the cluster.
 
 use std::env;
 use std::fs;
@@ -23,10 +23,10 @@ use zeroize::Zeroizing;
 /// Where Kubernetes puts the token of a pod's account, and the authority of its API.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// For the whole question.
+/// Time limit for the whole request.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
-/// Of an answer.
+/// Largest answer, in bytes.
 const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Why there is no answer.
@@ -54,7 +54,7 @@ pub enum KubernetesError {
         /// Why not.
         reason: String,
     },
-    /// The API does not tell.
+    /// The API refuses to answer.
     #[error("the Kubernetes API answers {status} about {set}: may the pod's account get its StatefulSet?")]
     Refused {
         /// HTTP status.
@@ -101,7 +101,7 @@ impl Pod {
         Ok(Self { namespace, set: set.to_owned(), ordinal })
     }
 
-    /// By what is wanted of the set. One without replicas is to find its nodes as they were.
+    /// Decides by the spec of the set. A set scaled to zero keeps its members, so that it can start again as it was.
     fn fate(&self, set: &Value) -> Option<Fate> {
         let replicas = set["spec"]["replicas"].as_u64()?;
         let first = set["spec"]["ordinals"]["start"].as_u64().unwrap_or_default();

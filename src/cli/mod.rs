@@ -138,7 +138,7 @@ impl Cli {
     }
 }
 
-/// The command line as clap knows it. What all clients have in common stands in the help of the program and nowhere else.
+/// The command line as clap knows it. The flags common to all client commands appear only in the top-level help.
 pub fn command() -> clap::Command {
     let whole = without_client_flags(Cli::command());
     let common: Vec<Arg> = whole.get_arguments().filter(|flag| flag.is_global_set()).cloned().collect();
@@ -155,7 +155,7 @@ pub fn command() -> clap::Command {
     })
 }
 
-/// `serve` and `demo` are no clients: their help must not show the client's flags.
+/// `serve` and `demo` are not clients: their help must not show the client's flags.
 fn without_client_flags(whole: clap::Command) -> clap::Command {
     let hide = |subcommand: clap::Command| {
         let flags = CLIENT_FLAGS.into_iter().map(|(id, flag)| Arg::new(id).long(flag).hide(true));
@@ -194,8 +194,8 @@ const CLIENT_FLAGS: [(&str, &str); 8] = [
     ("stale", "stale"),
 ];
 
-/// Runs a client command; backups are read by a release of these formats. `Serve` and `Demo` belong to the caller and do
-/// nothing here.
+/// Runs a client command; backups are read by a release of these formats. `Serve` and `Demo` belong to the caller and
+/// do nothing here.
 ///
 /// # Errors
 /// [`Failure`], which says what to try next as well.

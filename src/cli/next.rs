@@ -1,5 +1,5 @@
-//! What to type next, after the first steps: whole commands that work as they are printed. Only a person at a terminal sees
-//! them.
+//! What to type next, after the first steps: whole commands that work as they are printed. Only a person at a terminal
+//! sees them.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use super::output::value::Value;
 use super::resource::{BROKER, DEVICE, ResourceKind};
 use super::secret::RequestPassword;
 
-/// Where the listeners are unless somebody says otherwise.
+/// The default addresses of the listeners.
 const USUAL_API: &str = "127.0.0.1:8443";
 const USUAL_MQTTS: &str = "127.0.0.1:8883";
 
@@ -56,7 +56,7 @@ fn reachable(mut address: SocketAddr) -> String {
     address.to_string()
 }
 
-/// After a registry, device or broker was created: how it speaks, and for a registry its first device.
+/// After a registry, device or broker was created: how to connect as it, and for a registry its first device.
 pub fn after_create(
     arguments: &ClientArguments,
     kind: &ResourceKind,
@@ -65,7 +65,7 @@ pub fn after_create(
 ) {
     let (id, name) = (created.text("id"), created.text("name"));
     let rookery = format!("rookery{}", settings(arguments));
-    // One that was made here is told once; any other is asked for, and not shown again.
+    // A generated password is shown this once; any other is prompted for and not shown again.
     let login = password.map(|password| match password.generated {
         true => format!("-u {id} -P {}", quoted(&password.text)),
         false => format!("-u {id}"),

@@ -97,7 +97,8 @@ impl ResourceKind {
         id_in(&self.find(client, reference).await?)
     }
 
-    /// As [`Self::id_of`], for questions that are asked when something is wrong: an old answer is taken if it names the resource.
+    /// As [`Self::id_of`], for questions that are asked when something is wrong: a stale answer is accepted if it names
+    /// the resource.
     pub async fn id_as_known(
         &'static self,
         client: &mut Client,

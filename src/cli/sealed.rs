@@ -1,9 +1,9 @@
-//! Encrypted files: chunks under an authenticated cipher, in the STREAM construction, so that a file that was cut off, changed
-//! or put together anew is noticed at the chunk.
+//! Encrypted files: chunks under an authenticated cipher, in the STREAM construction, so that a file that was cut off,
+//! changed or reordered is noticed at the chunk.
 //!
-//! A file is [`MAGIC`], 32 bytes of salt, and chunks of 64 KiB (the last one shorter or empty), each followed by a tag of 16
-//! bytes. The cipher is ChaCha20-Poly1305 (RFC 8439) with a key of its own for each file, by HKDF-SHA256 (RFC 5869) from the
-//! salt and what the key file holds. The nonce of a chunk is its number and whether it is the last one.
+//! A file is [`MAGIC`], 32 bytes of salt, and chunks of 64 KiB (the last one shorter or empty), each followed by a tag
+//! of 16 bytes. The cipher is ChaCha20-Poly1305 (RFC 8439) with a key of its own for each file, by HKDF-SHA256 (RFC
+//! 5869) from the salt and what the key file holds. The nonce of a chunk is its number and whether it is the last one.
 //!
 //! The `age` format uses the same construction, but its crate brings more than a hundred others, for kinds of keys and
 //! translations that are not needed here.
@@ -58,7 +58,8 @@ pub fn seal(secret: &[u8], plain: &mut impl Read, sealed: &mut impl Write) -> io
     }
 }
 
-/// Decrypts all of `sealed`, which begins after [`MAGIC`]. What was written before an error is genuine, but not complete.
+/// Decrypts all of `sealed`, which begins after [`MAGIC`]. What was written before an error is genuine, but not
+/// complete.
 ///
 /// # Errors
 /// [`UnsealError`].
@@ -106,7 +107,7 @@ impl Chunks {
     }
 }
 
-/// So many bytes, or fewer at the end of the input.
+/// Reads `bytes` bytes, or fewer at the end of the input.
 fn read_chunk(input: &mut impl Read, bytes: usize) -> io::Result<Vec<u8>> {
     let mut chunk = Vec::with_capacity(bytes);
     input.take(bytes as u64).read_to_end(&mut chunk)?;

@@ -14,7 +14,7 @@ use super::output::note;
 pub struct RequestPassword {
     /// The password.
     pub text: Zeroizing<String>,
-    /// Whether it was made here and the user has to be told.
+    /// Whether it was generated here and must be shown to the user.
     pub generated: bool,
 }
 

@@ -8,7 +8,7 @@ use super::settings::Raw;
 
 const PREFIX: &str = "ROOKERY_";
 
-/// Those of this process, with their values.
+/// The variables of this process, with their values.
 pub fn variables() -> Vec<(String, String)> {
     std::env::vars_os()
         .map(|(name, value)| (name.display().to_string(), value.display().to_string()))
@@ -54,7 +54,7 @@ fn unquote(written: &str) -> Option<String> {
     is_quoted.then(|| ValueDeserializer::parse(written).and_then(String::deserialize).ok())?
 }
 
-/// What to say about a variable that would be one of the configuration if it had one underscore more.
+/// The note for a variable that would be a configuration key if it had one more underscore.
 pub fn unread_variable(name: &str) -> Option<String> {
     let written = name.strip_prefix(PREFIX)?.to_ascii_lowercase();
     let (section, key) = written.split_once('_')?;

@@ -8,7 +8,7 @@ use super::Listen;
 use super::settings::{RawListen, Texts};
 use super::validate::ProblemList;
 
-/// Where nodes reach each other by default. Nobody else does: a node that is given no address runs alone.
+/// The default peer address. It is on loopback, so a node that is given no address runs alone.
 const PEER_DEFAULT: &str = "127.0.0.1:8550";
 
 /// Addresses of one listener, at most.
@@ -62,7 +62,7 @@ impl ProblemList {
         let others = [
             one("listen.api", listen.api),
             one("listen.ops", listen.ops),
-            // The default may be taken, then the node runs without.
+            // The default address may be in use; then the node runs without it.
             one("listen.peer", listen.peer.filter(|_| listen.peer_is_given)),
         ];
         let all: Vec<_> = mqtts.chain(mqtt).chain(others.into_iter().flatten()).collect();

@@ -62,7 +62,7 @@ pub struct Config {
     pub quotas: CatalogLimits,
     /// How it logs.
     pub log: Log,
-    /// What was probably meant otherwise, for the log.
+    /// Probable mistakes, for the log.
     pub notes: Vec<String>,
 }
 
@@ -90,7 +90,7 @@ pub struct Listen {
     pub mqtt: Vec<SocketAddr>,
     /// Load balancers, whose connections to these listeners begin with a PROXY header. Default: none.
     pub proxies: Vec<IpNet>,
-    /// Origins of web pages that may log in by nothing but a certificate; `*`: all. Default: none.
+    /// Origins of web pages that may log in with only a certificate; `*`: all. Default: none.
     pub websocket_origins: Vec<String>,
     /// gRPC over TLS. Default: `127.0.0.1:8443`.
     pub api: Option<SocketAddr>,
@@ -98,7 +98,7 @@ pub struct Listen {
     pub ops: Option<SocketAddr>,
     /// Traffic between nodes. Default: `127.0.0.1:8550`.
     pub peer: Option<SocketAddr>,
-    /// Whether `peer` was given, and is not the default: then it must be had.
+    /// Whether `peer` was given explicitly; then binding it must succeed.
     pub peer_is_given: bool,
 }
 
@@ -107,24 +107,26 @@ pub struct Listen {
 pub struct Cluster {
     /// Where other nodes reach it, `host:port`; `None` = the address of its listener.
     pub advertise: Option<String>,
-    /// Nodes of the cluster to join, `host:port`. Counts on the first start only.
+    /// Nodes of the cluster to join, `host:port`. Used on the first start only.
     pub join: Vec<String>,
-    /// With how many voters a new cluster begins: 1, 3 or 5. Counts on the first start only. `None`: the node founds a
+    /// With how many voters a new cluster begins: 1, 3 or 5. Used on the first start only. `None`: the node founds a
     /// cluster of its own if `join` is empty, and joins one that exists if not.
     pub expect_voters: Option<u8>,
-    /// How many voters the cluster makes by itself, 3 or 5; `None` = 3, or `expect_voters`. Should be equal on all nodes.
+    /// How many voters the cluster makes by itself, 3 or 5; `None` = 3, or `expect_voters`. Should be equal on all
+    /// nodes.
     pub voters: Option<u8>,
     /// Whether it may become a voter. A node that may not only carries connections.
     pub vote: bool,
     /// The secret that admits nodes; without it the node makes one on its first start.
     pub join_secret_file: Option<PathBuf>,
-    /// A node that has not heard from a quorum for so long serves nobody. A new cluster begins with this and keeps it in its log;
-    /// `None`: 2 s. As long as the cluster writes format 1, it must be the same on all nodes, and `None` is 5 s.
+    /// A node that has not heard from a quorum for this long serves no clients. A new cluster begins with this and
+    /// keeps it in its log; `None`: 2 s. As long as the cluster writes format 1, it must be the same on all nodes, and
+    /// `None` is 5 s.
     pub lease: Option<Duration>,
-    /// A node that has not served for so long drops its clients, so that they look for another. Default: 30 s.
+    /// A node that has not served for this long drops its clients, so that they look for another. Default: 30 s.
     pub fenced_drop: Duration,
-    /// The node says that it writes no newer format than this, so that the release before can be put back on all nodes.
-    /// `None`: the newest that it can.
+    /// The node announces no newer format than this, so that all nodes can be rolled back to the previous release.
+    /// `None`: the newest that it can write.
     pub hold_format: Option<u32>,
 }
 
@@ -155,8 +157,8 @@ pub struct Log {
     pub filter: String,
 }
 
-/// What is logged by default: everything that an operator wants to know, and the storage's own words only if they are
-/// warnings.
+/// What is logged by default: everything that an operator wants to know, and only warnings and errors from the storage
+/// libraries.
 pub const DEFAULT_LOG_FILTER: &str = "info,openraft=error,openraft::replication=off,fjall=warn,lsm_tree=warn";
 
 /// The form of log lines.
@@ -189,8 +191,8 @@ pub fn load(sources: &Sources) -> Result<Config, Problems> {
     Err(Problems(problems))
 }
 
-/// Whether the environment names a collector of traces (`OTEL_EXPORTER_OTLP_ENDPOINT`, or the same for traces only). All
-/// else about traces is read by the library that exports them, under the names of its standard.
+/// Whether the environment names a collector of traces (`OTEL_EXPORTER_OTLP_ENDPOINT`, or the same for traces only).
+/// All else about traces is read by the library that exports them, under the names of its standard.
 pub fn collector_is_named() -> bool {
     let names = ["OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"];
     names.iter().any(|name| std::env::var_os(name).is_some())

@@ -17,7 +17,7 @@ pub struct Sources {
     pub file: Option<PathBuf>,
     /// The flags.
     pub flags: Flags,
-    /// Whether the environment counts; off in tests.
+    /// Whether the environment is read; off in tests.
     pub environment: bool,
 }
 
@@ -56,7 +56,7 @@ pub struct Flags {
     pub join_secret_file: Option<String>,
 }
 
-/// What the source that counts says of one key.
+/// The value of one key, from the source with the highest precedence.
 struct GivenValue {
     /// What it may mean. The first that has the type of the key is taken.
     readings: Vec<Value>,
@@ -68,7 +68,7 @@ type GivenValues = BTreeMap<(String, String), GivenValue>;
 
 const FILE: &str = "the configuration file";
 
-/// Reads all sources. The problems are those of keys and types; the tree is without the keys that have one, so that
+/// Reads all sources. The problems are those of keys and types; keys with a problem are left out of the tree, so that
 /// the rules can be applied to the others.
 pub fn read(sources: &Sources, variables: &[(String, String)]) -> (Raw, Vec<Problem>) {
     let (mut given, mut problems) = (GivenValues::new(), Vec::new());

@@ -37,8 +37,8 @@ pub fn validate(raw: &Raw) -> Result<Config, Problems> {
     if found.problems.is_empty() { Ok(config) } else { Err(Problems(found.problems)) }
 }
 
-/// One core is left to Raft, handshakes and the kernel's share of the network, so that full connection threads do not
-/// keep a leader from its heartbeats.
+/// One core is left to Raft, handshakes and the kernel's share of the network, so that busy connection threads do not
+/// delay a leader's heartbeats.
 fn connection_threads(configured: u16) -> u16 {
     if configured > 0 {
         return configured;
@@ -190,7 +190,7 @@ impl ProblemList {
         }
     }
 
-    /// A word that is nearly a level is taken for it: a node that has run with it must go on running.
+    /// A misspelled level is read as that level: a node that has run with it must still start.
     fn log_filter(&mut self, value: &str) -> String {
         let Understood { filter, misspelled } = understand(value);
         if let Some((word, level)) = misspelled {
@@ -242,8 +242,8 @@ fn quotas(raw: &RawQuotas) -> CatalogLimits {
 /// Addresses of nodes to join, at most.
 const JOIN_ADDRESSES_MAX: usize = 64;
 
-/// Bounds of the lease, in milliseconds. Shorter leases end by a busy moment.
+/// Bounds of the lease, in milliseconds. Shorter leases would expire in a brief load spike.
 const LEASE_MS: RangeInclusive<u64> = 1500..=60_000;
 
-/// What a delivered name may take beside the payload.
+/// Bytes that a delivered topic name may take in addition to the payload.
 const TOPIC_BYTES_LARGEST: usize = 64 * 1024;

@@ -1,10 +1,10 @@
 //! The console: the web page of the API, as files that are part of the program.
 //!
-//! Plain HTML, one style sheet and modules of JavaScript, served as they are written; `app.js` is the beginning and says in
-//! which order to read. The page uses the REST API and nothing else. It knows no token but the one that somebody types,
-//! which travels in a header: without cookies no other page can act for whoever is signed in.
+//! Plain HTML, one style sheet and modules of JavaScript, served as they are written; `app.js` is the beginning and
+//! says in which order to read. The page uses the REST API and nothing else. It knows no token but the one that the
+//! user types, which travels in a header: without cookies no other page can act for the signed-in user.
 
-/// What the page may load and who may show it: nothing from elsewhere, no script or style between its lines, no frame of
+/// What the page may load and who may show it: nothing from elsewhere, no inline script or style, no embedding in
 /// another page.
 pub const CONTENT_SECURITY_POLICY: &str =
     "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
@@ -18,7 +18,7 @@ pub struct Asset {
     pub bytes: &'static [u8],
 }
 
-/// Below this path are all files; the page itself is at `/`.
+/// All files are below this path; the page itself is at `/`.
 const FOLDER: &str = "/console/";
 
 const PAGE: &str = "index.html";

@@ -1,4 +1,4 @@
-//! What goes on in the greenhouse while somebody looks at it in the console: most devices send telemetry, and some are
+//! What goes on in the greenhouse while the user watches it in the console: most devices send telemetry, and some are
 //! offline, each for another reason.
 
 use std::net::SocketAddr;
@@ -35,7 +35,7 @@ const PERIOD: Duration = Duration::from_secs(3);
 /// Time in which its devices are connected one after the other.
 const ARRIVAL: Duration = Duration::from_millis(200);
 
-/// Adds the devices and lets them live until this is dropped.
+/// Adds the devices and runs them until this is dropped.
 pub async fn go_on(client: &ClientArguments, mqtts: SocketAddr, fleet: &DemoFleet) -> Result<(), DemoError> {
     let mut api = Client::new(client)?;
     let mut sensors = Vec::new();
@@ -89,7 +89,7 @@ async fn measure(
     }
 }
 
-/// Devices that need somebody's attention. That their clients fail is the point.
+/// Devices that need attention. That their clients fail is the point.
 async fn offline(
     client: &ClientArguments,
     api: &mut Client,
@@ -105,7 +105,7 @@ async fn offline(
         let _ = publish(&mut session, &format!("$devices/{}/events/motion", fleet.valve), b"1").await;
     }
     let door = add(api, fleet, mqtts, "door-1", "north").await?;
-    // Lost without a farewell, as when the power goes.
+    // Dropped without DISCONNECT, as in a power cut.
     drop(open(client, &door).await);
     let directory = fleet.thermometer_certificate.parent().unwrap_or_else(|| Path::new("."));
     let (unknown, key, _) = self_signed(directory, "from-the-shelf")?;

@@ -1,7 +1,7 @@
 //! `rookery demo`: a node in a temporary directory, a registry with two devices, and real TLS clients that exchange
 //! telemetry and a command. Then more devices come, for the console.
 //!
-//! Everything goes through the front doors: the API with the administrator's token, and MQTT over TLS with a
+//! Everything goes through the public listeners: the API with the administrator's token, and MQTT over TLS with a
 //! certificate and with passwords. Nothing here touches the inside of the node.
 
 mod fleet;

@@ -125,7 +125,7 @@ async fn receive(session: &mut MqttSession, what: &'static str) -> Result<String
     Ok(text)
 }
 
-/// Waits for the first packet that `wanted` takes.
+/// Waits for the first packet that `wanted` accepts.
 async fn wait<T>(
     session: &mut MqttSession,
     what: &'static str,

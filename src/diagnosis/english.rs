@@ -133,7 +133,7 @@ fn ended(at: &str, end: End, subject: &str, node: &str) -> String {
     }
 }
 
-/// What to do when a session has ended so.
+/// What to do when a session has ended in this way.
 fn advice(end: End, permission: Permission) -> &'static str {
     match end {
         End::Disconnected => {

@@ -1,4 +1,4 @@
-//! Chooses the language in which a finding is told.
+//! Chooses the language in which a finding is worded.
 
 use rookery_engine::domain::connection_event::Refusal;
 
@@ -8,7 +8,7 @@ use super::{Finding, english, russian};
 /// The languages of sentences.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Language {
-    /// English, also for all who speak neither.
+    /// English, also the fallback for other languages.
     #[default]
     English,
     /// Russian.
@@ -23,7 +23,7 @@ impl Language {
     }
 }
 
-/// Says a finding.
+/// Puts a finding into words.
 pub fn say(finding: &Finding, language: Language) -> Words {
     match language {
         Language::English => english::say(finding),
@@ -31,8 +31,8 @@ pub fn say(finding: &Finding, language: Language) -> Words {
     }
 }
 
-/// What is wrong with a refused client, as the rest of a sentence about it, and what to do. `None` if the refusal is known
-/// by a text only.
+/// What is wrong with a refused client, as the rest of a sentence about it, and what to do. `None` if the refusal is
+/// known by a text only.
 pub fn refusal(refusal: Refusal, language: Language) -> Option<(&'static str, &'static str)> {
     match language {
         Language::English => english::refusal(refusal),

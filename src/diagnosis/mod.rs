@@ -11,32 +11,32 @@ use rookery_engine::domain::connection_event::{ConnectionEvent, End, Refusal};
 use rookery_engine::domain::monitoring::MonitoringRecord;
 use rookery_engine::domain::timestamp::Timestamp;
 
-/// So many takeovers within [`RIVALRY_S`] are no device that comes back, but two that want the same place.
+/// This many takeovers within [`RIVALRY_S`] mean two clients competing for one session, not one device that reconnects.
 const RIVALRY_TAKEOVERS: usize = 3;
 const RIVALRY_S: u64 = 600;
 
-/// Two records of one moment may be so far apart, in seconds.
+/// Two records of the same event may be this far apart, in seconds.
 const SAME_MOMENT_S: u64 = 1;
 
-/// By what a refused client is taken for a device.
+/// Why a refused client is taken for a device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Resemblance {
     /// It used the device's login or credential.
     Identity,
-    /// It used the device's name, which this is, where the id belongs.
+    /// It used the device's name, given here, instead of its id.
     Name(String),
-    /// All that is known is its address, and the device was last there, as no other.
+    /// Only its address is known, and this device was the only one last seen there.
     Address,
 }
 
 /// Something that happened to a connection of the device, or of a client that may be it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Happening {
-    /// When, for the last time.
+    /// When it last happened.
     pub at: Timestamp,
-    /// What; `None` for what neither begins nor ends anything.
+    /// The event; `None` if it neither begins nor ends anything.
     pub event: Option<ConnectionEvent>,
-    /// What it happened with: a topic, a reason in the words of the log, or the address of a refused client.
+    /// What it concerned: a topic, a reason in the words of the log, or the address of a refused client.
     pub subject: String,
     /// The node on which it happened.
     pub node: String,
@@ -79,7 +79,7 @@ pub enum Finding {
     Online {
         /// Since when.
         since: Timestamp,
-        /// What else wants to be it.
+        /// Another client that claims to be the device.
         rival: Option<Rival>,
     },
     /// It was refused, and has had no session since.
@@ -90,7 +90,7 @@ pub enum Finding {
         refusal: Refusal,
         /// Where the client is, or for [`Refusal::Unnamed`] the reason.
         subject: String,
-        /// By what it is taken for the device.
+        /// Why the client is taken for the device.
         who: Resemblance,
     },
     /// Its last session has ended.
@@ -103,7 +103,7 @@ pub enum Finding {
         subject: String,
         /// The node that it was connected to.
         node: String,
-        /// For [`End::PublishNotAllowed`]; whoever knows the rules sets it.
+        /// For [`End::PublishNotAllowed`]; set by the caller, which knows the rules.
         permission: Permission,
     },
     /// It was online once, and no record says why it is not now.
@@ -113,7 +113,7 @@ pub enum Finding {
         /// Nodes that may know more.
         silent_nodes: Vec<String>,
     },
-    /// Nobody knows of a connection.
+    /// No connection is on record.
     NeverSeen {
         /// Nodes that may know more.
         silent_nodes: Vec<String>,
@@ -132,7 +132,7 @@ pub enum Permission {
     Given,
 }
 
-/// What else wants to be a device that is online.
+/// Another client that claims to be a device that is online.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rival {
     /// A client with its login is refused.
@@ -142,7 +142,7 @@ pub enum Rival {
         /// Where the client is.
         address: String,
     },
-    /// A client with its login and client identifier takes its place again and again.
+    /// A client with its login and client identifier takes over its session repeatedly.
     TakesOver,
 }
 
@@ -202,12 +202,12 @@ fn refusal_since(known: &DeviceFacts, since: Option<Timestamp>) -> Option<Findin
 fn ended(known: &DeviceFacts, last: &Happening) -> Finding {
     let end = match last.event {
         Some(ConnectionEvent::Ended(end)) => end,
-        // The node had no time to write down the end.
+        // The node had no time to record the end.
         _ => End::NodeLost,
     };
     let heard = known.monitoring.last_online_time.unwrap_or(last.at);
     let at = match end {
-        // It is noticed later than the silence began.
+        // The timeout is noticed some time after the silence began.
         End::KeepAliveTimeout => heard.min(last.at),
         // The record may be that of the beginning.
         End::NodeLost => heard.max(last.at),

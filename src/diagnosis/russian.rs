@@ -6,7 +6,7 @@ use rookery_engine::domain::timestamp::Timestamp;
 use super::words::{Words, minute, short};
 use super::{Finding, Permission, Resemblance, Rival};
 
-/// The same moment as the time of an event, and as the beginning of a state.
+/// The same time as the time of an event, and as the beginning of a state.
 struct Moment {
     at: String,
     since: String,
@@ -153,7 +153,7 @@ fn ended(moment: &Moment, end: End, subject: &str, node: &str) -> String {
     }
 }
 
-/// What to do when a session has ended so.
+/// What to do when a session has ended in this way.
 fn advice(end: End, permission: Permission) -> &'static str {
     match end {
         End::Disconnected => {

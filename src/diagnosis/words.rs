@@ -1,11 +1,11 @@
-//! What people are told of a finding, and what all languages share for it.
+//! The wording of a finding, and helpers that all languages share.
 
 use rookery_engine::domain::timestamp::Timestamp;
 
 /// Longest subject in a sentence, in characters; the evidence has all of it.
 const SUBJECT_CHARACTERS_MAX: usize = 100;
 
-/// What somebody who looks after a device is told.
+/// The text for the person who looks after a device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Words {
     /// What is the matter, in one sentence.

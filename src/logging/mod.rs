@@ -19,11 +19,11 @@ use self::output::Output;
 /// The name by which the filters of operators know this module.
 const LOG_TARGET: &str = "rookery::observe::logging";
 
-/// Here the TLS library complains about each client that connects by an address or by an odd name, which is served
-/// well.
+/// The target under which the TLS library warns about each client that connects by an address or an odd name, although
+/// such clients are served normally.
 const SERVER_NAMES: &str = "rustls::msgs::handshake";
 
-/// A panic is written before its thread goes on, if somebody reads: the process may end with it.
+/// How long a panicking thread waits for its log line to be written: the process may end with it.
 const PANIC_PATIENCE: Duration = Duration::from_millis(100);
 
 /// Puts another filter in force.
@@ -41,13 +41,13 @@ struct InstalledLog {
 /// Why logging cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum LoggingError {
-    /// The filter is not one.
+    /// The filter is invalid.
     #[error("log.filter: {0}")]
     Filter(#[from] ParseError),
-    /// The system gives no thread for the log.
+    /// The log thread cannot be started.
     #[error("log: {0}")]
     Thread(#[from] std::io::Error),
-    /// The variables for the collector of traces make no sense.
+    /// The variables for the collector of traces are invalid.
     #[cfg(feature = "otlp")]
     #[error("OTEL_EXPORTER_OTLP_*: {0}")]
     Traces(#[from] rookery_engine::observe::otlp::ExporterBuildError),
@@ -74,7 +74,7 @@ pub enum FilterError {
     NotOurs,
 }
 
-/// Sees to it that what was logged is written before the process ends, see [`finish`].
+/// Ensures that what was logged is written before the process ends, see [`finish`].
 #[must_use]
 pub struct UntilTheEnd(());
 
@@ -89,7 +89,7 @@ impl Drop for UntilTheEnd {
 /// tokio runtime.
 ///
 /// # Errors
-/// [`LoggingError`], which says what makes no sense.
+/// [`LoggingError`], which says what is invalid.
 pub fn start(json: bool, filter: &str, has_collector: bool) -> Result<UntilTheEnd, LoggingError> {
     let (filtering, handle) = reload::Layer::new(EnvFilter::try_new(filter)?);
     let output = Output::start(std::io::stderr(), |lines| {
@@ -113,7 +113,7 @@ pub fn start(json: bool, filter: &str, has_collector: bool) -> Result<UntilTheEn
         started.is_ok().then(|| -> Reload { Box::new(move |filter| handle.reload(filter).is_ok()) });
     if let Some(reload) = started {
         LOG.get_or_init(|| InstalledLog { filter: Mutex::new(filter.to_owned()), reload, lines: output });
-        // The library's own would wait for whoever reads standard error.
+        // The default hook would block on the reader of standard error.
         std::panic::set_hook(Box::new(log_panic));
     }
     #[cfg(not(feature = "otlp"))]
@@ -137,8 +137,8 @@ fn log_panic(panic: &std::panic::PanicHookInfo<'_>) {
     }
 }
 
-/// Waits until what was logged is written, for [`output::PATIENCE`] at most: a process ends although nobody reads its
-/// log.
+/// Waits until what was logged is written, for [`output::PATIENCE`] at most: a process must end even if its log is not
+/// read.
 pub fn finish() {
     if let Some(log) = LOG.get() {
         log.lines.finish(output::PATIENCE);

@@ -14,19 +14,19 @@ use parking_lot::{Condvar, Mutex};
 /// Bytes of lines that wait for the thread; further lines are lost. While it writes, it holds as much again.
 const WAITING_BYTES_MAX: usize = 1024 * 1024;
 
-/// After a write the thread lets lines gather for so long: to wake it for each costs more than the line.
+/// After a write the thread lets lines gather for this long: waking it for each line costs more than the line.
 const GATHER: Duration = Duration::from_millis(20);
 
-/// Longest wait for a reader, at the end of the process and for what is said only once.
+/// Longest wait for a reader, at the end of the process and for one-time messages.
 pub const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Lines on their way to a stream; clones write to the same.
+/// Lines queued for a stream; clones write to the same stream.
 #[derive(Clone)]
 pub struct Output(Arc<Shared>);
 
 struct Shared {
     state: Mutex<State>,
-    /// Told when lines wait, and when all are written.
+    /// Notified when lines wait, and when all are written.
     changed: Condvar,
 }
 
@@ -43,7 +43,7 @@ impl Output {
     /// again.
     ///
     /// # Errors
-    /// The system gives no thread.
+    /// The thread cannot be started.
     pub fn start(stream: impl Write + Send + 'static, tell_lost: fn(u64)) -> io::Result<Self> {
         let shared = Arc::new(Shared { state: Mutex::default(), changed: Condvar::new() });
         let for_thread = Arc::clone(&shared);
@@ -94,7 +94,7 @@ impl Shared {
             if written.is_err() {
                 state.lines_lost += count(&lines);
             } else if state.lines_lost > told && state.waiting.len() < WAITING_BYTES_MAX / 2 {
-                // There is room for the line that says so; otherwise it has time until there is.
+                // Report the loss only when the queue has room for that line.
                 let lost = state.lines_lost - told;
                 told = state.lines_lost;
                 drop(state);
@@ -121,14 +121,14 @@ fn count(lines: &[u8]) -> u64 {
     lines.iter().filter(|byte| **byte == b'\n').count() as u64
 }
 
-/// Writes a text that is said only once, and waits for its reader for `patience` at most.
+/// Writes a one-time message, and waits for its reader for `patience` at most.
 ///
 /// # Errors
 /// Those of the stream; `TimedOut` if there is no reader in time. It is still written if there is one later.
 pub fn say(mut stream: impl Write + Send + 'static, text: String, patience: Duration) -> io::Result<()> {
     let (done, is_done) = sync_channel(1);
     let write = move || {
-        // Whoever asked may have stopped waiting.
+        // The caller may have stopped waiting.
         let _ = done.send(stream.write_all(text.as_bytes()).and_then(|()| stream.flush()));
     };
     thread::Builder::new().name("say".to_owned()).spawn(write)?;
@@ -172,7 +172,7 @@ mod tests {
         output.write_all(b"first\n").unwrap();
         assert_eq!(read.recv().unwrap(), b"first\n");
         let line = [&[b'x'; 1023][..], b"\n"].concat();
-        // Nobody reads: so many lines find room, and two do not.
+        // With no reader, the queue fills up and two lines do not fit.
         for _ in 0..WAITING_BYTES_MAX / 1024 + 2 {
             output.write_all(&line).unwrap();
         }

@@ -27,7 +27,7 @@ const LOG_TARGET: &str = "rookery::net::pki::authority";
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// How the names of the CAs begin that are made here.
+/// Prefix of the names of the CAs that are made here.
 const AUTHORITY_NAME: &str = "Rookery private CA";
 
 /// Life of a server certificate: 825 days, the most that Apple's platforms accept.
@@ -38,7 +38,7 @@ const SERVER_RENEWAL: Duration = Duration::from_secs(180 * 24 * 60 * 60);
 
 /// The four files.
 pub(super) struct Paths {
-    /// The certificate of the CA; behind it may be those of other nodes, see [`super::joint`].
+    /// The certificate of the CA; those of other nodes may follow it, see [`super::joint`].
     pub(super) authority_certificate: PathBuf,
     pub(super) authority_key: PathBuf,
     server_certificate: PathBuf,
@@ -56,9 +56,9 @@ impl Paths {
     }
 }
 
-/// Opens the PKI directory, making the CA and the server certificate where they are missing, and a
-/// new server certificate where it is of no use for long or does not cover `names`. The key and the name
-/// of a CA that exists never change.
+/// Opens the PKI directory, making the CA and the server certificate where they are missing, and a new server
+/// certificate where it expires soon, is not valid yet, or does not cover `names`. The key and the name of a CA that
+/// exists never change.
 pub fn open_or_create(
     directory: &Path,
     names: &ServerNames,
@@ -68,7 +68,8 @@ pub fn open_or_create(
     files::create_directory(directory)?;
     match (paths.authority_certificate.exists(), paths.authority_key.exists()) {
         (true, true) => mend_authority(&paths, now),
-        // A server certificate is only made when the CA is complete: the CA's was lost since, and clients trust it.
+        // A server certificate is only made once the CA is complete. So the certificate of the CA was lost later, and
+        // clients trust it.
         (false, true) if paths.server_certificate.exists() => {
             return Err(ServerPkiError::HalfAuthority {
                 present: paths.authority_key,
@@ -90,8 +91,7 @@ pub fn open_or_create(
     issue_server(&paths, names, now)
 }
 
-/// Whether [`open_or_create`] would leave everything as it is. A CA that is not complete is for the next start to
-/// complain about.
+/// Whether [`open_or_create`] would leave everything as it is. An incomplete CA is reported by the next start.
 pub fn is_current(directory: &Path, names: &ServerNames, now: SystemTime) -> bool {
     let paths = Paths::new(directory);
     let is_complete = paths.authority_certificate.exists() && paths.authority_key.exists();
@@ -106,8 +106,8 @@ pub fn is_worn(certificate: &CertificateDer<'_>, now: SystemTime) -> bool {
 
 /// Earlier releases gave the CA 20 years from the time that the clock showed. One that does not cover the life of a
 /// server certificate from now on, because the clock was wrong then or 20 years are over, gets a certificate without an
-/// end, with the same key and name. So devices that carry the old one and look at no dates go on trusting the server,
-/// and those that do look can be given the new one. Where this fails, the old one stays.
+/// end, with the same key and name. So devices that carry the old one and check no dates go on trusting the server, and
+/// those that do check can be given the new one. Where this fails, the old one stays.
 fn mend_authority(paths: &Paths, now: SystemTime) {
     let Some(now) = validity::trusted(now) else { return };
     let read = || CertificateDer::from_pem_slice(&files::read(&paths.authority_certificate).ok()?).ok();
@@ -175,8 +175,8 @@ fn authority_params(common_name: &str) -> CertificateParams {
     params
 }
 
-/// The server certificate on disk, unless it is missing, damaged, worn, from another CA, or short of a
-/// name; then a new one is issued.
+/// The server certificate on disk, unless it is missing, damaged, due for renewal, from another CA, or lacks a name;
+/// then a new one is issued.
 fn usable_server(paths: &Paths, names: &ServerNames, now: SystemTime) -> Option<ServerIdentity> {
     let identity = super::load(&paths.server_certificate, &paths.server_key).ok()?;
     let authority_pem = files::read(&paths.authority_certificate).ok()?;

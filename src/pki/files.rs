@@ -27,8 +27,8 @@ pub fn read(path: &Path) -> Result<Vec<u8>, ServerPkiError> {
     fs::read(path).map_err(|error| ServerPkiError::File { action: "read", path: path.to_owned(), error })
 }
 
-/// Writes a file so that after a crash it has the old content or the new one, never a part. It has
-/// `mode` from its first moment, so a key is never readable by others.
+/// Writes a file so that after a crash it has the old content or the new one, never a part. It has `mode` from its
+/// creation, so a key is never readable by others.
 pub fn write(path: &Path, content: &[u8], mode: u32) -> Result<(), ServerPkiError> {
     let temporary = path.with_extension("new");
     let written = (|| {

@@ -1,12 +1,12 @@
 //! One CA for the clients of a whole cluster.
 //!
-//! A node that has still to find its cluster needs a certificate for its listeners, and makes a CA like any other. The
-//! CA is marked as *unsettled* until the node knows its cluster: then it takes over the CA that the cluster has.
-//! Clients may trust the one of a directory that was in use before, so that one stays if the cluster knows it;
-//! otherwise it is kept aside.
+//! A node that has yet to find its cluster needs a certificate for its listeners, and makes a CA like any other. The CA
+//! is marked as *unsettled* until the node knows its cluster: then it adopts the CA that the cluster has. Clients may
+//! trust the one of a directory that was in use before, so that one stays if the cluster knows it; otherwise it is kept
+//! aside.
 //!
 //! Clusters of earlier releases have as many CAs as nodes, all of them trusted by some device. There every node keeps
-//! its own, and `ca.pem` lists the others behind it, so that whoever gets the file now trusts every node.
+//! its own, and `ca.pem` lists the others after it, so that a client that gets the file now trusts every node.
 
 use std::fs;
 use std::io;
@@ -23,7 +23,7 @@ use super::{ServerIdentity, ServerPkiError, files};
 /// The file that marks an unsettled CA, beside it.
 const MARK: &str = "unsettled";
 
-/// What the mark says of a CA that was there before; any other was made only to open the listeners.
+/// The content of the mark for a CA that existed before; any other was made only to open the listeners.
 const HAS_CLIENTS: &str = "clients may trust this CA\n";
 
 /// A CA with its key, both PEM.
@@ -77,13 +77,13 @@ pub fn authority(directory: &Path) -> Result<Option<JointAuthority>, ServerPkiEr
     Ok(Some(JointAuthority { certificate, key: Zeroizing::new(key.to_owned()) }))
 }
 
-/// Everything that clients of this node are told to trust, PEM; the node's own CA first. Empty if there is none.
+/// Everything that clients of this node should trust, PEM; the node's own CA first. Empty if there is none.
 pub fn trusted(directory: &Path) -> String {
     let text = fs::read(Paths::new(directory).authority_certificate).unwrap_or_default();
     encode(&certificates(&text))
 }
 
-/// Takes over the CA of the cluster, and settles it. Returns where the old one was kept, if clients may trust that.
+/// Adopts the CA of the cluster, and settles it. Returns where the old one was kept, if clients may trust that.
 pub fn adopt(directory: &Path, new: &JointAuthority) -> Result<Option<PathBuf>, ServerPkiError> {
     let paths = Paths::new(directory);
     let (certificate, key) = (new.certificate.as_bytes(), new.key.as_bytes());
@@ -91,15 +91,15 @@ pub fn adopt(directory: &Path, new: &JointAuthority) -> Result<Option<PathBuf>, 
     let (from_certificate, from_key) = (Path::new("the cluster's CA"), Path::new("its key"));
     ServerIdentity::from_pem(certificate, key, from_certificate, from_key)?;
     let aside = has_clients(directory).then(|| keep_aside(&paths)).transpose()?;
-    // The mark goes last: a start after an interruption takes the CA over again. Until both files are there the
-    // certificate of the server, which belongs to the old ones, is in use.
+    // The mark is removed last, so a start after an interruption adopts the CA again. Until both files are written, the
+    // server certificate from the old CA stays in use.
     files::write(&paths.authority_key, key, files::SECRET)?;
     files::write(&paths.authority_certificate, certificate, files::PUBLIC)?;
     settle(directory)?;
     Ok(aside)
 }
 
-/// Copies a CA, so that whoever has devices which trust it can go back to it.
+/// Copies a CA, so that an operator whose devices trust it can go back to it.
 fn keep_aside(paths: &Paths) -> Result<PathBuf, ServerPkiError> {
     let name =
         |number: u32, extension| paths.authority_key.with_file_name(format!("ca.aside-{number}.{extension}"));
@@ -113,8 +113,8 @@ fn keep_aside(paths: &Paths) -> Result<PathBuf, ServerPkiError> {
     Ok(certificate)
 }
 
-/// Lists the CAs of other nodes behind the own one, so that clients which get `ca.pem` now trust every node. None is
-/// taken away: the operator may have put it there. Returns whether the file has changed.
+/// Lists the CAs of other nodes after this node's own, so that clients which get `ca.pem` now trust every node. None is
+/// removed: the operator may have put it there. Returns whether the file has changed.
 pub fn list_others(directory: &Path, others: &str) -> Result<bool, ServerPkiError> {
     let path = Paths::new(directory).authority_certificate;
     let mut listed = certificates(&files::read(&path)?);

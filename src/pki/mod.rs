@@ -91,7 +91,7 @@ pub enum ServerPkiError {
         /// The file that is not.
         missing: PathBuf,
     },
-    /// A configured server name that cannot stand in a certificate.
+    /// A configured server name that is not allowed in a certificate.
     #[error("server name {0:?} must be a DNS name or an IP address")]
     ServerName(String),
     /// The certificate library failed.

@@ -32,7 +32,7 @@ fn as_in_certificates(name: &str) -> String {
     name.parse::<IpAddr>().map_or(name, |address| address.to_string())
 }
 
-/// The host name the kernel has, if it can stand in a certificate.
+/// The host name the kernel has, if it is allowed in a certificate.
 pub fn host_name() -> Option<String> {
     let name = fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
     let name = name.trim().to_ascii_lowercase();
@@ -42,7 +42,8 @@ pub fn host_name() -> Option<String> {
     plausible.then_some(name)
 }
 
-/// The addresses by which other machines can reach this one, as the kernel tells. None on systems without these files.
+/// The addresses by which other machines can reach this one, as the kernel reports them. None on systems without these
+/// files.
 fn own_addresses() -> Vec<IpAddr> {
     let read = |path| fs::read_to_string(path).unwrap_or_default();
     let v4 = local_v4(&read("/proc/net/fib_trie")).into_iter().map(IpAddr::from);
@@ -65,7 +66,7 @@ fn local_v4(table: &str) -> BTreeSet<Ipv4Addr> {
     found
 }
 
-/// Those of interfaces, without the ones that change every day for privacy and those that are on their way out.
+/// The global addresses of interfaces, without temporary (privacy), tentative, failed and deprecated ones.
 fn local_v6(table: &str) -> BTreeSet<Ipv6Addr> {
     const GLOBAL: &str = "00";
     const TEMPORARY_TENTATIVE_FAILED_OR_DEPRECATED: u32 = 0x01 | 0x40 | 0x08 | 0x20;

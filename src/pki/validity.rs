@@ -1,4 +1,4 @@
-//! From when to when certificates are valid, and what a clock that is wrong has to do with it.
+//! The validity period of certificates, and how a wrong clock is handled.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -6,8 +6,8 @@ use rustls::pki_types::CertificateDer;
 use time::OffsetDateTime;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// 2026 began so many seconds after 1970. A clock that shows an earlier time is not set: boards without a battery begin
-/// in 1970. Nothing is judged by such a clock.
+/// The start of 2026, in seconds since 1970. A clock that shows an earlier time is not set: boards without a battery
+/// start in 1970. Validity is not judged by such a clock.
 const EARLIEST_S: u64 = 1_767_225_600;
 
 /// The time, unless the clock is not set.
@@ -15,12 +15,12 @@ pub fn trusted(now: SystemTime) -> Option<SystemTime> {
     (now >= earliest()).then_some(now)
 }
 
-/// A time at which this program was there already.
+/// A time at which this program already existed.
 pub fn earliest() -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(EARLIEST_S)
 }
 
-/// First and last moment of a certificate.
+/// The validity period of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
     from: OffsetDateTime,
@@ -35,7 +35,7 @@ impl Validity {
         Some(Self { from: validity.not_before.to_datetime(), to: validity.not_after.to_datetime() })
     }
 
-    /// Whether the certificate is valid at `now` and for so long afterwards.
+    /// Whether the certificate is valid at `now` and for `rest` afterwards.
     pub fn covers(&self, now: SystemTime, rest: Duration) -> bool {
         let now = OffsetDateTime::from(now);
         self.from <= now

@@ -1,7 +1,7 @@
 //! Whether the roles of a token allow a call.
 //!
-//! Who has roles in folders only learns nothing of other folders: what is in one of them is answered like what does not
-//! exist.
+//! A caller that only has roles in folders learns nothing about other folders: their resources are answered as if they
+//! did not exist.
 
 use prost_reflect::DynamicMessage;
 use rookery_engine::domain::catalog::Catalog;
@@ -67,8 +67,8 @@ pub fn before_reading(token: &ApiToken, method: &Method) -> Result<Verdict, Acce
     }
 }
 
-/// Decides about a request: the token must allow it on everything that it names. A request that names nothing is about all
-/// folders, unless its handler looks at them.
+/// Decides about a request: the token must allow it on everything that it names. A request that names nothing is about
+/// all folders, unless its handler checks the folders.
 ///
 /// # Errors
 /// [`AccessRefusal`].

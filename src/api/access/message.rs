@@ -11,8 +11,8 @@ use crate::api::body::collect;
 /// Bytes in front of a message: whether it is compressed, and its length.
 const HEAD_BYTES: usize = 5;
 
-/// Takes the one message out of a body, and returns the body as it was. `None` if it is none that can be read, which the
-/// handler will say.
+/// Extracts the single message of a body, and returns the body unchanged. `None` if the message cannot be read, which
+/// the handler will report.
 ///
 /// # Errors
 /// Those of [`collect`].

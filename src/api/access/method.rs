@@ -1,6 +1,6 @@
-//! What the methods of the API do: which role their calls need, whether it may be one in a folder, and what the audit log
-//! calls them. All of it is read off their names and definitions, so that a new method is covered by default, and is out of
-//! reach for roles in folders unless its request says which folder it is about.
+//! Properties of the API methods: which role a call needs, whether a role in a folder is enough, and the name in the
+//! audit log. All of this is derived from their names and definitions, so a new method is covered by default, and is
+//! closed to roles in folders unless its request says which folder it is about.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -18,20 +18,21 @@ const REFLECTION_PREFIX: &str = "/grpc.reflection.";
 const HEALTH_PREFIX: &str = "/grpc.health.v1.Health/";
 const ADMINISTRATION_PREFIX: &str = "rookery.admin.v1.";
 
-/// Published methods that show no more than what registries, devices and brokers are.
+/// Published methods that only show the attributes of registries, devices and brokers.
 const INSPECTIONS: [&str; 5] = ["Get", "GetByName", "List", "ListDeviceTopicAliases", "ListOperations"];
 
-/// A field by which a caller asks for monitoring data, too, and the value that does.
+/// The field and the value with which a caller also asks for monitoring data.
 const VIEW: (&str, &str) = ("device_view", "FULL");
 
 /// Who may call a method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Needed {
-    /// Anybody: health, as load balancers and kubelets have no token, and how official clients come to one.
+    /// Any caller: health (load balancers and kubelets have no token), and the methods by which official clients get a
+    /// token.
     Nothing,
-    /// Who has a token, whatever it allows.
+    /// Any caller with a token, whatever it allows.
     Token,
-    /// Whose token allows this. A single call may do less: [`Method::action_of`].
+    /// A caller whose token allows this action. A single call may need less: [`Method::action_of`].
     Action(ApiAction),
 }
 
@@ -42,13 +43,13 @@ pub enum FolderScope {
     Cluster,
     /// In the folders of what the request names.
     Named,
-    /// There, too; if it names nothing, the handler leaves out what the caller may not see.
+    /// As `Named`; if the request names nothing, the handler leaves out what the caller may not see.
     Filtered,
-    /// The handler looks at each message of a stream.
+    /// The handler checks each message of a stream.
     Handler,
 }
 
-/// By what a call does less than its method may.
+/// Why a call may need fewer rights than its method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Easing {
     Nothing,
@@ -83,7 +84,7 @@ static METHODS: LazyLock<HashMap<String, Method>> = LazyLock::new(|| {
 
 static HEALTH: LazyLock<Method> = LazyLock::new(|| Method::foreign(Needed::Nothing, "Health"));
 static REFLECTION: LazyLock<Method> = LazyLock::new(|| Method::foreign(Needed::Token, "ServerReflection"));
-/// Nothing is there, which is told to whoever may change things.
+/// A method that does not exist. Only callers that may make changes learn that.
 static UNKNOWN: LazyLock<Method> =
     LazyLock::new(|| Method::foreign(Needed::Action(ApiAction::Change), "UnknownMethod"));
 
@@ -139,7 +140,7 @@ impl Method {
         self.easing != Easing::Nothing
     }
 
-    /// What a call does, of which `action` is the most that its method may do.
+    /// The action of this call. `action` is the most that its method may do.
     pub fn action_of(&self, action: ApiAction, request: &DynamicMessage, catalog: &Catalog) -> ApiAction {
         match self.easing {
             Easing::Nothing => action,

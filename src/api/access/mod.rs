@@ -1,13 +1,13 @@
 //! Who may call what: one check in front of every service, so that no method can forget it.
 //!
-//! A caller shows `authorization: Bearer <secret>`. The secret is looked up by its
-//! SHA-256, so nothing secret is ever compared byte by byte. What a token must allow follows from the method ([`method`]).
-//! If its role for everything is not enough, the request is read here, before its handler: it must name something
-//! ([`named`]), and the token must have a role in the folder of all that it names ([`decision`]). Handlers of streams look
-//! at each message themselves.
+//! A caller sends `authorization: Bearer <secret>`. The secret is looked up by its SHA-256, so nothing secret is ever
+//! compared byte by byte. What a token must allow follows from the method ([`method`]). If its global role is not
+//! enough, the request is read here, before its handler: it must name something ([`named`]), and the token must have a
+//! role in the folder of all that it names ([`decision`]). Handlers of streams check each message themselves.
 //!
-//! Here a call also waits until the state is new enough for it ([`Consistency`]), and so do the tokens: one that another node has
-//! just made is good here, one that was just revoked is not. And here it is seen how each call ended, for the audit log.
+//! A call also waits here until the state is recent enough for it ([`Consistency`]). That includes tokens: one that
+//! another node has just created is accepted, one that was just revoked is not. The outcome of each call is recorded
+//! here for the audit log.
 
 pub mod decision;
 #[cfg(test)]
@@ -42,16 +42,16 @@ use super::connection::Peer;
 use super::consistency::Consistency;
 use super::error::ApiError;
 
-/// Longest secret that is looked at, in bytes; longer ones are refused unread.
+/// Longest secret that is checked, in bytes; longer ones are refused unread.
 pub const SECRET_BYTES_MAX: usize = 4096;
 
-/// Size of a request to a method that needs no token.
+/// Largest request to a method that needs no token.
 pub const ANONYMOUS_REQUEST_BYTES_MAX: usize = 32 * 1024;
 
 /// The authenticated caller of a method; the layer puts it into the request's extensions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
-    /// Whose id is the subject that operations name in `created_by`, and what it allows.
+    /// The caller's token: what it allows, and the id that operations name in `created_by`.
     pub token: Arc<ApiToken>,
 }
 
@@ -72,7 +72,7 @@ impl CalledHost {
     }
 }
 
-/// Who is known.
+/// The known tokens.
 pub trait Tokens: Send + Sync + 'static {
     /// The caller that a secret belongs to, as far as this node knows.
     fn find(&self, secret: &[u8]) -> Option<Caller>;
@@ -105,7 +105,7 @@ pub struct AccessLayer {
 }
 
 impl AccessLayer {
-    /// A check against the given tokens. Requests that it reads may have so many bytes.
+    /// A check against the given tokens. Requests that it reads may have at most `request_bytes_max` bytes.
     pub fn new(tokens: impl Tokens, auditor: Arc<Auditor>, request_bytes_max: usize) -> Self {
         Self { gate: Arc::new(AccessGate { tokens: Box::new(tokens), auditor, request_bytes_max }) }
     }
@@ -134,8 +134,8 @@ struct AccessGate {
 }
 
 impl AccessGate {
-    /// Decides about one call, when the state is new enough for it, and gives its handler what it has to know. Notes in `call`
-    /// whose it is and what it is about.
+    /// Decides about one call, once the state is recent enough, and passes the handler what it needs. Records the
+    /// caller and the resource in `call`.
     async fn admit(
         &self,
         method: &Method,
@@ -162,7 +162,7 @@ impl AccessGate {
         let secret = bearer_secret(headers).ok_or_else(unauthenticated)?;
         let consistency = Consistency::of_call(path, headers).map_err(ApiError::from)?;
         if self.tokens.find(secret).is_none() {
-            // It may have been made a moment ago.
+            // The token may just have been created on another node.
             self.tokens.catch_up(Consistency::Linearizable.patience(headers)).await?;
         } else if consistency != Consistency::Local {
             let caught_up = self.tokens.catch_up(consistency.patience(headers)).await;
@@ -173,7 +173,7 @@ impl AccessGate {
         self.tokens.find(secret).ok_or_else(unauthenticated)
     }
 
-    /// Reads the request only if the decision depends on it, or the audit log wants to know it.
+    /// Reads the request only if the decision depends on it, or the audit log needs it.
     async fn authorize(
         &self,
         method: &Method,
@@ -213,7 +213,7 @@ impl AccessGate {
         let decide = || decision::of_request(token, method, action, request, &self.tokens.catalog());
         match decide() {
             Err(AccessRefusal::Unknown { .. }) => {
-                // It may have been made a moment ago.
+                // The resource may just have been created on another node.
                 self.tokens.catch_up(Consistency::Linearizable.patience(headers)).await?;
                 Ok(decide()?)
             }
@@ -233,8 +233,8 @@ fn bearer_secret(headers: &HeaderMap) -> Option<&[u8]> {
     usable.then_some(secret)
 }
 
-/// A call that is noted when its end is known. One whose caller does not wait for the answer may have changed something all
-/// the same.
+/// A call that is audited once its outcome is known. If the caller does not wait for the answer, the call may still
+/// have changed something.
 struct Noted<'a> {
     auditor: &'a Auditor,
     method: &'static Method,
@@ -277,7 +277,7 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        // The one that said that it is ready; its clone is for the next call.
+        // Use the service that reported ready; its clone is for the next call.
         let clone = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, clone);
         let gate = Arc::clone(&self.gate);

@@ -7,7 +7,7 @@ use rookery_engine::domain::id::{FolderId, OperationId, TokenId};
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::session::SessionId;
 
-/// Longest id that is looked at or written down, in characters.
+/// Longest id that is looked up or logged, in characters.
 const ID_CHARACTERS_MAX: usize = 100;
 
 /// Where a log is sent. This server keeps all logs itself, so the folder there says nothing.
@@ -49,8 +49,8 @@ fn named(field: &str) -> Option<Named> {
     FIELDS.iter().find(|(name, _)| *name == field).map(|(_, named)| *named)
 }
 
-/// Whether requests of this kind can say which folder they are about. Only their own fields count: what stands deeper may be
-/// a part of what is changed.
+/// Whether requests of this kind can say which folder they are about. Only their own fields count: a nested field may
+/// be a part of what is changed.
 pub fn names_anything(request: &MessageDescriptor) -> bool {
     request.fields().any(|field| field.kind() == Kind::String && named(field.name()).is_some())
 }
@@ -134,7 +134,7 @@ fn folder_of_operation(operation: &Operation, catalog: &Catalog) -> Option<Folde
     catalog.folder_of(&catalog.principal(owner.id())?).cloned()
 }
 
-/// The resource that a request is about, for people: the first id or node in it that is no folder.
+/// The resource that a request is about, for people: the first id or node in it that is not a folder.
 pub fn resource_of(request: &DynamicMessage) -> String {
     let names_resource = |name: &str| match name {
         "folder_id" => false,

@@ -60,8 +60,8 @@ pub fn edits(mask: &UpdateMask, field: &str, pairs: &HashMap<String, String>) ->
     mask.entries(field).map(|key| (key.into(), pairs.get(key).map(SmolStr::new))).collect()
 }
 
-/// The log options that the mask names, with the values of the request; `None` if it names none. There is one destination, by
-/// whichever of its fields it is named.
+/// The log options that the mask names, with the values of the request; `None` if it names none. There is one
+/// destination, by whichever of its fields it is named.
 ///
 /// # Errors
 /// A violation of `update_mask`.

@@ -28,7 +28,7 @@ use crate::api::validate::FieldViolation;
 /// Stands for the hash of a password in a dry run, where clients need not compute it. Nothing matches it.
 const HASH_OF_DRY_RUN: &str = "-";
 
-/// What an object means beside what it says.
+/// The context in which an object is read.
 #[derive(Debug, Clone)]
 pub struct Context {
     /// The folder of registries and brokers that name none.
@@ -74,7 +74,7 @@ impl Context {
     fn registry(&mut self, registry: pb::Registry) -> Result<Parts, FieldViolation> {
         let folder_id = self.folder(&registry.folder_id)?;
         let id = &registry.id;
-        // Also if it is refused: its devices must not get into the one before.
+        // Even if the registry is refused: its devices must not end up in the previous one.
         self.registry = Some(match id.as_str() {
             "" => RegistryReference::Name(folder_id.clone(), registry.name.as_str().into()),
             id => RegistryReference::Id(RegistryId::new(id)),
@@ -187,7 +187,7 @@ impl Context {
         id::check(&password.id).map_err(|error| FieldViolation::new("passwords", format!("id {error}")))?;
         let hash = match password.hash.as_str() {
             "" if self.is_dry_run => HASH_OF_DRY_RUN,
-            // The catalog knows whether it is there.
+            // The catalog checks whether the password already exists.
             "" => "",
             hash if hash::is_usable(hash) => hash,
             _ => {
@@ -325,7 +325,7 @@ fn pairs(labels: &Labels) -> Option<pb::Pairs> {
     (!labels.is_empty()).then(|| pb::Pairs { pairs: labels_to_pb(labels) })
 }
 
-/// `None` for what a new resource of the folder has.
+/// `None` if the options are the defaults for a new resource of the folder.
 fn log_to_pb(options: &LogOptions, folder_id: &FolderId) -> Option<pb::LogOptions> {
     let usual = LogOptions::default_for(folder_id);
     let destination = options.destination.as_ref().filter(|_| options.destination != usual.destination);

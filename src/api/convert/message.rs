@@ -76,7 +76,7 @@ pub fn with_properties(properties: Properties<'_>) -> pb::Message {
     message
 }
 
-/// A stored message as it is `now`; `None` if its time is over.
+/// A stored message as it is `now`; `None` if it has expired.
 pub fn stored(message: &StoredMessage, space: &SpaceId, now: Timestamp) -> Option<pb::Message> {
     let properties = message.properties_at(now)?;
     Some(pb::Message {

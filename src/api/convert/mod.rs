@@ -22,7 +22,7 @@ pub fn timestamp(at: Timestamp) -> prost_types::Timestamp {
     }
 }
 
-/// The word for what logged in.
+/// The name of the kind of entity that logged in.
 pub fn entity_type(principal: &Principal) -> &'static str {
     match principal {
         Principal::Registry(_) => "registry",

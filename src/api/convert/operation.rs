@@ -32,7 +32,7 @@ fn metadata(metadata: &OperationMetadata) -> Any {
     match metadata {
         M::CreateRegistry { id } => any(&devices::CreateRegistryMetadata { registry_id: id.to_string() }),
         M::UpdateRegistry { id } => any(&devices::UpdateRegistryMetadata { registry_id: id.to_string() }),
-        // An own type would be unknown to the clients that list operations.
+        // A type of our own would be unknown to the clients that list operations.
         M::SetRules { id } => any(&devices::UpdateRegistryMetadata { registry_id: id.to_string() }),
         M::DeleteRegistry { id } => any(&devices::DeleteRegistryMetadata { registry_id: id.to_string() }),
         M::DisableRegistry { id } => any(&devices::DisableRegistryMetadata { registry_id: id.to_string() }),

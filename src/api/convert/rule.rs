@@ -16,7 +16,7 @@ pub fn rule(rule: &Rule) -> pb::Rule {
     }
 }
 
-/// The rules in a request. Their form is still to be checked ([`rookery_engine::domain::rule::check_rules`]).
+/// The rules in a request. Their form is not checked yet ([`rookery_engine::domain::rule::check_rules`]).
 pub fn rules_of_request(rules: &[pb::Rule]) -> Vec<Rule> {
     let texts = |texts: &[String]| texts.iter().map(SmolStr::new).collect();
     let rule = |rule: &pb::Rule| Rule {

@@ -6,7 +6,7 @@ use tonic::{Request, Response, Status};
 use super::call::{Backend, accept};
 use crate::api::convert::token::token;
 
-/// The service. Whose token it is, is known from the access check.
+/// The service. The access check has already identified the token.
 pub struct AccessApi {
     backend: Backend,
 }

@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status};
 use super::call::{Backend, accept};
 use crate::api::operators::{ClusterAnswers, ask_all};
 
-/// Records of one answer, if nothing is said.
+/// Default number of records in one answer.
 const RECORDS_DEFAULT: usize = 100;
 
 /// The service.

@@ -20,7 +20,7 @@ const BROKERS_PAGE_SIZE_MAX: usize = 1000;
 
 const UPDATABLE: [&str; 4] = ["name", "description", "labels", "log_options"];
 
-/// Those of which single entries can be updated.
+/// Fields whose entries can be updated one by one.
 const WITH_ENTRIES: [&str; 2] = ["labels", "log_options"];
 
 /// The service.

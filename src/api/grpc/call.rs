@@ -38,14 +38,14 @@ pub struct Backend {
     pub passwords: Arc<PasswordVerifier>,
     /// The node and the cluster.
     pub operators: Arc<dyn Operators>,
-    /// Writes down who changes what.
+    /// Records who changes what.
     pub auditor: Arc<Auditor>,
 }
 
 /// An accepted call: authenticated, authorized and valid by the annotated rules.
 #[derive(Debug)]
 pub struct Call {
-    /// Who calls.
+    /// The caller.
     pub caller: Caller,
     idempotency_key: Option<IdempotencyKey>,
     /// How long the caller waits for the answer, if it says so.
@@ -59,7 +59,7 @@ pub struct Call {
 pub fn accept<M: prost::Message + Name>(request: Request<M>) -> Result<(Call, M), Status> {
     let (metadata, extensions, message) = request.into_parts();
     let (Some(caller), Some(method)) = (extensions.get::<Caller>(), extensions.get::<CalledMethod>()) else {
-        // Unreachable behind the access layer; without it nobody gets in.
+        // Unreachable behind the access layer; without that layer every call is refused.
         return Err(Status::unauthenticated("the caller is unknown"));
     };
     check(&message).map_err(ApiError::Invalid)?;
@@ -83,7 +83,7 @@ fn timeout(metadata: &MetadataMap) -> Option<Duration> {
     }
 }
 
-/// The client's mark against acting twice (U-P9).
+/// The client's key that keeps a retry from taking effect twice (U-P9).
 fn idempotency_key(
     metadata: &MetadataMap,
     method: &CalledMethod,
@@ -122,8 +122,8 @@ impl Backend {
         Ok(response)
     }
 
-    /// Publishes a message on behalf of the principal that `find` finds. Needs no leader, unless it would be refused by what this
-    /// node knows: another may just have made what is missing here.
+    /// Publishes a message on behalf of the principal that `find` finds. Needs no leader, unless the local state would
+    /// refuse it: another node may just have created what is missing here.
     ///
     /// # Errors
     /// As the message path answers.

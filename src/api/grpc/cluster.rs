@@ -24,7 +24,7 @@ impl ClusterApi {
         Self { backend }
     }
 
-    /// What a member says about itself, or that it says nothing.
+    /// The status that a member reports, or that it does not answer.
     async fn status_of(&self, overview: &Overview, member: &ClusterMember) -> pb::NodeStatus {
         let question = question::Question::Details(Details {});
         let known = pb::NodeStatus {
@@ -49,7 +49,7 @@ impl ClusterApi {
     }
 }
 
-/// The word for a member's part in decisions.
+/// The name of a member's role.
 pub fn role(role: MemberRole) -> &'static str {
     match role {
         MemberRole::Voter => "voter",
@@ -90,7 +90,7 @@ impl ClusterService for ClusterApi {
     async fn get_fleet(&self, request: Request<pb::GetFleetRequest>) -> Result<Response<pb::Fleet>, Status> {
         accept(request)?;
         let catalog = self.backend.catalog.view();
-        // Looks at all sessions of the cluster; the threads of this runtime also renew leases.
+        // Scans all sessions of the cluster; the threads of this runtime also renew leases.
         let counting = tokio::task::spawn_blocking(move || (catalog.counts(), catalog.online()));
         let (total, online) = counting.await.map_err(|_| Status::internal("counting failed"))?;
         let presence =

@@ -22,7 +22,7 @@ const DEVICES_PAGE_SIZE_MAX: usize = 20_000;
 
 const UPDATABLE: [&str; 4] = ["name", "description", "topic_aliases", "labels"];
 
-/// Those of which single entries can be updated.
+/// Fields whose entries can be updated one by one.
 const WITH_ENTRIES: [&str; 2] = ["topic_aliases", "labels"];
 
 /// The service.

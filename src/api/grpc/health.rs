@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_server::Health};
 
-/// How often the checks run for all who watch.
+/// How often the checks run for all watchers.
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// The service. It answers for the node as a whole, which has the empty name.
@@ -23,8 +23,8 @@ pub struct HealthApi {
 }
 
 impl HealthApi {
-    /// Answers by these checks until the sender of `stop` is gone: then who watches is told that the node does not serve, and
-    /// watches no more. Must be called on the runtime of the server.
+    /// Answers from these checks until the sender of `stop` is dropped. Then watchers get NOT_SERVING and their streams
+    /// end. Must be called on the runtime of the server.
     pub fn start(ready: Checks, stop: oneshot::Receiver<()>) -> Self {
         let (status, seen) = watch::channel(status(&ready));
         tokio::spawn(look(ready.clone(), status, stop).boxed());

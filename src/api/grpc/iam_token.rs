@@ -1,4 +1,4 @@
-//! `yandex.cloud.iam.v1.IamTokenService`: how official clients come to a bearer token.
+//! `yandex.cloud.iam.v1.IamTokenService`: how official clients get a bearer token.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ impl IamTokenApi {
         Self { backend }
     }
 
-    /// What the catalog has, also if another node has just made it.
+    /// Looks a token up in the catalog, even if another node has just created it.
     async fn find(
         &self,
         find: impl Fn(&Catalog) -> Option<Arc<ApiToken>>,

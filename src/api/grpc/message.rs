@@ -30,10 +30,10 @@ use crate::api::validate::FieldViolation;
 /// Most stored messages of one answer, and most that one call deletes.
 const STORED_PAGE_SIZE_MAX: usize = 1000;
 
-/// Most bytes of stored messages in one answer: clients take 4 MiB unless they are told otherwise.
+/// Most bytes of stored messages in one answer: clients accept 4 MiB by default.
 const STORED_PAGE_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
-/// Deletions of one call that are on their way at a time.
+/// Most deletions of one call in flight.
 const DELETIONS_AT_ONCE: usize = 64;
 
 /// Live views of one node at a time; further ones are refused.
@@ -66,7 +66,7 @@ impl MessageApi {
         bytes_max: u64,
     ) -> Result<StoredPage, Status> {
         let catalog = self.backend.catalog.view();
-        // May look at all messages of the space; the threads of this runtime also renew leases.
+        // May scan all messages of the space; the threads of this runtime also renew leases.
         let listing =
             tokio::task::spawn_blocking(move || catalog.stored_page(&filter, &after, size, bytes_max));
         listing.await.map_err(|_| Status::internal("the listing failed"))

@@ -25,7 +25,7 @@ const ALIASES_PAGE_SIZE_MAX: usize = 1000;
 
 const UPDATABLE: [&str; 4] = ["name", "description", "labels", "log_options"];
 
-/// Those of which single entries can be updated.
+/// Fields whose entries can be updated one by one.
 const WITH_ENTRIES: [&str; 2] = ["labels", "log_options"];
 
 /// The service.
@@ -190,7 +190,7 @@ impl RegistryService for RegistryApi {
         let (_, request) = accept(request)?;
         let page = PageRequest::parse(request.page_size, ALIASES_PAGE_SIZE_MAX, &request.page_token)
             .map_err(ApiError::from)?;
-        // Looks at every device, also at a million without aliases: in a view, so that no change waits for it.
+        // Scans every device, even a million without aliases. Uses a view, so that no change waits for it.
         let catalog = self.backend.catalog.view();
         let registry = catalog.require_registry(&request.registry_id).map_err(ApiError::from)?;
         let page = catalog.aliases_page(&registry.id, &page);

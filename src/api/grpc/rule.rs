@@ -57,7 +57,7 @@ impl RuleService for RuleApi {
         let registry_id = RegistryId::new(&request.registry_id);
         let change = Change::SetRules(SetRules { registry_id, rules, revision: request.revision });
         self.backend.mutate(call, change).await?;
-        // Not what is there now: that may be another change already.
+        // Not the current rules: another change may already have replaced them.
         Ok(Response::new(pb::Rules { revision: request.revision + 1, ..request }))
     }
 
@@ -115,7 +115,7 @@ impl<'a> Asked<'a> {
         found.map(|found| self.right(found))
     }
 
-    /// Whether the device may publish to a topic, by the same verdict as when it does.
+    /// Whether the device may publish to a topic, decided as for a real publish.
     fn publish(&self, topic: &str) -> Result<pb::Answer, FieldViolation> {
         match resolve::publish(&self.principal(), topic, self.catalog) {
             Err(refusal) if refusal.is_malformed() => Err(FieldViolation::new("publish", refusal)),
@@ -131,8 +131,8 @@ impl<'a> Asked<'a> {
         }
     }
 
-    /// What the device gets if it subscribes to a filter. A filter that is granted and selects nothing that there is
-    /// counts as not allowed: nobody who asks wants to hear that it may be sent.
+    /// What the device gets if it subscribes to a filter. A filter that is granted but can select nothing counts as not
+    /// allowed: the caller asks about messages, not about whether the SUBSCRIBE succeeds.
     fn subscribe(&self, filter: &str) -> Result<pb::Answer, FieldViolation> {
         let principal = self.principal();
         let granted = match resolve::filter(&principal, filter, self.catalog, self.topics) {

@@ -10,10 +10,10 @@ use rookery_engine::domain::timestamp::Timestamp;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-/// The one algorithm that is taken. What the text names is only compared with it, and selects nothing.
+/// The one algorithm that is accepted. What the text names is only compared with it, and selects nothing.
 const ALGORITHM: &str = "PS256";
 
-/// How the audience ends; before it stands whatever the client calls the host (U-P7).
+/// The end of the audience. It follows the host, under whatever name the client uses (U-P7).
 const AUDIENCE_END: &str = "/iam/v1/tokens";
 
 /// Longest time between issue and expiry, in seconds.
@@ -22,7 +22,7 @@ const LIFETIME_S_MAX: f64 = 3600.0;
 /// How far the clocks of client and server may be apart, in seconds.
 const SKEW_S: f64 = 300.0;
 
-/// Why a text gives no token.
+/// Why a JWT is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum JwtError {
     /// No JWT at all, or without a claim that it needs.
@@ -34,16 +34,16 @@ pub enum JwtError {
     /// An unknown key, or not its signature.
     #[error("must be signed with a key that `rookery token add-key` has added")]
     Signature,
-    /// For somebody else.
+    /// Meant for another audience.
     #[error("must have an audience (aud) that ends in {AUDIENCE_END}")]
     Audience,
-    /// Good for too long.
+    /// Valid for too long.
     #[error("must expire (exp) after it was issued (iat), at most an hour later")]
     Lifetime,
-    /// Over.
+    /// Expired.
     #[error("must not be expired: compare the clocks of client and server")]
     Expired,
-    /// Not yet good.
+    /// Not yet valid.
     #[error("must not be issued in the future: compare the clocks of client and server")]
     Future,
 }
@@ -71,7 +71,7 @@ enum Audience {
     Several(Vec<String>),
 }
 
-/// A JWT that was taken apart; nothing of it is to be believed before its signature is verified.
+/// A parsed JWT. Nothing in it can be trusted until its signature is verified.
 pub struct Jwt<'a> {
     /// The key that it names.
     pub key_id: TokenId,
@@ -83,7 +83,7 @@ pub struct Jwt<'a> {
 }
 
 impl<'a> Jwt<'a> {
-    /// Takes a text apart.
+    /// Parses a JWT.
     ///
     /// # Errors
     /// [`JwtError::Malformed`] or [`JwtError::Algorithm`].
@@ -99,7 +99,7 @@ impl<'a> Jwt<'a> {
         Ok(Self { key_id: TokenId::new(key_id), content, signature, claims })
     }
 
-    /// Checks for whom it is, and when it is good.
+    /// Checks the audience and the period of validity.
     ///
     /// # Errors
     /// [`JwtError`], which names the rule.
@@ -146,7 +146,7 @@ mod tests {
         json!({"typ": "JWT", "alg": "PS256", "kid": "aje0"})
     }
 
-    /// Whether claims are taken that begin and end so many seconds from now.
+    /// Whether claims are accepted that begin and end this many seconds from now.
     fn check(audience: &Value, begin: i64, end: i64) -> Result<(), JwtError> {
         let at = |offset: i64| NOW_S.saturating_add_signed(offset);
         let text = text(&header(), &json!({"iss": "sa", "aud": audience, "iat": at(begin), "exp": at(end)}));

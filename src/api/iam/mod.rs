@@ -2,12 +2,12 @@
 //! get.
 //!
 //! A service account signs a request with its RSA key ([`jwt`]) and gets a token that this server signs ([`signed`]),
-//! because official clients know no other way, and ask for a new one every 20 seconds. So giving one out writes
-//! nothing: whatever it allows is looked up by its key at each call, and revoking the key ends its tokens.
+//! because official clients know no other way, and ask for a new one every 20 seconds. So issuing one writes nothing:
+//! whatever it allows is looked up by its key at each call, and revoking the key ends its tokens.
 //!
-//! The key that signs them is derived from that of the cluster's authority, which every member has. In the log it would
-//! be in every snapshot and backup, and who reads one could make tokens of his own. So a cluster that is made out of a
-//! backup takes none of the tokens from before, and clients ask for new ones.
+//! The signing key is derived from the key of the cluster's authority, which every member has. In the log it would be
+//! in every snapshot and backup, and any reader of those could forge tokens. So a cluster restored from a backup
+//! accepts none of the earlier tokens, and clients ask for new ones.
 
 pub mod jwt;
 pub mod signed;
@@ -25,7 +25,7 @@ use super::access::{Caller, Tokens, hash_secret};
 use super::error::ApiError;
 use super::operators::Operators;
 
-/// Everybody whom the API may know.
+/// All callers that the API can identify.
 pub struct Bearers {
     catalog: CatalogHandle,
     operators: Arc<dyn Operators>,

@@ -10,7 +10,7 @@ use rookery_engine::domain::token::ApiToken;
 
 const PREFIX: &str = "t1.";
 
-/// How long a token is good, in seconds.
+/// How long a token is valid, in seconds.
 pub const LIFETIME_S: u64 = 12 * 60 * 60;
 
 /// A token that claims to be signed.
@@ -23,7 +23,7 @@ pub struct SignedToken {
 }
 
 impl SignedToken {
-    /// Takes a token apart; `None` if it is none of this kind.
+    /// Parses a token; `None` if it is not of this kind.
     pub fn parse(token: &[u8]) -> Option<Self> {
         let (payload, signature) = std::str::from_utf8(token).ok()?.strip_prefix(PREFIX)?.split_once('.')?;
         let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
@@ -32,7 +32,7 @@ impl SignedToken {
         Some(Self { key_id: TokenId::new(key_id), expires_at_s: expires_at_s.parse().ok()?, signature })
     }
 
-    /// Whether it was signed with `secret` for this account and is still good.
+    /// Whether it was signed with `secret` for this account and is still valid.
     pub fn is_valid(&self, secret: &[u8; 32], account: &ApiToken, now: Timestamp) -> bool {
         let Some(content) = content(account, self.expires_at_s) else { return false };
         let key = hmac::Key::new(hmac::HMAC_SHA512, secret);
@@ -40,7 +40,7 @@ impl SignedToken {
     }
 }
 
-/// Makes a token for a service account; `None` if `account` is no key.
+/// Makes a token for a service account; `None` if `account` is not a key.
 pub fn sign(secret: &[u8; 32], account: &ApiToken, expires_at: Timestamp) -> Option<String> {
     let content = content(account, expires_at.seconds())?;
     let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA512, secret), &content);

@@ -18,8 +18,8 @@ use super::routes::RestRoute;
 /// Bytes in front of a message: whether it is compressed, and its length.
 const HEAD_BYTES: usize = 5;
 
-/// What deletions answer, and how `prost-reflect` writes it: as one of the types that have a JSON of their own, which by the
-/// standard it is not. Quotes in texts are escaped, so this stands for nothing else.
+/// The result of a deletion as `prost-reflect` writes it: like a type with a special JSON form, which by the standard
+/// it is not. Quotes in strings are escaped, so this pattern matches nothing else.
 const EMPTY: &str = r#""@type":"type.googleapis.com/google.protobuf.Empty""#;
 const EMPTY_WITH_VALUE: &str = r#""@type":"type.googleapis.com/google.protobuf.Empty","value":{}"#;
 
@@ -35,8 +35,8 @@ impl JsonStyle {
         Self { descriptor: route.method.output(), is_published: route.is_published() }
     }
 
-    /// Published answers leave out what is empty, and have 64-bit integers as texts. Ours have every field, so that
-    /// nobody has to know what a missing one stands for, and numbers.
+    /// Published answers leave out what is empty, and have 64-bit integers as strings. Ours have every field, so that
+    /// callers need not know what a missing one stands for, and numbers.
     fn json(&self, message: &[u8]) -> Result<String, Status> {
         let unreadable = |error: &dyn std::fmt::Display| Status::internal(format!("the answer: {error}"));
         let message =
@@ -100,7 +100,7 @@ fn next_message(received: &mut BytesMut) -> Option<Bytes> {
     Some(received.split_to(end - HEAD_BYTES).freeze())
 }
 
-/// A stream that is being handed on.
+/// A stream that is being forwarded.
 struct Lines {
     form: JsonStyle,
     body: Body,
@@ -109,7 +109,7 @@ struct Lines {
 }
 
 impl Lines {
-    /// The next lines: all that have arrived, so that many small messages are few writes. The last line tells why a
+    /// The next lines: all that have arrived, so that many small messages are few writes. The last line says why a
     /// stream has ended, if that was an error.
     async fn next(&mut self) -> Option<String> {
         let mut text = String::new();

@@ -1,8 +1,9 @@
-//! REST on the port of gRPC: a request becomes the call that its path is annotated with in the `.proto` files, and goes
-//! the way of all calls from there. So access, validation, limits and traces exist once.
+//! REST on the port of gRPC: a request becomes the call that its path is annotated with in the `.proto` files, and is
+//! then handled like any other call. So access, validation, limits and traces exist once.
 //!
-//! In reading order: `routes` (which method a path means), `request` (path, query and body become its message), `answer`
-//! (its answer becomes JSON), `failure` (so do errors), `openapi` (all of it described), `pages` (the console).
+//! In reading order: `routes` (which method a path means), `request` (path, query and body become its message),
+//! `answer` (its answer becomes JSON), `failure` (so do errors), `openapi` (all of it described), `pages` (the
+//! console).
 
 mod answer;
 mod failure;
@@ -34,7 +35,7 @@ use super::access::{ANONYMOUS_REQUEST_BYTES_MAX, needs_token};
 use super::body::collect;
 use super::error::ApiError;
 
-/// Messages beyond this size are converted on a thread that nobody else waits for: those of this runtime renew leases.
+/// Larger messages are converted on a blocking thread, because the threads of this runtime renew leases.
 const CONVERTED_AT_ONCE_MAX: usize = 32 * 1024;
 
 /// Puts REST in front of the services of the API.
@@ -42,7 +43,7 @@ const CONVERTED_AT_ONCE_MAX: usize = 32 * 1024;
 pub struct RestLayer {
     /// Size of the body of a request.
     pub request_bytes_max: usize,
-    /// Time until the answer begins; below that of the server, whose own answer is one of gRPC.
+    /// Time until the answer begins. Shorter than the server's timeout, which would answer in gRPC.
     pub call_timeout: Duration,
 }
 
@@ -75,7 +76,7 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        // The one that said that it is ready; its clone is for the next call.
+        // Use the service that reported ready; its clone is for the next call.
         let clone = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, clone);
         if is_grpc(&request) {
@@ -118,7 +119,8 @@ where
     let (mut parts, body) = request.into_parts();
     let query = parts.uri.query().unwrap_or_default().to_owned();
     let bytes_max = if needs_token(route.path.path()) { bytes_max } else { ANONYMOUS_REQUEST_BYTES_MAX };
-    // Runs when the call asks for its message, which is behind the access check: nothing of a stranger is kept or parsed.
+    // Runs when the call asks for its message, which is behind the access check: nothing from an unauthenticated caller
+    // is kept or parsed.
     let message = async move {
         let body = collect(body, bytes_max).await?;
         let message = convert(body.len(), move || request::message(route, captured, &query, &body)).await?;

@@ -1,5 +1,4 @@
-//! What there is below which path, for other people's tools: an OpenAPI document from the same definitions as the paths,
-//! the rules and the JSON itself.
+//! An OpenAPI document for third-party tools, generated from the same definitions as the paths, the rules and the JSON.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
@@ -18,7 +17,7 @@ use super::routes::{ROUTES, RestRoute};
 use crate::api::access;
 use crate::api::validate::{self, FieldRules, Range};
 
-/// Where the document is. Needs no token, as it tells nothing of this server.
+/// Where the document is. Needs no token, as it reveals nothing about this server.
 pub const PATH: &str = "/rookery/v1/openapi.json";
 
 static DOCUMENT: LazyLock<Bytes> =
@@ -229,7 +228,7 @@ impl SchemaWriter {
         }
         let name = descriptor.full_name();
         if !self.schemas.contains_key(name) {
-            // First, for types that contain themselves.
+            // Inserted first, for recursive types.
             self.schemas.insert(name.to_owned(), Json::Null);
             let fields: Vec<_> = descriptor.fields().collect();
             // Without the rules of requests: answers have these types, too, and may hold what was accepted by others.

@@ -38,7 +38,7 @@ fn with_headers(body: Body, asset: &Asset, tag: &str) -> Response<Body> {
     let mut response = Response::new(body);
     let fixed = [
         (CONTENT_TYPE, asset.content_type),
-        // Asked for each time, because the next release has other files under the same names.
+        // Revalidated each time, because the next release has other files under the same names.
         (CACHE_CONTROL, "no-cache"),
         (CONTENT_SECURITY_POLICY, console::CONTENT_SECURITY_POLICY),
         (REFERRER_POLICY, "no-referrer"),

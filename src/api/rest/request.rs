@@ -88,7 +88,8 @@ fn rule(error: &str) -> String {
     }
 }
 
-/// The parameters of a query, decoded. A value that is no text is an error, so that nothing is read as something else.
+/// The parameters of a query, decoded. A value that is not valid text is an error, so that nothing is read as something
+/// else.
 fn pairs(query: &str) -> impl Iterator<Item = (String, Result<String, FieldViolation>)> {
     let decoded = |text: &str| -> Option<String> {
         let spaced = text.replace('+', " ");
@@ -140,7 +141,7 @@ fn twice(name: &str) -> FieldViolation {
     FieldViolation::new(name, "must be there once")
 }
 
-/// A parameter as JSON has it; numbers may be texts there.
+/// A parameter as JSON has it; numbers may be strings there.
 fn plain(field: &FieldDescriptor, name: &str, value: &str) -> Result<Json, FieldViolation> {
     match field.kind() {
         Kind::Bool => match value {

@@ -60,7 +60,7 @@ impl RestRoute {
 /// Values of a path, decoded, with the fields that they are for.
 pub type Captured = Vec<(FieldDescriptor, String)>;
 
-/// What there is for a request.
+/// The result of matching a request.
 pub enum RouteMatch<'a> {
     /// A method.
     Route(&'a RestRoute, Captured),
@@ -102,8 +102,8 @@ impl Template {
         Ok(Self { segments, suffix: suffix.to_owned() })
     }
 
-    /// The values in a path of this form. It is compared before it is decoded, so an encoded slash or colon belongs to a
-    /// value. A value may be empty: what that means, the method says.
+    /// The values in a path of this form. It is compared before it is decoded, so an encoded slash or colon belongs to
+    /// a value. A value may be empty: the method decides what that means.
     fn captured(&self, path: &str) -> Option<Captured> {
         let path = path.strip_prefix('/')?.strip_suffix(self.suffix.as_str())?;
         let mut captured = Captured::new();
@@ -152,7 +152,7 @@ impl Routes {
         let (mut allowed, mut suffix) = (Vec::new(), None::<&str>);
         for route in &self.0 {
             let template = &route.template;
-            // `a:disable` is not the id `a:disable` for those who read.
+            // A GET of `a:disable` does not mean the id `a:disable`.
             if suffix.is_some_and(|suffix| suffix != template.suffix) {
                 continue;
             }

@@ -94,7 +94,7 @@ impl FieldPattern {
 /// An inclusive range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Range {
-    /// The lowest that is good.
+    /// The lowest allowed value.
     pub min: u64,
     /// The highest, if there is one.
     pub max: Option<u64>,

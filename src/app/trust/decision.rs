@@ -1,4 +1,4 @@
-//! Which CA a node has that came into its cluster with one of its own. Pure.
+//! Decides which CA a node uses after it joined a cluster with a CA of its own. Pure.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -8,13 +8,13 @@ use zeroize::Zeroizing;
 
 use crate::pki::joint::{self, JointAuthority};
 
-/// What a member said when it was asked.
+/// The reply of a member.
 pub enum TrustReply {
     /// What it shares.
     Trust(Trust),
     /// An older release, which shares nothing.
     Unknown,
-    /// Nothing now.
+    /// No answer for now.
     Silent,
 }
 
@@ -36,7 +36,7 @@ pub enum TrustDecision {
     Wait,
     /// It keeps the one that it has.
     Keep,
-    /// It takes this one over.
+    /// It adopts this one.
     Adopt(JointAuthority),
 }
 
@@ -44,7 +44,7 @@ pub enum TrustDecision {
 pub struct TrustSituation {
     /// Its Raft identifier.
     pub own_id: u64,
-    /// Whether it is on the list of members that it has. Before that, there may be members of which it does not know.
+    /// Whether it is in its own copy of the member list. Until then there may be members that it does not know.
     pub is_listed: bool,
     /// Whether it still waits for silent members.
     pub is_patient: bool,
@@ -82,7 +82,7 @@ impl TrustSituation {
         }
     }
 
-    /// Of several nodes that find no CA in the cluster, the first one keeps its own, and the others take that.
+    /// If several nodes find no CA in the cluster, the first one keeps its own, and the others adopt it.
     fn waits_for_its_turn(&self, replies: &[(u64, TrustReply)]) -> bool {
         let is_before = |(node_id, reply): &(u64, TrustReply)| {
             *node_id < self.own_id && matches!(reply, TrustReply::Trust(Trust { unsettled: true, .. }))

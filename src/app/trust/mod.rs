@@ -1,14 +1,12 @@
-//! What clients and administrators of a cluster rely on is the same on every node: the private CA and the
-//! administrator's token.
+//! Keeps the private CA and the administrator's token the same on every node of a cluster.
 //!
-//! A node that has joined asks the other members for both. They travel between members only, over connections whose two
-//! ends have shown certificates of the cluster. The log would carry them into every snapshot and backup; the answer to
-//! a request to join would reach those that join only, and not the members of a cluster that was updated. Members hold
-//! the key by which others are admitted, and write the log, so this gives nobody more than the membership does. A node
-//! of an older release says that it does not know the question, and then everything is as it was there: a CA for each
-//! node.
+//! A node that has joined asks the other members for both. They travel only between members, over connections on which
+//! both ends have presented cluster certificates. The log is not used, because it would copy them into every snapshot
+//! and backup. Nor is the join response, because it would not reach the existing members of an upgraded cluster.
+//! Members already hold the key that admits nodes and write the log, so this grants nothing beyond membership. A node
+//! of an older release answers that it does not know the question; then each node keeps its own CA, as in that release.
 //!
-//! What the operator brings (`security.tls_cert`, `security.admin_token_file`) is neither asked for nor given away.
+//! What the operator supplies (`security.tls_cert`, `security.admin_token_file`) is neither requested nor shared.
 
 mod decision;
 
@@ -38,33 +36,33 @@ use crate::pki::joint;
 /// Time between two rounds of questions while a node waits for the CA.
 const ROUND: Duration = Duration::from_millis(200);
 
-/// A member that says nothing for so long is taken for silent while a node waits for the CA.
+/// While a node waits for the CA, a member that does not answer within this time counts as silent.
 const REPLY_MAX: Duration = Duration::from_secs(1);
 
-/// Time until a node tries again that cannot write the CA.
+/// Time between attempts to write the CA.
 const RETRY: Duration = Duration::from_secs(10);
 
 /// After this time a node that does not answer no longer keeps others from serving with a CA of their own.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Time until members are asked again that did not say everything; it doubles from time to time.
+/// Time until members whose answers were incomplete are asked again; it doubles with each round.
 const SOON: Duration = Duration::from_secs(3);
 
-/// Time until all members are asked again, should nothing have changed.
+/// Time until all members are asked again, if nothing has changed.
 const REFRESH: Duration = Duration::from_secs(60);
 
-/// This node's part in it.
+/// This node's part in sharing the CA and the token.
 pub struct SharedTrust {
     store: Arc<Store>,
     data_dir: PathBuf,
-    /// Where the private CA is; `None` if the operator brings the certificate.
+    /// Where the private CA is; `None` if the operator supplies the certificate.
     authority: Option<PathBuf>,
     /// Whether the administrator's token is that of the data directory.
     has_own_token: bool,
 }
 
 impl SharedTrust {
-    /// That of a node with this configuration.
+    /// For a node with this configuration.
     pub fn new(store: Arc<Store>, config: &Config) -> Self {
         Self {
             store,
@@ -115,7 +113,7 @@ impl SharedTrust {
             if self.refresh().await {
                 pause = REFRESH;
             }
-            // Whoever comes may have another CA, and a node that was updated can answer now.
+            // A new member may have another CA, and an upgraded node can answer now.
             match timeout(pause, members.changed()).await {
                 Ok(Ok(())) => pause = SOON,
                 Ok(Err(_ended)) => return,
@@ -132,7 +130,7 @@ impl SharedTrust {
         self.store.status().borrow().node_id
     }
 
-    /// The administrator's token of the data directory, if the cluster takes it.
+    /// The administrator's token of the data directory, if the cluster accepts it.
     fn token(&self) -> Option<Zeroizing<String>> {
         let path = self.data_dir.join(ADMIN_TOKEN_FILE);
         let text = self.has_own_token.then(|| input::file::text(&path).ok()).flatten()?;
@@ -144,7 +142,7 @@ impl SharedTrust {
         self.store.catalog().read(is_in_force).then_some(token)
     }
 
-    /// Asks all other members, and returns what they said by their identifiers.
+    /// Asks all other members, and returns their replies with their identifiers.
     async fn ask(&self, asked: AskTrust, limit: Duration) -> Vec<(u64, TrustReply)> {
         let question = Question { question: Some(question::Question::Trust(asked)) }.encode_to_vec();
         let own_id = self.own_id();
@@ -193,7 +191,7 @@ impl SharedTrust {
         }
     }
 
-    /// Brings the files up to date with what the other members have. Returns whether all of them have said everything.
+    /// Brings the files up to date with what the other members have. Returns whether all of them answered in full.
     async fn refresh(&self) -> bool {
         let wants_token = self.has_own_token && self.token().is_none();
         let asked = AskTrust { authority_key: false, administrator_token: wants_token };

@@ -21,7 +21,7 @@ pub enum OperationCommand {
 /// Access tokens of the API
 #[derive(Subcommand, Clone, Debug)]
 pub enum TokenCommand {
-    /// Make a token and print its secret, this once
+    /// Create a token and print its secret, only this once
     #[command(after_help = "Example:\n  \
         rookery token create grafana --role viewer --format json | jq -r .secret > grafana.token\n  \
         rookery token create contractor --grant plant-a=editor")]
@@ -32,7 +32,7 @@ pub enum TokenCommand {
         #[command(flatten)]
         roles: RolesArguments,
     },
-    /// Let a service account in by its key, as official SDKs use it; only the public half is sent
+    /// Register the key of a service account, as official SDKs use it; only the public half is sent
     #[command(after_help = "Example:\n  rookery token add-key --file key.json --role editor")]
     AddKey {
         /// Name, to recognise the key by; by default the id of the service account
@@ -46,7 +46,7 @@ pub enum TokenCommand {
     },
     /// List tokens, without their secrets
     List(LimitArgument),
-    /// Make tokens and keys useless from now on
+    /// Revoke tokens and keys
     Revoke {
         /// Names or ids
         #[arg(required = true, value_name = "IDS")]
@@ -78,7 +78,7 @@ impl FromStr for GrantArgument {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        // Ids of folders are free; names of roles have no `=`.
+        // A folder id may contain `=`; the name of a role does not.
         let (folder_id, role) = text
             .rsplit_once('=')
             .filter(|(folder_id, _)| !folder_id.is_empty())
@@ -99,9 +99,9 @@ pub enum TokenRole {
     Viewer,
     /// Reads, changes and publishes
     Editor,
-    /// All of it, and the tokens; in a folder: what an editor may, and ending sessions
+    /// Everything, including tokens; in a folder: what an editor may do, and ending sessions
     Admin,
-    /// Reads what registries, devices and brokers are, but not their credentials and sessions
+    /// Reads registries, devices and brokers, but not their credentials and sessions
     Auditor,
     /// Publishes on behalf of devices, and nothing else
     DeviceWriter,

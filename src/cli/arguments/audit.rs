@@ -6,7 +6,7 @@ use clap::Args;
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example:\n  rookery audit --since 1d --subject contractor")]
 pub struct AuditArguments {
-    /// Not before: a time such as 2026-11-26T10:00:00Z, or so long ago, such as 90s, 30m, 4h, 7d
+    /// Not before: a time such as 2026-11-26T10:00:00Z, or an age, such as 90s, 30m, 4h, 7d
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,
     /// Before, in the same form
@@ -18,7 +18,7 @@ pub struct AuditArguments {
     /// Id of the registry, device, broker or other resource
     #[arg(long, value_name = "ID")]
     pub resource: Option<String>,
-    /// The newest so many
+    /// Show this many of the newest records
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub limit: u32,
 }

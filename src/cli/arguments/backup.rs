@@ -33,7 +33,8 @@ pub struct CreateArguments {
     /// Write to a file in this directory whose name has the time, `rookery-YYYYMMDDThhmmssZ.backup`; for schedules
     #[arg(long, value_name = "DIR", conflicts_with = "file")]
     pub directory: Option<PathBuf>,
-    /// Keep only so many of the newest backups with such names, from 1; others are removed when the new one is complete
+    /// Keep only this many of the newest backups with such names, from 1; others are removed when the new one is
+    /// complete
     #[arg(long, value_name = "N", requires = "directory", value_parser = clap::value_parser!(u16).range(1..))]
     pub keep: Option<u16>,
     /// Encryption.
@@ -54,8 +55,8 @@ pub struct VerifyArguments {
 /// Whether a backup is encrypted.
 #[derive(Args, Clone, Debug)]
 pub struct KeyArguments {
-    /// File with the secret that backups are encrypted with, 32 bytes or more (`openssl rand -hex 32`). Without it a backup
-    /// is not encrypted; without the same secret it cannot be read again
+    /// File with the secret that backups are encrypted with, 32 bytes or more (`openssl rand -hex 32`). Without it a
+    /// backup is not encrypted; without the same secret it cannot be read again
     #[arg(long, value_name = "FILE", env = "ROOKERY_BACKUP_KEY_FILE", hide_env_values = true)]
     pub key_file: Option<PathBuf>,
 }
@@ -68,7 +69,7 @@ pub struct RestoreArguments {
     /// Data directory of the node; what it stores there must not exist yet
     #[arg(long, value_name = "DIR")]
     pub to: PathBuf,
-    /// The node has stored something there: move that aside, to `raft.replaced-YYYYMMDDThhmmssZ` in the same directory
+    /// Move what the node has stored there aside, to `raft.replaced-YYYYMMDDThhmmssZ` in the same directory
     #[arg(long)]
     pub replace: bool,
     /// Encryption.

@@ -38,7 +38,7 @@ clusters, that is within three seconds. A short lease wants nodes that are never
         #[arg(value_name = "MILLISECONDS", value_parser = clap::value_parser!(u32).range(1500..=60_000))]
         lease_ms: u32,
     },
-    /// Spread clients evenly over the nodes: ends sessions of those that have more than their share, at a bounded rate
+    /// Spread clients evenly over the nodes: ends sessions on nodes that have more than their share, at a bounded rate
     #[command(after_help = "\
 The clients come back through the load balancer, which may give some of them to the same node again: look at the status, \
 and repeat the command if it was too many. A node that is draining or does not serve is left alone.")]
@@ -46,7 +46,7 @@ and repeat the command if it was too many. A node that is draining or does not s
         /// Sessions ended per second on each node
         #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=100_000))]
         rate: u32,
-        /// A node may have so many percent more than its share
+        /// A node may have this many percent more than its share
         #[arg(long, default_value_t = 5, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(0..=100))]
         tolerance: u32,
         /// Only show what would be done
@@ -80,10 +80,10 @@ pub struct NodeName {
     pub node: String,
 }
 
-/// Whether what cannot be undone was meant.
+/// Confirmation of an action that cannot be undone.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct Confirmed {
-    /// Do not ask; only who types at a terminal is asked
+    /// Do not ask for confirmation; it is only asked for at a terminal
     #[arg(long, short = 'y')]
     pub yes: bool,
 }
@@ -100,7 +100,7 @@ pub struct OptionalNode {
 pub enum NodeCommand {
     /// Show the condition of a node
     Status(OptionalNode),
-    /// Take a node out of service: its clients are ended at a bounded rate and find other nodes
+    /// Take a node out of service: its clients are disconnected at a bounded rate and find other nodes
     Drain {
         /// Which node
         #[command(flatten)]
@@ -111,11 +111,12 @@ pub enum NodeCommand {
         /// Return at once instead of when all sessions have ended
         #[arg(long)]
         no_wait: bool,
-        /// Give up waiting after so many seconds; the node goes on draining
+        /// Stop waiting after this many seconds; the node goes on draining
         #[arg(long, default_value_t = 120, value_name = "SECONDS")]
         timeout: u64,
     },
-    /// Drain a node and remove it from its cluster, for good; its data directory is marked, so that its next start joins anew
+    /// Drain a node and remove it from its cluster, for good; its data directory is marked, so that its next start
+    /// joins anew
     #[command(
         after_help = "On the node's own machine, with its --data-dir; it goes on running and serves nobody. Kubernetes \
         calls this with --if-scaled-down before it ends a pod."
@@ -124,11 +125,11 @@ pub enum NodeCommand {
         /// Sessions ended per second
         #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=100_000))]
         rate: u32,
-        /// Give up after so many seconds
+        /// Give up after this many seconds
         #[arg(long, default_value_t = 120, value_name = "SECONDS")]
         timeout: u64,
-        /// Leave only if the StatefulSet of this pod is to have fewer replicas; otherwise drain, and wait while the other
-        /// voters have no majority without this one
+        /// Leave only if the StatefulSet of this pod is to have fewer replicas; otherwise drain, and wait while the
+        /// other voters have no majority without this one
         #[arg(long)]
         if_scaled_down: bool,
         #[command(flatten)]
@@ -165,13 +166,13 @@ pub enum SessionCommand {
         /// Only those of a registry, device or broker itself
         #[arg(long, value_name = "NAME|ID")]
         entity: Option<String>,
-        /// Only those whose client identifier begins so
+        /// Only those whose client identifier begins with this
         #[arg(long, value_name = "PREFIX")]
         client_id: Option<String>,
         /// Only those on a node
         #[arg(long, value_name = "NAME|ID")]
         node: Option<String>,
-        /// Those for whose clients most bytes wait, the largest backlog first; at most 1000
+        /// Those with the most bytes waiting for their clients, largest first; at most 1000
         #[arg(long, conflicts_with_all = ["space", "entity", "client_id", "node"])]
         by_backlog: bool,
         /// How many.
@@ -209,10 +210,10 @@ pub enum SpaceCommand {
 /// Show the cluster live: its nodes, and the registries and brokers with most sessions
 #[derive(Args, Clone, Debug)]
 pub struct TopArguments {
-    /// Seconds between two looks
+    /// Seconds between two updates
     #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=3600))]
     pub interval: u16,
-    /// End after so many looks [default: go on until interrupted]
+    /// End after this many updates [default: go on until interrupted]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub count: Option<u32>,
 }

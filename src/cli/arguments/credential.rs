@@ -17,7 +17,7 @@ pub struct PasswordSource {
     /// Ask for the password, or read it from the first line of standard input
     #[arg(long)]
     pub read_password: bool,
-    /// Make a random password and print it, this once, as `password` in the output
+    /// Make a random password and print it, only this once, as `password` in the output
     #[arg(long)]
     pub generate_password: bool,
 }

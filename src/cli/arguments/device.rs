@@ -31,7 +31,7 @@ pub enum DeviceCommand {
         #[command(flatten)]
         limit: LimitArgument,
     },
-    /// Say why a device is online or offline, what to do about it, and what shows it
+    /// Say why a device is online or offline, what to do about it, and the evidence
     #[command(after_help = "Example:\n  rookery device why pump-1")]
     Why(WhyArguments),
     /// Find devices of all registries by name, id or label, and see who is online

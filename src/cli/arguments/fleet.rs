@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-/// Make registries, devices and brokers what a fleet file says
+/// Make registries, devices and brokers match a fleet file
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 What the file says is made so; what it does not mention stays as it is. Everything is checked

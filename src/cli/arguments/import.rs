@@ -52,15 +52,15 @@ pub struct Destination {
     /// Replace files of an earlier import that are different
     #[arg(long)]
     pub overwrite: bool,
-    /// Have `rookery apply` make a password for whatever comes without a credential
+    /// Have `rookery apply` make a password for each login that has no credential
     #[arg(long)]
     pub generate_passwords: bool,
 }
 
-/// The registry that devices get into.
+/// The registry that devices are imported into.
 #[derive(Args, Clone, Debug)]
 pub struct RegistryArguments {
-    /// Name of the registry that the devices get into; it may exist [default: fleet, if there is no id]
+    /// Name of the registry to import the devices into; it may exist [default: fleet, if there is no id]
     #[arg(long, value_name = "NAME")]
     pub registry_name: Option<String>,
     /// Its id, the login of the back end [default: that of the name, or a new one]
@@ -88,7 +88,7 @@ pub struct YandexArguments {
 pub struct CsvArguments {
     /// The table, separated by commas, semicolons or tabs
     pub file: PathBuf,
-    /// Take something from the column with this name, such as name=Serial or label.site=Plant
+    /// Take a field from the column with this name, such as name=Serial or label.site=Plant
     #[arg(long, value_name = "FIELD=COLUMN")]
     pub map: Vec<String>,
     #[command(flatten)]

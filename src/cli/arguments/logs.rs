@@ -10,13 +10,13 @@ pub struct LogsArguments {
     /// The registry, device or broker
     #[command(flatten)]
     pub target: Target,
-    /// Not before: a time such as 2026-11-26T10:00:00Z, or so long ago, such as 90s, 30m, 4h, 7d
+    /// Not before: a time such as 2026-11-26T10:00:00Z, or an age, such as 90s, 30m, 4h, 7d
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,
     /// Before, in the same form
     #[arg(long, value_name = "TIME")]
     pub until: Option<String>,
-    /// The newest so many
+    /// Show this many of the newest records
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub limit: u32,
     /// Only these levels
@@ -25,7 +25,7 @@ pub struct LogsArguments {
     /// Only records that contain this text
     #[arg(long, value_name = "TEXT")]
     pub filter: Option<String>,
-    /// Print what comes until interrupted
+    /// Print new records until interrupted
     #[arg(long, short = 'f')]
     pub follow: bool,
 }
@@ -33,7 +33,7 @@ pub struct LogsArguments {
 /// How serious a record is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum RecordLevel {
-    /// As it should be
+    /// Normal operation
     Info,
     /// A client was refused something, or cut off
     Warn,

@@ -47,7 +47,8 @@ pub struct MqttConnection {
     /// Private key of the client certificate (PEM)
     #[arg(help_heading = "MQTT connection", long, value_name = "PATH", requires = "cert")]
     pub key: Option<PathBuf>,
-    /// Log in with a password: the id of the registry, device or broker; or its name, if the API can be asked for the id
+    /// Log in with a password: the id of the registry, device or broker; or its name, if the API can be asked for the
+    /// id
     #[arg(help_heading = "MQTT connection", short = 'u', long, value_name = "NAME|ID")]
     pub username: Option<String>,
     /// The password; without it, it is asked for when a user name is given and no certificate
@@ -99,7 +100,7 @@ pub struct PublishArguments {
     /// Quality of service: 0 (at-most-once), 1 (at-least-once) or 2 (exactly-once)
     #[arg(short, long, default_value = "0", value_parser = parse_any_qos)]
     pub qos: QoS,
-    /// Have the message kept for those who subscribe later; an empty one clears it
+    /// Retain the message for later subscribers; an empty one clears it
     #[arg(short, long)]
     pub retain: bool,
     #[command(flatten)]
@@ -117,7 +118,7 @@ pub struct PropertyArguments {
     /// Topic for the answers
     #[arg(help_heading = ONLY_IN_5, long, value_name = "TOPIC")]
     pub response_topic: Option<String>,
-    /// What the answers are to repeat
+    /// Data for the answers to send back
     #[arg(help_heading = ONLY_IN_5, long, value_name = "TEXT")]
     pub correlation_data: Option<String>,
     /// A property of your own; may be given several times
@@ -163,13 +164,13 @@ pub struct SubscribeArguments {
     /// Get no messages that this client has published itself
     #[arg(help_heading = ONLY_IN_5, long)]
     pub no_local: bool,
-    /// Show live messages as retained if their publisher wanted them to be kept
+    /// Show live messages as retained if they were published as retained
     #[arg(help_heading = ONLY_IN_5, long)]
     pub retain_as_published: bool,
     /// Get stored messages: 0 (always), 1 (if the subscription is new) or 2 (never)
     #[arg(help_heading = ONLY_IN_5, long, value_name = "0|1|2", value_parser = parse_retain_handling)]
     pub retain_handling: Option<RetainHandling>,
-    /// Number that the messages of this subscription bring
+    /// Number that the messages of this subscription carry
     #[arg(help_heading = ONLY_IN_5, long, value_name = "N",
           value_parser = clap::value_parser!(u32).range(1..=SUBSCRIPTION_IDENTIFIER_MAX))]
     pub identifier: Option<u32>,

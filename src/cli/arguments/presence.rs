@@ -6,12 +6,12 @@ use super::LimitArgument;
 use super::device::MaybeRegistry;
 use super::target::Target;
 
-/// A device that is wondered about.
+/// The device to diagnose.
 #[derive(Args, Clone, Debug)]
 pub struct WhyArguments {
     #[command(flatten)]
     pub target: Target,
-    /// Of the sentences
+    /// Language of the explanation
     #[arg(long, value_enum, default_value_t = SentenceLanguage::En)]
     pub language: SentenceLanguage,
 }
@@ -38,7 +38,7 @@ impl SentenceLanguage {
 /// Which devices to find.
 #[derive(Args, Clone, Debug)]
 pub struct FindDevices {
-    /// Part of the name, the id, or a label as KEY=VALUE; upper and lower case are the same
+    /// Part of the name, the id, or a label as KEY=VALUE; case is ignored
     #[arg(value_name = "TEXT", required_unless_present_any = ["online", "offline"])]
     pub text: Option<String>,
     /// Only those that are online
@@ -53,7 +53,7 @@ pub struct FindDevices {
     pub limit: LimitArgument,
 }
 
-/// List clients that were refused of late, the last one first: wrong logins, unknown certificates, failed handshakes
+/// List clients that were refused recently, newest first: wrong logins, unknown certificates, failed handshakes
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Make a device of a client whose certificate is unknown:\n  \
     rookery refused FINGERPRINT | rookery device create pump-1 --registry-name plant-7 --certificate-file -")]

@@ -7,7 +7,7 @@ use super::target::{RegistryOwner, Target};
 /// Topic rules: which devices of a registry may use which free topics
 #[derive(Subcommand, Clone, Debug)]
 pub enum RuleCommand {
-    /// Add a rule. It counts at once, also for devices that are connected
+    /// Add a rule. It takes effect at once, also for devices that are connected
     #[command(after_help = "Examples:\n  \
         rookery registry rule add --registry-name plant-7 --publish 'dt/{name}/#' --subscribe 'cmd/{name}/#'\n  \
         rookery registry rule add --registry-name plant-7 --devices label.role=display --subscribe 'dt/#'")]
@@ -17,7 +17,7 @@ pub enum RuleCommand {
         #[command(flatten)]
         owner: RegistryOwner,
     },
-    /// Remove rules. It counts at once, also for devices that are connected
+    /// Remove rules. It takes effect at once, also for devices that are connected
     Remove {
         #[command(flatten)]
         owner: RegistryOwner,
@@ -36,7 +36,7 @@ pub struct AddRule {
     /// given several times
     #[arg(long, value_name = "PATTERN", required_unless_present = "subscribe")]
     pub publish: Vec<String>,
-    /// Topics that the devices may read, written alike. May be given several times
+    /// Topics that the devices may read, in the same form. May be given several times
     #[arg(long, value_name = "PATTERN")]
     pub subscribe: Vec<String>,
     /// Only devices with these values: id, name or label.KEY. Without it every device of the registry

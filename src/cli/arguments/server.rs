@@ -34,16 +34,16 @@ pub struct ServeArguments {
     /// Metrics and health over HTTP [default: 127.0.0.1:8080]
     #[arg(long, value_name = "ADDR")]
     pub ops: Option<String>,
-    /// Traffic between nodes, mutual TLS [default: 127.0.0.1:8550; a node alone does without if that is taken]
+    /// Traffic between nodes, mutual TLS [default: 127.0.0.1:8550; a single node runs without if that is in use]
     #[arg(long, value_name = "ADDR")]
     pub peer: Option<String>,
     /// Address at which other nodes reach this one [default: the address of --peer]
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise_peer: Option<String>,
-    /// Nodes of the cluster to join; counts on the first start
+    /// Nodes of the cluster to join; used on the first start only
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     pub join: Option<Vec<String>>,
-    /// Voters with which a new cluster begins: 1, 3 or 5; counts on the first start
+    /// Voters with which a new cluster begins: 1, 3 or 5; used on the first start only
     #[arg(long, value_name = "N")]
     pub expect_voters: Option<u32>,
     /// File with the secret that admits nodes to the cluster [default: <DATA_DIR>/join.secret, made on the first start]

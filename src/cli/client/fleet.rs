@@ -37,7 +37,7 @@ impl Client {
         request
     }
 
-    /// Connects, again while the server cannot be reached.
+    /// Connects, and retries while the server cannot be reached.
     async fn fleet_service(&mut self) -> Result<FleetServiceClient<Channel>, CliError> {
         let mut pause = RETRY_PAUSE;
         let mut attempt = 1;

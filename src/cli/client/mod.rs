@@ -30,16 +30,16 @@ use super::arguments::ClientArguments;
 use super::error::{CliError, Obstacle, innermost};
 use super::output::remark;
 
-/// Where the API is when nothing else is said.
+/// The default address of the API.
 const DEFAULT_ENDPOINT: &str = "127.0.0.1:8443";
 
-/// The data directory of `serve` when nothing else is said.
+/// The default data directory of `serve`.
 const DEFAULT_DATA_DIR: &str = "rookery-data";
 
 /// The CA in a data directory.
 const CA_FILE: &str = "pki/ca.pem";
 
-/// That of the service that the package installs.
+/// The data directory of the service that the package installs.
 const SERVICE_DATA_DIR: &str = "/var/lib/rookery";
 
 /// Time to connect.
@@ -63,7 +63,7 @@ pub struct Client {
     /// `None` for an API without TLS.
     tls: Option<TlsConnection>,
     address: String,
-    /// Whether a file says who signs the server's certificate.
+    /// Whether a CA file for the server's certificate was given or found.
     has_authority: bool,
     token: MetadataValue<Ascii>,
     /// Answers may be old.
@@ -104,13 +104,13 @@ impl Client {
         &self.folder_id
     }
 
-    /// Whether answers may be old from now on; returns what was said before.
+    /// Sets whether answers may be stale; returns the previous setting.
     pub fn set_stale(&mut self, stale: bool) -> bool {
         std::mem::replace(&mut self.stale, stale)
     }
 
-    /// Where a resource of this folder may be: earlier releases took the id with the carriage return that a profile with the
-    /// line ends of Windows puts behind it.
+    /// The folder ids under which a resource may be stored: earlier releases kept the carriage return that a shell
+    /// profile with Windows line endings appends to the id.
     pub fn folders(&self) -> Vec<String> {
         let mut folders = vec![self.folder_id.clone(), self.folder_id_as_written.clone()];
         folders.dedup();
@@ -122,8 +122,8 @@ impl Client {
         &self.pool
     }
 
-    /// Calls a method, `package.Service` and `Method`, again while the server is unavailable. All
-    /// attempts carry one idempotency key, so that a change happens once (U-P9).
+    /// Calls a method, `package.Service` and `Method`, and retries while the server is unavailable. All attempts carry
+    /// one idempotency key, so that a change happens once (U-P9).
     pub async fn call(
         &mut self,
         service: &str,
@@ -150,7 +150,7 @@ impl Client {
         unreachable!("the attempts are counted from 1, and the last one returns")
     }
 
-    /// Calls a method that answers with a stream. Not repeated: the caller has seen a part of it already.
+    /// Calls a method that answers with a stream. Not retried: the caller has seen a part of it already.
     pub async fn watch(
         &mut self,
         service: &str,
@@ -175,8 +175,8 @@ impl Client {
         }
     }
 
-    /// Looks a method up and builds its request. The paths of an update mask are a list: the JSON form of masks, a text with
-    /// commas, has no place for the keys of maps.
+    /// Looks a method up and builds its request. The paths of an update mask are a list: the JSON form of masks, a
+    /// comma-separated string, cannot hold the keys of maps.
     pub(super) fn request(
         &self,
         service: &str,
@@ -235,7 +235,7 @@ impl Client {
         Ok(channel)
     }
 
-    /// A status of the server, or a failure of the connection dressed as one.
+    /// A status of the server, or a failure of the connection reported as one.
     pub fn failed(&self, status: Status) -> CliError {
         match std::error::Error::source(&status) {
             Some(source) => self.unreachable(source),
@@ -253,7 +253,7 @@ impl Client {
     }
 }
 
-/// The answers of a method that goes on answering.
+/// The answers of a streaming method.
 pub struct AnswerStream(Streaming<DynamicMessage>);
 
 impl AnswerStream {
@@ -267,7 +267,7 @@ impl AnswerStream {
 fn may_pass(error: &CliError) -> bool {
     match error {
         CliError::Refused { code, .. } => *code == super::error::code_name(Code::Unavailable),
-        // Certificates do not become right by waiting.
+        // Waiting does not fix a certificate.
         CliError::Unreachable { obstacle, .. } => *obstacle == Obstacle::Other,
         _ => false,
     }
@@ -309,8 +309,8 @@ fn endpoint(
     Ok((endpoint.origin(origin), Some(tls)))
 }
 
-/// The CA file that is given, the one in the data directory, or that of this machine's service, which may be asked with a token
-/// from elsewhere.
+/// The CA file that is given, the one in the data directory, or that of this machine's service, which may be asked with
+/// a token from elsewhere.
 pub fn ca_file(arguments: &ClientArguments) -> Option<PathBuf> {
     let in_data_dir = || data_dir(arguments).map(|directory| directory.join(CA_FILE));
     let of_service = || {
@@ -320,8 +320,8 @@ pub fn ca_file(arguments: &ClientArguments) -> Option<PathBuf> {
     arguments.ca_file.clone().or_else(in_data_dir).or_else(of_service)
 }
 
-/// The data directory that is given; or, unless the token comes from elsewhere, the one that `serve` makes here if it is told
-/// nothing, or that of this machine's service. The latter's token goes to no other machine.
+/// The data directory that is given; or, unless the token comes from elsewhere, the default one of `serve` in the
+/// working directory, or that of this machine's service. The service's token is never sent to another machine.
 fn data_dir(arguments: &ClientArguments) -> Option<PathBuf> {
     let known = || {
         let service = arguments.endpoint.is_none().then_some(SERVICE_DATA_DIR);

@@ -13,7 +13,7 @@ use crate::cli::error::CliError;
 
 const OPERATION_SERVICE: &str = "yandex.cloud.operation.OperationService";
 
-/// Pause between two looks at an operation that is not done.
+/// Pause between two polls of an operation that is not done.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Client {
@@ -43,7 +43,7 @@ impl Client {
         self.call(OPERATION_SERVICE, "Get", json!({ "operation_id": id })).await
     }
 
-    /// What a finished operation says.
+    /// The result of a finished operation.
     fn result(&self, operation: pb::Operation) -> Result<DynamicMessage, CliError> {
         match operation.result {
             Some(pb::operation::Result::Error(error)) => {

@@ -16,13 +16,14 @@ use tower::Service;
 use super::trust::recognizing;
 use crate::cli::error::CliError;
 
-/// Where an address names no port: that of `serve`, and that of earlier releases, behind which there may be a proxy.
+/// Ports to try if the address has none: the default of `serve`, and that of earlier releases, where a proxy may
+/// listen.
 pub const PORTS: &[u16] = &[8443, 443];
 
-/// The same of `https://HOST`.
+/// The same for `https://HOST`.
 pub const PORTS_OF_URL: &[u16] = &[443];
 
-/// A port that says nothing for so long is given up for the next one.
+/// If a port does not answer within this time, the next one is tried.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// How to reach a server over TLS; clones share the configuration.
@@ -36,7 +37,7 @@ pub struct TlsConnection {
 }
 
 impl TlsConnection {
-    /// Reads what the server is recognized by; nothing is sent.
+    /// Reads the trusted certificates; nothing is sent.
     pub fn new(ca_file: Option<&Path>, name: Option<&str>, ports: &'static [u16]) -> Result<Self, CliError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut config = recognizing(ca_file, provider)?.with_no_client_auth();
@@ -77,7 +78,7 @@ impl TlsConnection {
     }
 }
 
-/// A connection to the first of these ports where somebody listens. If nobody does, the error is that of the first.
+/// Connects to the first of these ports that is open. If none is, returns the error of the first.
 async fn first_open(host: &str, ports: &[u16]) -> io::Result<TcpStream> {
     let mut first_error = None;
     for (place, port) in ports.iter().enumerate() {

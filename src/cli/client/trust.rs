@@ -1,7 +1,7 @@
-//! How a command recognizes the server: by an authority, or by the very certificate that the server shows.
+//! How a command verifies the server: by a CA, or by the exact certificate that the server presents.
 //!
-//! The second way needs no name and no authority. A pod talks to itself so, whoever issued its certificate and for whatever
-//! name; and whoever has a server with a self-signed certificate needs nothing but that file.
+//! The second way needs no name and no CA. A pod uses it to talk to itself, whatever the issuer and name of its
+//! certificate; and for a server with a self-signed certificate that file is enough.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use rustls::{ClientConfig, ConfigBuilder, DigitallySignedStruct, RootCertStore, 
 
 use crate::cli::error::CliError;
 
-/// The first half of a client's TLS configuration: which servers are recognized.
+/// The first half of a client's TLS configuration: which servers are trusted.
 pub type Recognizing = ConfigBuilder<ClientConfig, rustls::client::WantsClientCert>;
 
-/// Takes the server for genuine if it shows a certificate of `ca_file` itself, or one that an authority in it has signed for
-/// the name. Without a file the authorities of this system count.
+/// Trusts the server if it presents a certificate that is itself in `ca_file`, or one that a CA in that file has signed
+/// for the name. Without a file, the system's CAs are used.
 ///
 /// # Errors
-/// When the file cannot be used, or nothing is left that a server could be recognized by.
+/// When the file cannot be used, or there is no certificate to trust.
 pub fn recognizing(ca_file: Option<&Path>, provider: Arc<CryptoProvider>) -> Result<Recognizing, CliError> {
     let mut roots = RootCertStore::empty();
     let mut itself = Vec::new();
@@ -78,7 +78,7 @@ impl ServerCertVerifier for Recognizer {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         if self.itself.iter().any(|known| known == end_entity) {
-            // That the server has its key is shown by the signature of the handshake, which is verified below.
+            // The handshake signature, verified below, proves that the server has the key.
             return Ok(ServerCertVerified::assertion());
         }
         self.by_authority.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)

@@ -81,7 +81,7 @@ impl CommandContext {
         }
     }
 
-    /// The id of the token that has this id or name. What no token has is left to the server to refuse.
+    /// The id of the token that has this id or name. If there is none, the server gets the text and refuses it.
     pub(super) async fn token_id(&mut self, text: &str) -> Result<String, CliError> {
         let pages = Pages::of_service(TOKEN_SERVICE, "List", "tokens", json!({}));
         let (tokens, _) = pages.take(&mut self.client, u32::MAX, TOKEN_PAGE_MAX).await?;
@@ -120,7 +120,7 @@ impl ServiceAccountKey {
     fn read(path: &Path) -> Result<Self, CliError> {
         let text = file::text(path).map_err(CliError::reading(path))?;
         let unusable = |rule: &str| CliError::reading(path)(file::invalid(rule));
-        // Says nothing of the content: the private key is in it.
+        // The error does not quote the content, which includes the private key.
         let key = serde_json::from_str::<Self>(&text).map_err(|_| {
             unusable("must be the JSON file of a service account's key, with id and public_key")
         })?;

@@ -62,7 +62,7 @@ fn row(mut record: Value) -> Value {
         name => name,
     };
     let who = if who.is_empty() { "unknown" } else { who }.to_owned();
-    // The last part says it all: `CreateDevice`, `TokenService.Create`.
+    // The last part is enough: `CreateDevice`, `TokenService.Create`.
     let event_type = record.text("event_type");
     let own = event_type.strip_prefix("rookery.audit.");
     let what = own.or_else(|| event_type.rsplit('.').next()).unwrap_or_default().to_owned();

@@ -59,7 +59,7 @@ impl CommandContext {
             Some(secret) => encrypted(&secret, &unfinished, file)?,
             None => unfinished,
         };
-        // In a node's directory it is the node's, whoever makes it.
+        // A backup in a node's directory belongs to the node's user, whichever user creates it.
         if let Some(data_dir) = file.parent().filter(|parent| parent.join(STORAGE_DIRECTORY).is_dir()) {
             let owner = FileOwner::of_node(data_dir, &data_dir.join(STORAGE_DIRECTORY));
             owner.and_then(|owner| owner.take(&complete.path)).map_err(using(&complete.path))?;
@@ -92,7 +92,7 @@ pub fn restore(arguments: &RestoreArguments, formats: Formats) -> Result<(), Cli
         arguments.replace.then(|| format!("{STORAGE_DIRECTORY}.replaced-{}", series::stamp(clock::now())));
     let restored = restore_into(arguments, aside.as_deref(), formats).inspect_err(|_refused| {
         if is_new {
-            // Only an empty directory goes; what is left of it otherwise says why.
+            // Only an empty directory is removed; anything left in it shows why.
             let _in_use = fs::remove_dir(to);
         }
     })?;
@@ -213,8 +213,8 @@ fn encrypted(secret: &[u8], plain: &Unfinished, file: &Path) -> Result<Unfinishe
     Ok(sealed)
 }
 
-/// The secret as it is in the file, and as it is when the file is saved with a byte-order mark or without one: an editor may
-/// have changed that since the backup was made.
+/// The secret as it is in the file, and with the byte-order mark added or removed: an editor may have changed that
+/// since the backup was made.
 fn spellings(secret: &[u8]) -> [Zeroizing<Vec<u8>>; 2] {
     let other = match secret.strip_prefix(text::UTF_8_MARK) {
         Some(rest) => rest.to_vec(),
@@ -247,7 +247,7 @@ impl Unfinished {
         let mut name = file.file_name().unwrap_or_default().to_owned();
         name.push(format!(".{suffix}"));
         let path = file.with_file_name(name);
-        // What an interrupted command has left, or a link that leads elsewhere.
+        // Removes a leftover of an interrupted command, or a link that leads elsewhere.
         let _nothing_there = fs::remove_file(&path);
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
         let file = file.map_err(using(&path))?;

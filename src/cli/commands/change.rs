@@ -23,7 +23,7 @@ use crate::cli::{certificate, next, pairs};
 #[derive(Default)]
 pub(super) struct Changes {
     fields: Map<String, Json>,
-    /// Of a map or of log options, so that what others change at the same time stays.
+    /// Entries of a map or of log options, so that concurrent changes to other entries are kept.
     entries: Vec<Entries>,
 }
 
@@ -47,7 +47,7 @@ impl Entries {
         Self { field, keys: keys.to_vec(), set: Map::new() }
     }
 
-    /// What the field is afterwards if it is this now.
+    /// The value of the field after this change, given its present value.
     fn applied_to(&self, present: &Json) -> Json {
         let mut whole = present.as_object().cloned().unwrap_or_default();
         self.keys.iter().for_each(|key| drop(whole.remove(key)));
@@ -73,7 +73,7 @@ impl Changes {
         let mut mask: Vec<String> = self.fields.keys().cloned().collect();
         let mut request = self.fields.clone();
         for Entries { field, keys, set } in &self.entries {
-            // Keys may have any character: in backticks each stands for itself but the backtick.
+            // Keys may have any character: inside backticks only the backtick needs escaping.
             mask.extend(keys.iter().map(|key| format!("{field}.`{}`", key.replace('`', "``"))));
             request.insert((*field).to_owned(), Json::Object(set.clone()));
         }
@@ -82,7 +82,7 @@ impl Changes {
         Json::Object(request)
     }
 
-    /// The same with whole fields, of a resource as it is now.
+    /// The same changes as whole fields, based on the present resource.
     fn with_whole_fields(mut self, present: &Json) -> Self {
         for entries in std::mem::take(&mut self.entries) {
             self.set(entries.field, Some(entries.applied_to(&present[entries.field])));
@@ -116,7 +116,7 @@ impl CommandContext {
         print_objects(self.format, &found)
     }
 
-    /// `delete`: who types at a terminal is asked first.
+    /// `delete`: at a terminal, asks for confirmation first.
     pub(super) async fn delete_each(
         &mut self,
         kind: &'static ResourceKind,
@@ -341,8 +341,8 @@ pub(super) fn insert(request: &mut Map<String, Json>, field: &str, value: Option
     }
 }
 
-/// The log options that change when these are given. There is one destination, and logging that was switched off goes on again
-/// when one is given.
+/// The log options that change when these are given. There is one destination, and logging that was switched off is
+/// switched on again when one is given.
 fn changed_log_options(given: Map<String, Json>) -> Entries {
     const DESTINATIONS: [&str; 2] = ["log_group_id", "folder_id"];
     let mut keys: Vec<String> = given.keys().cloned().collect();
@@ -374,7 +374,8 @@ mod tests {
 
     #[test]
     fn log_options_that_are_not_given_stay() {
-        // `registry update r --min-log-level warn` wrote log options with nothing but the level: the log group was gone.
+        // `registry update r --min-log-level warn` wrote log options with nothing but the level: the log group was
+        // gone.
         let changed = |present: Json, given: Json| {
             changed_log_options(given.as_object().cloned().unwrap_or_default()).applied_to(&present)
         };

@@ -27,10 +27,10 @@ pub(super) const NODE: &str = "rookery.admin.v1.NodeService";
 /// How often the progress of a drain is asked for.
 const DRAIN_POLL: Duration = Duration::from_millis(500);
 
-/// A node that is drained may be without its cluster for so long: a new leader takes less.
+/// How long a draining node may be without its cluster; electing a new leader takes less.
 const LOST_MAX: Duration = Duration::from_secs(15);
 
-/// On a terminal what is wrong stands first, and what only matters then last.
+/// On a terminal, the columns that show problems come first, and those needed only for diagnosis last.
 const NODE_COLUMNS: &[Column] = &[
     NAME,
     ID.place(8),
@@ -160,7 +160,7 @@ impl CommandContext {
         Ok(Value::facts(&details, self.format.spelling())?.get("serving") == Some(&Value::Bool(true)))
     }
 
-    /// Drains a node, and waits until no session is left if told to.
+    /// Drains a node and, if asked to, waits until no session is left.
     pub(super) async fn drain(
         &mut self,
         node: &str,
@@ -180,7 +180,7 @@ impl CommandContext {
                     if self.serves(node).await? {
                         served = clock::monotonic();
                     } else if served.elapsed() > LOST_MAX {
-                        // It lets its clients go by itself, and cannot tell anybody.
+                        // The node drops its clients by itself, and cannot report that to the cluster.
                         let reason = "the node has lost its cluster: there is nobody to drain it for";
                         return Err(CliError::NotDone(reason.to_owned()));
                     }
@@ -216,7 +216,7 @@ fn write_status(status: &Value) -> Result<(), CliError> {
     write(&(terminal::fitted(&head) + &table::shown(NODE_COLUMNS, &nodes)))
 }
 
-/// The row of a node with the beginning of its hash in the place of the object.
+/// The row of a node, with the start of its hash instead of the hash object.
 fn short_hash(node: &Value) -> Value {
     let mut node = node.clone();
     if let Value::Object(fields) = &mut node {

@@ -34,7 +34,7 @@ impl CommandContext {
                 if let (Value::Object(fields), Format::Text, true) =
                     (&mut added, self.format, terminal::is_watched())
                 {
-                    // Thirty lines of what was just given, behind which nobody finds the fingerprint.
+                    // Echoing the thirty lines of the certificate would bury the fingerprint.
                     fields.retain(|(name, _)| name != "certificate_data");
                 }
                 print_object(self.format, &added)

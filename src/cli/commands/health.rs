@@ -1,4 +1,4 @@
-//! What is wrong with a cluster, read off the status of its nodes.
+//! What is wrong with a cluster, derived from the status of its nodes.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +41,7 @@ pub(super) fn verdict(status: &Value) -> Result<(), CliError> {
     }
 }
 
-/// Nodes that have applied equally much and hold different states.
+/// Nodes that have the same applied index but different states.
 fn contradictions(nodes: &[Value]) -> Vec<String> {
     let mut seen: BTreeMap<u64, (&str, &str)> = BTreeMap::new();
     let mut found = Vec::new();

@@ -1,4 +1,4 @@
-//! `rookery node leave`: how a node goes for good, in order.
+//! `rookery node leave`: removes a node gracefully and for good.
 
 mod hold;
 
@@ -26,23 +26,25 @@ const AGAIN: Duration = Duration::from_secs(1);
 pub(super) struct Leave<'a> {
     /// Sessions ended per second.
     pub(super) rate: u32,
-    /// For all of it.
+    /// Time limit for the whole command.
     pub(super) limit: Duration,
-    /// Of the node, if it is known.
+    /// The node's data directory, if it is known.
     pub(super) data_dir: Option<&'a Path>,
-    /// Whether to ask before.
+    /// Whether to ask for confirmation.
     pub(super) confirmed: Confirmed,
 }
 
 impl CommandContext {
-    /// Drains the node that the endpoint reaches, and removes it from its cluster; with `if_scaled_down` only if Kubernetes
-    /// says that its pod is one too many. One that comes back first waits until the others can do without it.
+    /// Drains the node that the endpoint reaches, and removes it from its cluster; with `if_scaled_down` only if
+    /// Kubernetes says that its pod is being scaled away. A node that will come back first waits until the others can
+    /// do without it.
     pub(super) async fn leave(&mut self, leave: &Leave<'_>, if_scaled_down: bool) -> Result<(), CliError> {
         let begun = clock::monotonic();
         let fate = match if_scaled_down {
             false => Fate::Surplus,
             true => kubernetes::fate().await.unwrap_or_else(|error| {
-                // A member too many harms less than one too few. Whoever deletes everything takes away the right to ask, too.
+                // One member too many does less harm than one too few. Deleting the whole deployment also removes the
+                // permission to ask Kubernetes.
                 note(&format!("{error}; the node stays a member"));
                 Fate::Stopped
             }),
@@ -104,7 +106,7 @@ impl CommandContext {
     }
 }
 
-/// Whether the cluster may be able to remove the node a moment later: leadership may still be moving, for example.
+/// Whether the cluster may be able to remove the node on a retry: leadership may still be moving, for example.
 fn may_pass(error: &CliError) -> bool {
     match error {
         CliError::Refused { code, .. } => matches!(*code, "FAILED_PRECONDITION" | "UNAVAILABLE"),

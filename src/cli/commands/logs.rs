@@ -58,7 +58,7 @@ impl CommandContext {
             if !arguments.follow {
                 return Ok(());
             }
-            // Those of the same moment as the last one come again.
+            // Records with the same timestamp as the last one are returned again.
             if let Some(last) = records.last() {
                 request["since"] = last.text("at").into();
                 seen = records;
@@ -83,13 +83,13 @@ impl CommandContext {
         if self.format != Format::Text {
             return json::line(record);
         }
-        // Scripts know the five characters between as spaces.
+        // Scripts expect five spaces between time and message.
         let zone = if terminal::width().is_some() { " UTC " } else { "     " };
         format!("{}{zone}{}\n", seconds(record.text("at")), plain_text::one_line(record.text("message")))
     }
 }
 
-/// A time as the API takes it, from one, or from how long ago it was.
+/// Converts a time, or an age such as `30m`, to a time for the API.
 pub(super) fn moment(flag: &'static str, text: &str) -> Result<String, CliError> {
     let unit = |unit| match unit {
         's' => Some(1),

@@ -11,7 +11,7 @@ use crate::cli::output::value::Value;
 use crate::cli::output::{print_object, remark, terminal};
 
 impl CommandContext {
-    /// Removes a node; asks before it does so to one that serves clients.
+    /// Removes a node; asks for confirmation if it serves clients.
     pub(super) async fn remove(&mut self, node: &str, confirmed: Confirmed) -> Result<(), CliError> {
         if confirmed.must_ask() {
             let status = self.status_of_all().await?;

@@ -168,14 +168,14 @@ impl CommandContext {
     }
 }
 
-/// What a message has beside what every message has.
+/// The optional fields of a message.
 fn more(message: &DynamicMessage) -> Result<Vec<(String, Value)>, CliError> {
     let Value::Object(mut fields) = object(message, Spelling::Snake)? else { return Ok(Vec::new()) };
     fields.retain(|(name, _)| !["topic", "payload", "payload_base64", "qos", "at"].contains(&name.as_str()));
     Ok(fields)
 }
 
-/// A message for a table: the beginning of its payload, or its size if it is no text.
+/// A message for a table: the beginning of its payload, or its size if it is not text.
 fn row(message: &DynamicMessage) -> Result<Value, CliError> {
     let mut row = Value::from_message(message, Spelling::Snake)?;
     if let Value::Object(fields) = &mut row

@@ -33,7 +33,7 @@ use super::client::Client;
 pub struct CommandContext {
     /// The connection.
     pub client: Client,
-    /// What the connection was made of.
+    /// The arguments that the connection was made from.
     pub arguments: ClientArguments,
     /// How to print.
     pub format: Format,

@@ -97,14 +97,14 @@ impl CommandContext {
         Ok(())
     }
 
-    /// Lists the sessions for whose clients most waits.
+    /// Lists the sessions with the largest backlogs.
     pub(super) async fn backlogs(&mut self, limit: u32) -> Result<(), CliError> {
         let request = json!({ "limit": limit.min(ENTRIES_MAX) });
         let answer = self.client.call(STATUS, "ListBacklogs", request).await?;
         self.note_silent_nodes(&Value::facts(&answer, self.format.spelling())?);
         let rows = entries(&answer, "backlogs").into_iter().map(|backlog| {
             let backlog = Value::facts(&backlog, self.format.spelling())?;
-            // One row for both: what the session is, then what waits.
+            // One row for both the session and its queues.
             let parts = ["session", "queues"].into_iter().filter_map(|part| match backlog.get(part) {
                 Some(Value::Object(fields)) => Some(fields.clone()),
                 _ => None,
@@ -140,7 +140,7 @@ fn print_certificate(clients: &[Value], text: &str) -> Result<(), CliError> {
     write(client.text("certificate"))
 }
 
-/// The status of a device as people read it: the sentence, what to do, and what shows it.
+/// The status of a device as people read it: the sentence, what to do, and the evidence.
 fn explained(status: &Value) -> String {
     let mut out = String::new();
     let mut say = |text: &str| {

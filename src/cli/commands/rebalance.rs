@@ -16,7 +16,7 @@ const COLUMNS: &[Column] = &[
     Column::new("TO MOVE", "to_move"),
 ];
 
-/// What a node has and is to have.
+/// How many sessions a node has and should have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Share {
     name: String,
@@ -26,7 +26,7 @@ struct Share {
 }
 
 impl CommandContext {
-    /// Ends what nodes have above their share, unless it is only to be shown.
+    /// Ends the sessions that nodes have above their share, unless this is a dry run.
     pub(super) async fn rebalance(
         &mut self,
         rate: u32,
@@ -52,8 +52,7 @@ impl CommandContext {
     }
 }
 
-/// Of nodes with their sessions, how many each should have, and how many it has to give away: none if it is within the
-/// tolerance.
+/// For each node, how many sessions it should have and how many it must shed: none if it is within the tolerance.
 fn shares(nodes: &[(String, u64)], tolerance_percent: u32) -> Vec<Share> {
     let total: u64 = nodes.iter().map(|(_, sessions)| sessions).sum();
     let share = total.div_ceil((nodes.len() as u64).max(1));

@@ -17,7 +17,7 @@ use crate::cli::resource::{DEVICE, REGISTRY};
 
 const RULES: &str = "rookery.fleet.v1.RuleService";
 
-/// How often a rule is added anew when somebody else has changed the rules meanwhile.
+/// Most attempts to add a rule while other callers change the rules.
 const ATTEMPTS_MAX: u32 = 5;
 
 const RULE_COLUMNS: &[Column] = &[
@@ -56,7 +56,7 @@ impl CommandContext {
                     number += 1;
                     !numbers.contains(&number)
                 });
-                // Not again if others have changed the rules: the numbers may mean others by now.
+                // No retry if the rules have changed: the numbers may now mean other rules.
                 let rules = self.client.call(RULES, "SetRules", rules).await?;
                 self.print_rules(&rules)
             }

@@ -1,4 +1,4 @@
-//! A directory of backups that are made on a schedule: their names tell when, and the oldest make room.
+//! A directory of scheduled backups: their names contain the time, and the oldest are removed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use crate::cli::output::note;
 
 const PREFIX: &str = "rookery-";
 const SUFFIX: &str = ".backup";
-/// Of a time to the second: `2026-11-26T23:04:05`.
+/// Length of a time to the second: `2026-11-26T23:04:05`.
 const SECONDS: usize = 19;
 
 /// The file for a backup that is made now.

@@ -15,10 +15,10 @@ use crate::cli::error::CliError;
 use crate::cli::output::value::{Spelling, Value};
 use crate::cli::output::{print_object, terminal, write};
 
-/// Messages are counted for so long.
+/// How long messages are counted to get their rate.
 const MOMENT: Duration = Duration::from_secs(1);
 
-/// Time before the end of a certificate from which on it is worth a word; a node renews its own earlier.
+/// Warn when a certificate expires within this time; a node renews its own earlier.
 const CERTIFICATE_SOON_NS: u64 = 30 * 24 * 3600 * 1_000_000_000;
 
 /// More complaints, and longer ones, do not fit on a screen of 24 lines.
@@ -26,11 +26,11 @@ const PROBLEMS_SHOWN: usize = 5;
 const WARNINGS_SHOWN: usize = 3;
 const LINES_EACH: usize = 2;
 
-/// Width of the words at the beginning of lines, and what stands at the end of a text that was cut.
+/// Width of the labels at the start of lines, and the suffix of a text that was cut.
 const MARK: usize = 13;
 const CUT: &str = " ...";
 
-/// Where lines end if they go to no terminal.
+/// Line width if the output is not a terminal.
 const WIDTH: usize = 100;
 
 /// Messages per second.
@@ -47,8 +47,8 @@ pub(super) const FLOW_FIELDS: [&str; 2] = ["messages_received_per_second", "mess
 const FLOW_FIELDS_REST: [&str; 2] = ["messagesReceivedPerSecond", "messagesSentPerSecond"];
 
 impl MessageRates {
-    /// Between two looks at the same nodes, so many seconds apart. Only nodes count that answered both times: they count since
-    /// they were started, so one that comes back would bring all that it ever had.
+    /// The rates between two samples of the same nodes, taken the given number of seconds apart. Only nodes that
+    /// answered both times count: counters run from a node's start, so a node that reappears would add its whole total.
     pub(super) fn between<'a>(before: &[Value], now: impl Iterator<Item = &'a Value>, seconds: f64) -> Self {
         let (mut received, mut sent) = (0, 0);
         let has_answered = |node: &&Value| node.text("state") != "unreachable";
@@ -103,7 +103,7 @@ impl CommandContext {
 
 struct Summary<'a> {
     status: &'a Value,
-    /// Who is there and how much flows, if the server tells.
+    /// Who is there and how much flows, if the server reports it.
     fleet: Option<(Value, MessageRates)>,
 }
 
@@ -132,7 +132,7 @@ impl Summary<'_> {
         let ends = |node: &Value| {
             let field = node.get("certificate_expires_at").or_else(|| node.get("certificateExpiresAt"));
             let Some(Value::Text(time)) = field else { return None };
-            // Times of one zone and form have the order of their texts.
+            // Times in the same zone and format sort like their strings.
             let verb = if *time < now { "ended" } else { "ends" };
             let day = time.get(..10).filter(|_| *time < soon)?;
             Some(format!("{}: the server's certificate {verb} on {day}", node.text("name")))

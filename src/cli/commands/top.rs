@@ -1,4 +1,4 @@
-//! `rookery top`: the cluster as it is now, again and again.
+//! `rookery top`: the cluster as a live view.
 
 use std::io::{IsTerminal as _, stdout};
 use std::time::{Duration, Instant};
@@ -20,11 +20,11 @@ use crate::cli::resource::entries;
 
 /// Spaces that are shown: those with most sessions.
 const SPACES_SHOWN: usize = 10;
-/// Spaces that are asked for at once, and how often: beyond it the busiest may be missing.
+/// Spaces per page, and most pages; with more spaces the busiest may be missing.
 const PAGE_SIZE: u64 = 1000;
 const PAGES_MAX: usize = 20;
 
-/// The messages of a first look are counted for so long.
+/// How long messages are counted for the first sample.
 const MOMENT: Duration = Duration::from_millis(500);
 
 /// Lines of a terminal that are not for registries and brokers: the head, frames of tables, and the line of the cursor.
@@ -45,7 +45,7 @@ const NODE_COLUMNS: &[Column] = &[
 ];
 
 impl CommandContext {
-    /// Shows the cluster until interrupted, or so many times.
+    /// Shows the cluster until interrupted, or for the given number of updates.
     pub async fn top(&mut self, arguments: &TopArguments) -> Result<(), CliError> {
         let clears = self.format == Format::Text && stdout().is_terminal();
         let mut before = self.look().await?;
@@ -63,7 +63,7 @@ impl CommandContext {
                     before = look;
                     String::new()
                 }
-                // The node may be restarted; who watches wants to see it come back.
+                // The node may be restarting; the user wants to see it come back.
                 Err(error) if shown > 0 && self.format != Format::Text => {
                     note(&format!("{error}; asking again"));
                     String::new()
@@ -105,7 +105,7 @@ impl CommandContext {
     }
 }
 
-/// The cluster at one moment.
+/// One sample of the cluster.
 struct Look {
     at: Instant,
     status: Value,
@@ -124,7 +124,7 @@ impl Look {
         self.at.duration_since(before.at).as_secs_f64()
     }
 
-    /// What has flowed since an earlier look, through the nodes that are meant.
+    /// The message rates of the selected nodes since an earlier sample.
     fn flow(&self, before: &Self, is_meant: impl Fn(&Value) -> bool) -> MessageRates {
         let meant = nodes(&self.status).iter().filter(|node| is_meant(node));
         MessageRates::between(nodes(&before.status), meant, self.seconds_since(before))
@@ -159,7 +159,7 @@ impl Look {
         format!("{}\n{}\n{spaces}", terminal::fitted(&head), table::shown(NODE_COLUMNS, &nodes))
     }
 
-    /// The nodes with what flows through each; on a terminal those first that are not well.
+    /// The nodes with their message rates; on a terminal the unhealthy ones come first.
     fn nodes(&self, before: &Self) -> Vec<Value> {
         let mut rows = nodes(&self.status).to_vec();
         for row in &mut rows {

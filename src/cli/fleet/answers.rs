@@ -15,10 +15,10 @@ use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::output::{grouped, terminal};
 
-/// How many steps of a long work are shown as one.
+/// Steps between two updates of the progress line.
 const STEPS: usize = 500;
 
-/// A line for somebody who waits at a terminal.
+/// A progress line on a terminal.
 pub(super) struct ProgressLine {
     is_watched: bool,
 }
@@ -37,10 +37,10 @@ impl ProgressLine {
     }
 }
 
-/// What became of one object, or of a device that no object is about.
+/// What became of one object, or of a device that is not in the file.
 #[derive(Debug, Clone)]
 pub(super) struct ObjectResult {
-    /// `None` for a device that no object is about.
+    /// `None` for a device that is not in the file.
     pub(super) object: Option<usize>,
     pub(super) change: Change,
     pub(super) details: Vec<String>,
@@ -56,14 +56,14 @@ pub(super) struct ApplyResults {
     pub(super) changes: Vec<ObjectResult>,
     /// How many objects are as they should be.
     pub(super) unchanged: usize,
-    /// Why the server ended the call before its end.
+    /// Why the server ended the call early.
     pub(super) ended: Option<CliError>,
 }
 
 /// Hashes of passwords by object, with the ids of the passwords.
 pub(super) type Hashes = HashMap<usize, Vec<(String, String)>>;
 
-/// What an object is sent with beside itself.
+/// Data that is sent along with an object.
 #[derive(Debug, Default)]
 pub(super) struct Supplement {
     pub(super) hashes: Hashes,
@@ -145,15 +145,15 @@ fn request(objects: &[Object], index: usize, supplement: &Supplement) -> pb::App
     pb::ApplyRequest { object: Some(object), new_id, ..pb::ApplyRequest::default() }
 }
 
-/// Notes refusals where the file has what they are about. The server knows new objects by ids that nobody has seen
-/// yet: here they get their names.
+/// Records refusals at the file positions that they concern. The server names new objects by ids that the user has not
+/// seen yet, so these are replaced by their names.
 fn note_refusals(
     fleet: &mut FleetFile,
     objects: &[Object],
     answers: &ApplyResults,
     mut refusals: Vec<(Option<usize>, String, String)>,
 ) {
-    // Where a registry is refused, all its devices lack it: one mistake, not thousands.
+    // If a registry is refused, all its devices lack it: one mistake, not thousands.
     let lacks_registry = |field: &str| field == "registry_id";
     if refusals.iter().any(|(_, field, _)| !lacks_registry(field)) {
         refusals.retain(|(_, field, _)| !lacks_registry(field));

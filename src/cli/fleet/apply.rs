@@ -19,7 +19,7 @@ use crate::cli::output::note;
 const WOULD_CHANGE: u8 = 3;
 
 impl CommandContext {
-    /// Makes the server's fleet what a file says.
+    /// Makes the server's fleet match a file.
     ///
     /// # Errors
     /// [`CliError`]; what is wrong with the file was printed before.
@@ -43,11 +43,11 @@ impl CommandContext {
             Supplement::default(),
         );
         let mut planned = planned.await?;
-        // Passwords that are there need not be: only what is new is read.
+        // Only new passwords are read, so the sources of existing ones may be missing.
         let passwords = secrets::obtain(&mut fleet, &objects, &planned);
         self.stop_at_mistakes(&fleet)?;
         let ended = planned.ended.take();
-        // A call that ends because too much would be removed has said everything before.
+        // A call that ends because too much would be removed has already sent the whole plan.
         if arguments.dry_run && (ended.is_none() || planned.count(Change::Delete) > 0) {
             report::plan(self.format, &planned, &objects, &fleet.mistakes)?;
         }
@@ -102,7 +102,7 @@ impl CommandContext {
     }
 }
 
-/// Hashes new passwords and writes down those that were made here.
+/// Hashes new passwords and saves those that were generated here.
 fn prepare(
     arguments: &ApplyArguments,
     objects: &[Object],
@@ -124,8 +124,8 @@ fn prepare(
     Ok(Supplement { hashes: secrets::hash(passwords, &ProgressLine::new())?, new_ids })
 }
 
-/// What is sent in earnest: what differs, with every registry, because devices belong to the one before them. To
-/// remove what the file does not have, the server must know all that it has.
+/// The objects for the real run: those that differ, and every registry, because devices belong to the one before them.
+/// To remove what the file does not have, the server must know all that it has.
 fn changed(objects: &[Object], planned: &ApplyResults, is_prune: bool) -> Vec<usize> {
     let differs: std::collections::HashSet<usize> =
         planned.changes.iter().filter_map(|answer| answer.object).collect();

@@ -1,4 +1,4 @@
-//! `rookery export`: the fleet as a fleet file, written while it comes.
+//! `rookery export`: the fleet as a fleet file, written as it arrives.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{BufWriter, Write as _};
@@ -73,7 +73,7 @@ impl ExportTarget {
         }
     }
 
-    /// Returns whether anybody still reads it.
+    /// Returns whether the output still has a reader.
     fn write(&mut self, text: &str) -> Result<bool, CliError> {
         match self {
             Self::Standard => write_bytes(text.as_bytes()),
@@ -93,7 +93,7 @@ impl ExportTarget {
     /// Removes a file that is not complete: it would be taken for a whole fleet, and be in the way of the next attempt.
     fn discard(&self) {
         if let Self::File(path, _) = self {
-            // What is left then has a name that the error tells.
+            // If that fails, the error names the file that is left.
             let _ = fs::remove_file(path);
         }
     }
@@ -221,7 +221,7 @@ fn broker_value(broker: pb::Broker) -> Value {
         pairs("labels", broker.labels),
         time(broker.created_at),
         broker.log.map(log),
-        // New ones do.
+        // New brokers keep retained messages, so only `false` is written.
         broker.retained.filter(|retained| !retained).map(|_| ("retained".to_owned(), Value::Bool(false))),
     ];
     fields.extend(credentials(broker.certificates, broker.passwords));
@@ -234,7 +234,7 @@ fn text(name: &str, text: String) -> Field {
     (!text.is_empty()).then(|| (name.to_owned(), Value::Text(text)))
 }
 
-/// In the order of the keys: maps have none on their way.
+/// Sorted by key: maps have no order on the wire.
 fn pairs(name: &str, pairs: Option<pb::Pairs>) -> Field {
     let mut pairs: Vec<_> = pairs?.pairs.into_iter().map(|(key, value)| (key, Value::Text(value))).collect();
     pairs.sort_by(|(one, _), (other, _)| one.cmp(other));

@@ -1,4 +1,4 @@
-//! What is said about a fleet file: what differs, how much was done, what is wrong.
+//! The report on a fleet file: what differs, how much was done, what is wrong.
 
 use pb::apply_response::Change;
 use rookery_engine::domain::plain_text::one_line;

@@ -15,12 +15,12 @@ use super::answers::{ApplyResults, Hashes, ProgressLine};
 use super::read::{FleetFile, Object, PasswordLocation, PasswordReference, Path};
 use crate::cli::error::CliError;
 
-/// Bits of a file's mode that let others than its owner in.
+/// Bits of a file's mode that give access to group or others.
 const OTHERS: u32 = 0o077;
 
 /// A password that the server does not have yet.
 pub(super) struct MissingPassword {
-    /// Of the object that it belongs to.
+    /// Index of the object that it belongs to.
     pub(super) object: usize,
     pub(super) id: String,
     text: Zeroizing<String>,
@@ -50,8 +50,7 @@ pub(super) fn obtain(
     found
 }
 
-/// Notes generated passwords that somebody else has set under the same name meanwhile: those in the table are worth
-/// nothing.
+/// Reports generated passwords whose name another caller has used meanwhile: their entries in the table are not valid.
 pub(super) fn note_unused(
     fleet: &mut FleetFile,
     objects: &[Object],

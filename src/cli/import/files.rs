@@ -13,7 +13,7 @@ use crate::cli::error::CliError;
 use crate::cli::tree::look;
 use crate::cli::tree::node::Node;
 
-/// How deep folders are looked into; a link to a folder above ends here.
+/// How deep folders are searched; this also ends a loop of links.
 const DEPTH_MAX: usize = 8;
 
 /// Largest file that is read, in bytes: a quarter of a million devices with certificates.
@@ -21,7 +21,7 @@ pub const FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
 /// What a file of an export holds.
 pub struct ExportFile {
-    /// The file, as a place for mistakes.
+    /// The file, as the position for mistakes.
     pub place: FileLine,
     /// Its name below the folder that was given, without its last extension.
     pub stem: String,

@@ -1,4 +1,4 @@
-//! The fleet file: what `rookery apply` makes so. Here are its objects as the importers fill them, and its form.
+//! The fleet file that `rookery apply` reads: its objects as the importers fill them, and its format.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ pub struct ImportedSpace {
     pub id: String,
     /// May be empty.
     pub name: String,
-    /// Empty for the usual one.
+    /// Empty for the default.
     pub folder: String,
     /// May be empty.
     pub description: String,
@@ -42,11 +42,11 @@ pub struct ImportedSpace {
     pub labels: BTreeMap<String, String>,
     /// RFC 3339, or empty.
     pub created_at: String,
-    /// Whether nobody may connect.
+    /// Whether connections are refused.
     pub disabled: bool,
     /// Whether no log is written.
     pub log_off: bool,
-    /// The lowest level that is logged, in lower case; empty if it is not said.
+    /// The lowest level that is logged, in lower case; empty if it is not given.
     pub log_level: String,
     /// The log group that the log goes to; may be empty.
     pub log_group: String,
@@ -153,7 +153,7 @@ impl ImportedFleet {
         }
     }
 
-    /// `fleet.yaml`. The devices stand in files of their own, one for each registry that has any.
+    /// `fleet.yaml`. The devices are in files of their own, one for each registry that has any.
     pub fn to_value(&self, devices_file: impl Fn(&ImportedRegistry) -> String) -> Value {
         let registry = |registry: &ImportedRegistry| {
             let mut fields = registry.space.fields();

@@ -17,10 +17,10 @@ use crate::cli::output::{json, yaml};
 const FLEET: &str = "fleet.yaml";
 const REPORT: &str = "report.md";
 
-/// Writes all files, and returns the path of the report. Files that say the same already stay.
+/// Writes all files, and returns the path of the report. Files that already have the same content are left alone.
 ///
 /// # Errors
-/// [`CliError`] if a file cannot be written, or if it has another content and must not be replaced: somebody may have
+/// [`CliError`] if a file cannot be written, or if it has another content and must not be replaced: the user may have
 /// edited it.
 pub fn write(
     fleet: &ImportedFleet,
@@ -65,12 +65,12 @@ pub fn write(
     Ok(folder.join(REPORT).display().to_string())
 }
 
-/// Whether an earlier import has written this folder. It may stand in the export, and is no part of it.
+/// Whether an earlier import has written this folder. It may be inside the export, but is not part of it.
 pub fn is_written(folder: &Path) -> bool {
     folder.join(FLEET).is_file() && folder.join(REPORT).is_file()
 }
 
-/// Ids and names have no sign that means something in a path.
+/// Ids and names have no character that is special in a path.
 fn devices_file(registry: &ImportedRegistry, is_alone: bool) -> String {
     let space = &registry.space;
     match is_alone {

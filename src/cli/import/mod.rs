@@ -4,7 +4,7 @@
 //! JSON and YAML; [`mistakes`] collects what is wrong with them. [`names`], [`labels`] and [`rights`] give names,
 //! labels and permissions the form that they have here.
 //!
-//! Everything in an export is a text of strangers: it gets into the files as data and onto the terminal with escapes.
+//! Everything in an export is untrusted text: it goes into the files as data and onto the terminal with escapes.
 
 mod aws;
 mod files;
@@ -79,7 +79,7 @@ fn registry_of(arguments: &RegistryArguments) -> Result<ImportedRegistry, CliErr
     Ok(ImportedRegistry { space, ..ImportedRegistry::default() })
 }
 
-/// Says how many there are of everything, and who could not log in.
+/// Says how many there are of everything, and which logins have no credential.
 fn report_credentials(fleet: &ImportedFleet, destination: &Destination, report: &mut ImportReport) {
     let registries = &fleet.registries;
     let devices: Vec<&ImportedDevice> = registries.iter().flat_map(|registry| &registry.devices).collect();

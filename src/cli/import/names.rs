@@ -17,7 +17,7 @@ fn is_allowed(character: char) -> bool {
     character.is_ascii_alphanumeric() || "._:@-".contains(character)
 }
 
-/// Gives each text a form of its own that fits.
+/// Maps each text to a unique valid form.
 #[derive(Debug, Default)]
 pub struct NameMapper {
     given: HashSet<String>,
@@ -32,8 +32,8 @@ impl NameMapper {
         Self { given, changed: BTreeMap::new() }
     }
 
-    /// The form of a text. It ends with digits that depend on the text alone, so the next import gives the same, also
-    /// if others have come or gone.
+    /// The form of a text. It ends with digits that depend on the text alone, so the next import gives the same form
+    /// even if other texts were added or removed.
     pub fn form(&mut self, text: &str) -> String {
         const DIGITS: usize = 8;
         if fits(text) {

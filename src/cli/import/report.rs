@@ -1,5 +1,5 @@
-//! `report.md`: what was taken, what is missing, and what to do. Texts of the export stand in it as code, so that none
-//! of them is a heading, a link or HTML.
+//! `report.md`: what was imported, what is missing, and what to do. Texts of the export are written as code, so that
+//! none of them is a heading, a link or HTML.
 
 use std::fmt::Write as _;
 
@@ -31,7 +31,7 @@ impl ImportReport {
         Self { source: source.to_owned(), ..Self::default() }
     }
 
-    /// Says that something was taken.
+    /// Says that something was imported.
     pub fn took(&mut self, what: String) {
         self.taken.push(what);
     }
@@ -86,7 +86,7 @@ pub fn code(text: &str) -> String {
         shown.push('…');
     }
     let shown = one_line(&shown);
-    // The fence must be longer than any row of its signs inside.
+    // The fence must be longer than any run of backticks inside.
     let mut longest = 0;
     let mut row = 0;
     for character in shown.chars() {

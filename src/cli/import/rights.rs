@@ -1,4 +1,4 @@
-//! From what each login of another broker may do to topic rules, which are few and speak of many devices.
+//! Converts the rights of each login of another broker into a few topic rules that each cover many devices.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ pub struct ImportedRights {
     pub subscribe: BTreeSet<String>,
 }
 
-/// Patterns that were not taken, with the reason: for the report.
+/// Patterns that were not imported, with the reason: for the report.
 pub type Refused = BTreeMap<(&'static str, String), BTreeSet<String>>;
 
 impl ImportedRights {
@@ -50,7 +50,8 @@ impl ImportedRights {
         self.subscribe.retain(|pattern| keep(pattern, false));
     }
 
-    /// Leaves out what goes beyond something that is denied: rules only allow, and a pattern cannot be given in part.
+    /// Leaves out allowed patterns that overlap a denied one: rules only allow, and a pattern cannot be granted in
+    /// part.
     pub fn deny(&mut self, device: &ImportedDevice, denied: &Self, refused: &mut Refused) {
         let who = device.title().first().copied().unwrap_or_default().to_owned();
         for (allowed, denied) in
@@ -204,7 +205,7 @@ fn add(rules: &mut Vec<ImportedRule>, devices: &BTreeMap<String, String>, rights
     }
 }
 
-/// Says which patterns became no rules.
+/// Says which patterns did not become rules.
 pub fn report_refused(refused: Refused, report: &mut ImportReport) {
     let entries = refused.into_iter().map(|((reason, pattern), who)| {
         let who: Vec<&str> = who.iter().map(String::as_str).collect();

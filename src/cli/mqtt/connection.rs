@@ -41,7 +41,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Largest packet accepted: the largest message and its topic.
 const LIMITS: FrameLimits = FrameLimits { packet_bytes_max: 1024 * 1024 };
 
-/// How the answer of a TLS server begins to whoever does not speak TLS.
+/// The first byte of a TLS server's answer to a client that does not speak TLS.
 const TLS_ALERT: u8 = 0x15;
 
 /// Bytes read at a time.
@@ -60,7 +60,7 @@ pub struct MqttSession {
     announced: Announced,
 }
 
-/// What the server takes, as it has said in its CONNACK.
+/// The limits that the server announced in its CONNACK.
 #[derive(Clone, Copy)]
 struct Announced {
     keep_alive_s: u16,
@@ -92,11 +92,11 @@ impl MqttSession {
         Self { stream, received: Vec::new(), consumed: 0, version, announced }
     }
 
-    /// Connects and logs in. `only_in_5` is a flag that means nothing before MQTT 5; without one, and if no version is asked
-    /// for, a server that does not speak MQTT 5 is spoken to in 3.1.1.
+    /// Connects and logs in. `only_in_5` is a flag that means nothing before MQTT 5; without one, and if no version is
+    /// asked for, a server that does not speak MQTT 5 is spoken to in 3.1.1.
     ///
     /// # Errors
-    /// Whatever is in the way, in words for people.
+    /// Whatever prevents the login, worded for the user.
     pub async fn open(
         client: &ClientArguments,
         arguments: &MqttConnection,
@@ -205,7 +205,7 @@ impl MqttSession {
         Ok(None)
     }
 
-    /// What is spoken.
+    /// The protocol version in use.
     pub fn version(&self) -> Version {
         self.version
     }
@@ -218,7 +218,7 @@ impl MqttSession {
         }
     }
 
-    /// Sends a message, if it is one that the server takes.
+    /// Sends a message, if it is within the server's limits.
     pub async fn publish(&mut self, publish: &PublishRef<'_>) -> Result<(), CliError> {
         let Announced { packet_bytes_max, qos_max, retain_available, .. } = self.announced;
         let mut packet = Vec::new();
@@ -269,7 +269,7 @@ impl MqttSession {
         let frame = next_frame(&self.received, LIMITS).map_err(protocol)?;
         let frame = frame.expect("the loop ends when a frame is complete");
         self.consumed = frame.len;
-        // A server that does not speak version 5 refuses it in its own, whose CONNACK is shorter.
+        // A server that does not speak version 5 refuses it in its own version, whose CONNACK is shorter.
         let is_older = frame.header.packet_type == PacketType::Connack && frame.body.len() == 2;
         let version = if is_older { Version::V3_1_1 } else { self.version };
         match decode_server_packet(&frame, version).map_err(protocol)? {
@@ -280,7 +280,7 @@ impl MqttSession {
         }
     }
 
-    /// Ends the session in order and waits until the server has seen it.
+    /// Ends the session gracefully and waits until the server has seen it.
     pub async fn close(mut self) -> Result<(), CliError> {
         let mut packet = Vec::new();
         encode_disconnect(&mut packet, self.version, DisconnectRef::default());
@@ -305,7 +305,7 @@ fn tls_failed(arguments: &MqttConnection, error: &std::io::Error) -> CliError {
     };
     let hint = match Obstacle::of(error) {
         Obstacle::UnknownIssuer => "; give --ca-file <data-dir>/pki/ca.pem",
-        // What a server of plain MQTT answers is no TLS, if it answers at all.
+        // What a server of plain MQTT answers is not TLS, if it answers at all.
         Obstacle::Other if reason.contains("corrupt message") || reason.contains("eof") => {
             "; if the port is for MQTT without TLS, give --plain"
         }
@@ -322,7 +322,7 @@ fn password(arguments: &MqttConnection) -> Result<Option<Zeroizing<String>>, Cli
     }
 }
 
-/// What the certificate must be for: the API's and the one of this listener are the same.
+/// The name that the certificate must have: the API and this listener use the same certificate.
 fn server_name(client: &ClientArguments, server: &str) -> Result<ServerName<'static>, CliError> {
     if let Some(name) = client.tls_name() {
         return ServerName::try_from(name.to_owned()).map_err(|_| CliError::Argument {
@@ -340,7 +340,7 @@ fn server_name(client: &ClientArguments, server: &str) -> Result<ServerName<'sta
     })
 }
 
-/// TLS that verifies the server against the CA file and shows the client certificate, whatever it is.
+/// TLS that verifies the server against the CA file and presents the client certificate, whatever it is.
 fn tls_config(client: &ClientArguments, arguments: &MqttConnection) -> Result<ClientConfig, CliError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = recognizing(ca_file(client).as_deref(), Arc::clone(&provider))?;

@@ -18,7 +18,7 @@ pub struct Print {
     format: Format,
     /// Topic, QoS and message id as well.
     details: bool,
-    /// To a terminal, which must not do what a message says.
+    /// The output is a terminal, so control characters in messages must be escaped.
     to_people: bool,
     /// Before the payload, where several topics may come.
     names_topic: bool,
@@ -32,8 +32,9 @@ impl Print {
         Self { format, details, to_people, names_topic: to_people && selects_many }
     }
 
-    /// The payload and a newline; with details its topic, QoS, message id and `more` before it, for YAML as a document of its
-    /// own; as JSON one object per line. Where the payload is a text among others and not UTF-8, it stands as Base64.
+    /// The payload and a newline; with details its topic, QoS, message id and `more` before it, for YAML as a document
+    /// of its own; as JSON one object per line. Where the payload is a text among others and not UTF-8, it is written
+    /// as Base64.
     pub fn message(&self, publish: &PublishRef<'_>, more: Vec<(String, Value)>) -> Vec<u8> {
         match (self.format, self.details) {
             (Format::Json | Format::JsonRest, _) => json::line(&json!(object(publish, more))).into(),
@@ -108,7 +109,8 @@ mod tests {
 
     #[test]
     fn a_terminal_gets_one_line_per_message_and_everybody_else_its_bytes() {
-        // A device could clear the screen of whoever watched it, and a binary message was damaged on its way to a file.
+        // A device could clear the screen of the user who watched it, and a binary message was damaged on its way to a
+        // file.
         let payload = b"\x1b[2J\n\xc2\x9b\xff\x00on";
         assert_eq!(printed(Format::Text, false, true, payload), b"\\u{1b}[2J\\n\\u{9b}\\xff\\u{0}on\n");
         assert_eq!(printed(Format::Text, false, false, payload), [&payload[..], b"\n"].concat());

@@ -1,5 +1,5 @@
-//! Properties of MQTT 5 on the command line. `rookery mqtt` and `rookery message` take and show them under the same names,
-//! those of messages in the API.
+//! Properties of MQTT 5 on the command line. `rookery mqtt` and `rookery message` take and show them under the same
+//! names, those of messages in the API.
 
 use std::sync::LazyLock;
 
@@ -104,7 +104,8 @@ pub fn dynamic(message: &pb::Message) -> Result<DynamicMessage, CliError> {
     DynamicMessage::decode(TYPE.clone(), &bytes[..]).map_err(|error| CliError::Answer(error.to_string()))
 }
 
-/// A message for people and scripts: bytes stand as text if they are one, otherwise as Base64 under another name.
+/// A message for people and scripts: bytes are shown as text if they are valid text, otherwise as Base64 under another
+/// name.
 pub fn object(message: &DynamicMessage, spelling: Spelling) -> Result<Value, CliError> {
     let mut object = Value::from_message(message, spelling)?;
     let Value::Object(fields) = &mut object else { return Ok(object) };

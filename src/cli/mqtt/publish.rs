@@ -22,11 +22,11 @@ use crate::cli::error::CliError;
 /// Lines of standard input read ahead of what was published.
 const LINES_AHEAD_MAX: usize = 16;
 
-/// Time in which the server must answer the ping behind the last message.
+/// Time in which the server must answer the ping after the last message.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Publishes the messages; above QoS 0 each is acknowledged before the next is sent. Succeeds only if the server was
-/// still there after the last one: it closes the connection of who publishes where it may not.
+/// still there after the last one: it closes the connection of a client that publishes to a forbidden topic.
 pub async fn run(client: &ClientArguments, arguments: &PublishArguments) -> Result<(), CliError> {
     validate_topic_name(&arguments.topic).map_err(|error| CliError::Argument {
         flag: "--topic",

@@ -4,7 +4,7 @@ use rookery_engine::domain::plain_text;
 use rookery_engine::mqtt::reason::{ConnectReturnCode, Reason};
 use rookery_engine::mqtt::version::Version;
 
-/// What a connection means that is closed without a word.
+/// The explanation for a connection that is closed without a reason.
 pub const CLOSED: &str = "the server closed the connection: a publish to a topic that this identity may not use, a \
                           second session with the same client id, or a revoked credential ends it";
 

@@ -1,4 +1,4 @@
-//! JSON that is safe to look at: what a terminal must not get stands as `\uXXXX`, which reads back as the same text.
+//! JSON that is safe for terminals: dangerous characters are written as `\uXXXX`, which reads back as the same text.
 
 use rookery_engine::domain::plain_text::{escaped, is_plain};
 use serde::Serialize;
@@ -15,7 +15,7 @@ pub fn line(value: &impl Serialize) -> String {
 
 const WRITABLE: &str = "values have text keys and can always be written";
 
-/// Outside of texts JSON has no such characters, and line feeds nowhere else.
+/// JSON has such characters only inside strings, and raw line feeds only outside them.
 fn safe(json: &str) -> String {
     let escape = |character: char, out: &mut String| {
         for unit in character.encode_utf16(&mut [0; 2]) {

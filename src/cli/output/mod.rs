@@ -1,8 +1,9 @@
 //! Prints results in the shapes of `yc`: tables for lists and YAML for single objects, or YAML or JSON for both.
 //! Results go to standard output, everything else to standard error.
 //!
-//! Much of what is printed was chosen by devices. [`rookery_engine::domain::plain_text`] says which characters must not reach a
-//! terminal; here they become escapes that read back as the same text in JSON and YAML, and that people see elsewhere.
+//! Much of what is printed was chosen by devices. [`rookery_engine::domain::plain_text`] says which characters must not
+//! reach a terminal; here they become escapes that read back as the same text in JSON and YAML, and that people see
+//! elsewhere.
 
 pub mod json;
 pub mod table;
@@ -78,17 +79,17 @@ fn render(format: Format, value: &Value) -> String {
     }
 }
 
-/// Writes to standard output. A reader that has seen enough (`| head`) is no error.
+/// Writes to standard output. A reader that has seen enough (`| head`) is not an error.
 pub fn write(text: &str) -> Result<(), CliError> {
     write_while_read(text).map(|_| ())
 }
 
-/// Writes to standard output. Returns whether anybody still reads it: what prints without end must end then.
+/// Writes to standard output. Returns whether it still has a reader; if not, commands that print endlessly must stop.
 pub fn write_while_read(text: &str) -> Result<bool, CliError> {
     write_bytes(plain_text::lines(text).as_bytes())
 }
 
-/// As [`write_while_read`], in the place of what the terminal shows.
+/// As [`write_while_read`], replacing what the terminal shows.
 pub fn repaint(text: &str) -> Result<bool, CliError> {
     write_bytes(format!("{CLEAR}{}", plain_text::lines(text)).as_bytes())
 }
@@ -130,7 +131,8 @@ pub fn grouped(count: usize) -> String {
     grouped
 }
 
-/// Says something that only a person at a terminal wants to know: scripts may take any word on standard error for a failure.
+/// Says something that only a person at a terminal wants to know: scripts may take any word on standard error for a
+/// failure.
 pub fn remark(text: &str) {
     if terminal::is_watched() {
         note(text);

@@ -8,7 +8,7 @@ use super::value::Value;
 /// One column: its heading and the field it shows.
 #[derive(Clone, Copy, Debug)]
 pub struct Column {
-    /// What stands above it.
+    /// Its heading.
     pub heading: &'static str,
     /// The field of the listed objects.
     pub field: &'static str,
@@ -24,7 +24,7 @@ impl Column {
         Self { heading, field, place: 0, is_whole: false }
     }
 
-    /// On a terminal it stands behind those of lower places, and is left out before them if there is no room.
+    /// On a terminal, columns with a higher `place` come later, and are left out first if there is no room.
     #[must_use]
     pub const fn place(self, place: u8) -> Self {
         Self { place, ..self }
@@ -84,8 +84,8 @@ pub fn to_table(columns: &[Column], rows: &[Value]) -> String {
     draw(&headings, &cells, &widths)
 }
 
-/// For a terminal: the columns in the order of their places, without those that say nothing, and as many as there is room for.
-/// Long texts are broken into lines.
+/// For a terminal: the columns ordered by `place`, without empty ones, and as many as there is room for. Long texts are
+/// broken into lines.
 fn narrow(columns: &[Column], rows: &[Value], room: usize) -> String {
     let says_something =
         |column: &Column| rows.is_empty() || rows.iter().any(|row| !cell(row, column).is_empty());
@@ -176,7 +176,7 @@ fn cell(row: &Value, column: &Column) -> String {
     if column.is_time() {
         return seconds(&text);
     }
-    // Here and not when it is written: a row must stay one, and columns as wide as what they show.
+    // Escaped here, not on output: a row must stay on one line, and column widths must match what is shown.
     plain_text::one_line(&text).into_owned()
 }
 

@@ -1,19 +1,19 @@
-//! What is known about the terminal that somebody looks at, if there is one.
+//! What is known about the user's terminal, if there is one.
 
 use std::io::{IsTerminal as _, stderr, stdin, stdout};
 
 use terminal_size::{Height, Width, terminal_size_of};
 
-/// Of terminals that do not say how large they are.
+/// The size assumed for terminals that do not report theirs.
 const USUAL: (usize, usize) = (80, 24);
 
-/// How many characters fit beside each other where standard output goes; `None` if that is no terminal. `COLUMNS` counts before
-/// what the terminal says.
+/// The width of standard output in characters; `None` if it is not a terminal. `COLUMNS` overrides what the terminal
+/// reports.
 pub fn width() -> Option<usize> {
     size("COLUMNS").map(|(given, (width, _))| given.unwrap_or(width))
 }
 
-/// How many lines fit below each other, in the same way. `LINES` counts first.
+/// The height in lines, in the same way. `LINES` overrides it.
 pub fn height() -> Option<usize> {
     size("LINES").map(|(given, (_, height))| given.unwrap_or(height))
 }
@@ -27,7 +27,7 @@ fn size(variable: &str) -> Option<(Option<usize>, (usize, usize))> {
     stdout().is_terminal().then(|| (given.filter(|size| *size > 0), of_terminal()))
 }
 
-/// Whether a person reads what is printed and what is said beside it; in a script either goes elsewhere.
+/// Whether both standard output and standard error go to a terminal; a script redirects at least one.
 pub fn is_watched() -> bool {
     stdout().is_terminal() && stderr().is_terminal()
 }
@@ -45,7 +45,7 @@ pub fn fitted(text: &str) -> String {
     }
 }
 
-/// A text in lines of at most so many characters, broken at spaces where there are any. Never empty.
+/// A text in lines of at most `width` characters, broken at spaces where there are any. Never empty.
 pub fn broken(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     let mut used = 0;

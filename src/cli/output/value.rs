@@ -13,7 +13,7 @@ use crate::cli::error::CliError;
 pub enum Value {
     /// No value.
     Null,
-    /// A truth value.
+    /// A boolean.
     Bool(bool),
     /// A number, as it is written.
     Number(serde_json::Number),
@@ -101,7 +101,7 @@ impl Value {
         }
     }
 
-    /// The text of a field; empty when it is absent or no text.
+    /// The text of a field; empty when it is absent or not text.
     pub fn text(&self, name: &str) -> &str {
         match self.get(name) {
             Some(Self::Text(text)) => text,

@@ -23,7 +23,7 @@ pub fn to_yaml(value: &Value) -> String {
 
 fn write_fields(out: &mut String, fields: &[(String, Value)], indent: usize) {
     for (index, (name, value)) in fields.iter().enumerate() {
-        // The first field of a list item stands right after its dash.
+        // The first field of a list item comes right after its dash.
         if index > 0 || !out.ends_with("- ") {
             push_indent(out, indent);
         }
@@ -85,7 +85,7 @@ fn is_block(content: &str) -> bool {
         && content.chars().all(|character| character == '\n' || is_plain(character))
 }
 
-/// A literal block; the sign after the bar tells how many newlines end the text.
+/// A literal block; the indicator after the bar says how many newlines end the text.
 fn write_block(out: &mut String, content: &str, indent: usize) {
     let body = content.trim_end_matches('\n');
     let sign = match content.len() - body.len() {
@@ -110,7 +110,8 @@ fn text(content: &str) -> String {
     if needs_no_quotes(content) {
         return content.to_owned();
     }
-    // The escapes of JSON strings are escapes of YAML's double quotes too, but for the halves of characters beyond U+FFFF.
+    // The escapes of JSON strings are escapes of YAML's double quotes too, except for the surrogate pairs of characters
+    // beyond U+FFFF.
     let quoted = serde_json::to_string(content).expect("a text can always be written as JSON");
     let escape = |character, out: &mut String| match u32::from(character) {
         code @ ..=0xffff => out.push_str(&format!("\\u{code:04x}")),

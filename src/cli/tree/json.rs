@@ -44,7 +44,7 @@ impl<'a> Text<'a> {
             Ok(node) => Some(node),
             Err(error) => {
                 let place = self.place(error.line().max(1) - 1, error.column().max(1) - 1);
-                // What follows in it repeats the place within the text.
+                // The rest of the message only repeats the position.
                 let reason = error.to_string();
                 let reason = reason.split(" at line ").next().unwrap_or_default().to_owned();
                 mistakes.add(place, &Path::Root, format!("is no JSON: {reason}"));
@@ -53,7 +53,7 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// Of the part of the text that a raw value is.
+    /// The position of a raw value in the text.
     fn place_of(self, raw: &RawValue) -> Place {
         let offset = raw.get().as_ptr().addr() - self.text.as_ptr().addr();
         let line = self.lines.partition_point(|start| *start <= offset) - 1;

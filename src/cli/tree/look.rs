@@ -1,4 +1,4 @@
-//! Looking into texts of which only a part is known, such as exports of other products.
+//! Lenient reading of texts of which only a part is known, such as exports of other products.
 
 use std::collections::HashSet;
 
@@ -83,7 +83,7 @@ impl Node {
         self.get(key).and_then(Self::as_text).unwrap_or_default()
     }
 
-    /// The text that this is, or the number or truth value as it is written.
+    /// The text that this is, or the number or boolean as it is written.
     pub fn as_text(&self) -> Option<&str> {
         match &self.content {
             Content::Word(text) | Content::Text(text) => Some(text),
@@ -124,7 +124,7 @@ impl Node {
     }
 }
 
-/// Whether a name is this key in lower case with `_`, or with a capital in the place of each `_`.
+/// Whether a name is this key in lower case with `_`, or with a capital instead of each `_`.
 fn is_key(name: &str, key: &str) -> bool {
     let mut rest = name.chars();
     let mut begins_word = false;

@@ -1,7 +1,7 @@
-//! YAML and JSON as a tree in which everything knows its place.
+//! YAML and JSON as a tree in which every value knows its position.
 //!
-//! [`yaml`] and [`json`] read texts into [`node`]s; [`place`] says where something stands. Fleet files are taken apart
-//! with every mistake at its place; exports of other products are only looked into ([`look`]).
+//! [`yaml`] and [`json`] read texts into [`node`]s; [`place`] has their positions. Fleet files are read strictly, with
+//! the position of every mistake; exports of other products are read leniently ([`look`]).
 
 pub mod json;
 pub mod look;

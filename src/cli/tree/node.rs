@@ -1,8 +1,8 @@
-//! What a file holds, whatever its form: a tree in which everything knows its place.
+//! What a file holds, whatever its form: a tree in which every value knows its position.
 
 use super::place::{Mistakes, Path, Place};
 
-/// Names of keys that are alike are suggested from this likeness on.
+/// Least similarity at which a known key is suggested for an unknown one.
 const LIKENESS_MIN: f64 = 0.8;
 
 /// A value.
@@ -19,7 +19,7 @@ pub struct Node {
 pub enum Content {
     /// Nothing: a key without a value.
     Nothing,
-    /// Without quotes: a word, number or truth value. It is taken as it is written, so `0012` and `no` can be names.
+    /// Without quotes: a word, number or boolean. It is taken as it is written, so `0012` and `no` can be names.
     Word(String),
     /// A text.
     Text(String),
@@ -121,7 +121,7 @@ impl Node {
         }
     }
 
-    /// A truth value.
+    /// A boolean.
     pub fn into_flag(self, path: &Path<'_>, mistakes: &mut Mistakes) -> Option<bool> {
         let word = match &self.content {
             Content::Word(word) | Content::Text(word) => word.to_ascii_lowercase(),

@@ -1,11 +1,11 @@
-//! Where something stands in the files, and what is wrong there.
+//! Positions in the files, and the mistakes found there.
 
 use std::fmt;
 
-/// Mistakes that are told; more do not help anybody.
+/// Most mistakes that are reported; more would not help.
 const MISTAKES_MAX: usize = 100;
 
-/// A place in a file.
+/// A position in a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     /// Number of the file, in the order in which they were read.
@@ -79,19 +79,19 @@ impl Mistakes {
         self.found.len() + self.untold
     }
 
-    /// Those that are told, in the order of the files.
+    /// Those that are reported, in the order of the files.
     pub fn sorted(&self) -> Vec<&Mistake> {
         let mut found: Vec<_> = self.found.iter().collect();
         found.sort_by_key(|mistake| mistake.place);
         found
     }
 
-    /// The name of the file of a place.
+    /// The name of the file of a position.
     pub fn file(&self, place: Place) -> &str {
         self.files.get(place.file as usize).map_or("", String::as_str)
     }
 
-    /// A place as compilers write it.
+    /// A position as compilers write it.
     pub fn show(&self, place: Place) -> String {
         let file = self.file(place);
         match (place.line, place.column) {

@@ -1,7 +1,7 @@
 //! YAML, and JSON with it: texts as they are written, and no more than a file can say.
 //!
-//! `saphyr-parser` reads it, because it tells where everything stands and brings one further package; its wrapper for
-//! serde brings nine, and guesses types that we know.
+//! `saphyr-parser` reads it, because it reports the position of everything and brings one further package; its wrapper
+//! for serde brings nine, and guesses types that we know.
 
 use std::collections::HashMap;
 
@@ -10,7 +10,7 @@ use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 use super::node::{Content, Key, Node};
 use super::place::{Mistakes, Path, Place};
 
-/// Maps and lists within each other. A fleet has seven.
+/// Deepest nesting of maps and lists. A fleet needs seven levels.
 const DEPTH_MAX: usize = 64;
 
 /// Values that references (`*name`) may add. A few lines of them can stand for more than any memory holds.
@@ -44,9 +44,9 @@ pub fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
             Ok((event, span)) => builder.take(event, span),
             Err(error) => {
                 let marker = error.marker();
-                // What is missing at the end is missed behind the last line.
+                // An error at the end of the text is reported after the last line; move it back to that line.
                 let place = place(file, marker.line().min(text.lines().count()), marker.col());
-                // It looks like a space and is none: a page of the web puts it into what is copied from there.
+                // A no-break space looks like a space, and often comes with text copied from a web page.
                 let line = text.lines().nth(marker.line().saturating_sub(1)).unwrap_or_default();
                 let hint = if line.contains('\u{a0}') { " (the line has a no-break space)" } else { "" };
                 Err((place, format!("is no YAML: {}{hint}", error.info())))

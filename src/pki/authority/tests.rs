@@ -82,7 +82,7 @@ fn an_old_ca_that_dates_make_useless_is_mended_without_breaking_who_trusts_it() 
         let ca = fs::read(directory.path().join("ca.pem")).unwrap();
         assert_eq!(ca != old, is_mended, "{from_year}");
         assert_eq!(Validity::of(&identity.key().cert[1]).unwrap().problem(at(0)), None);
-        // Who looks at no dates goes on with the old one.
+        // A client that checks no dates keeps working with the old one.
         for trusted in ["old.pem", "ca.pem"] {
             let verify = ["verify", "-no_check_time", "-CAfile", trusted, "server.pem"];
             let verified =

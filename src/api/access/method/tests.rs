@@ -122,7 +122,7 @@ yandex.cloud.operation.OperationService
 #[test]
 fn every_method_says_which_roles_in_a_folder_reach_it() {
     let mut found = BTreeMap::<&str, BTreeMap<String, Vec<&str>>>::new();
-    // Nodes speak to each other elsewhere.
+    // Nodes call each other on another listener.
     let mut paths: Vec<_> = METHODS.keys().filter(|path| !path.starts_with("/rookery.cluster.")).collect();
     paths.sort();
     for path in paths {

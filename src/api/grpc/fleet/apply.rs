@@ -1,7 +1,8 @@
-//! Objects of a fleet file on their way into the log.
+//! Writes the objects of a fleet file to the log.
 //!
-//! Each is one command, and up to [`UNDER_WAY_MAX`] are under way. A dry run is the same on a copy of the catalog.
-//! What is refused because of another entity, such as an alias that has still to move, is tried again after the rest.
+//! Each object is one command, and up to [`UNDER_WAY_MAX`] are in flight. A dry run does the same on a copy of the
+//! catalog. An object that is refused because of another entity, such as an alias that has yet to move, is retried
+//! after the rest.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -34,17 +35,17 @@ const UNDER_WAY_MAX: usize = 256;
 /// Largest object, in bytes: credentials and aliases at their limits fit, and the log takes twice as much.
 const OBJECT_BYTES_MAX: usize = 512 * 1024;
 
-/// How often the objects are gone through that stood in each other's way. Each time in the opposite order, so that a
-/// long row of names that move up by one is done at once.
+/// Most passes over objects that conflict with each other. Each pass reverses the order, so that a long chain of names
+/// that shift by one is done in one pass.
 const ROUNDS_MAX: usize = 8;
 
-/// While others fill the queue before the log, an object waits: so often, for so long.
+/// While the queue before the log is full, an object is retried this many times, with this pause.
 const OVERLOADS_MAX: usize = 100;
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(100);
 
 type Answers = mpsc::Sender<Result<pb::ApplyResponse, Status>>;
 
-/// Applies what comes and answers, until the client has no more or is gone.
+/// Applies and answers each object, until the client has no more or is gone.
 pub(super) async fn run(
     catalog: CatalogHandle,
     author: Author,
@@ -165,7 +166,7 @@ impl ApplyContext {
         let (at, operation_id) = (clock::now(), OperationId::new(fresh_id()));
         let mutation = Mutation { at, operation_id, subject, idempotency_key: None, change };
         match self.machine.make(&Command::Mutate(mutation)).await {
-            // Somebody else may have been quicker.
+            // Another caller may have deleted it first.
             Ok(_) | Err(StoreError::Rejected(Rejection::NotFound { .. })) => Ok(device),
             Err(error) => Err(error),
         }
@@ -300,7 +301,7 @@ impl Apply {
                 self.postponed.push((number, command, error));
                 Ok(())
             }
-            // It will be the same for the others.
+            // The other objects would fail in the same way.
             Err((_, error)) if concerns_all(&error) => Err(error.into()),
             Err((_, error)) => self.refuse(number, error).await,
         }
@@ -344,7 +345,7 @@ impl Apply {
         self.answers.send(Ok(answer)).await.map_err(|_gone| Status::cancelled("the client has gone"))
     }
 
-    /// Removes the devices that no object was about, from registries that one was about. Returns how many.
+    /// Removes the devices that the file does not mention from the registries that it does. Returns how many.
     async fn prune(&mut self) -> Result<usize, Status> {
         let surplus = self.shared.machine.read(|catalog| {
             let all = PageRequest::first(usize::MAX);
@@ -424,7 +425,7 @@ fn rejection_of(error: &ApiError) -> Option<&Rejection> {
     }
 }
 
-/// Whether another object of the file may be the reason, and is still to be changed.
+/// Whether another object of the file may be the reason, and has yet to be applied.
 fn may_be_in_the_way(error: &ApiError) -> bool {
     matches!(
         rejection_of(error),

@@ -1,6 +1,7 @@
-//! Who applies a fleet file: which of its objects the caller may change, and what the audit log gets to know.
+//! The caller that applies a fleet file: which objects it may change, and what goes into the audit log.
 //!
-//! The access check in front of the services sees that the caller may change something somewhere; only here it is known what.
+//! The access check in front of the services only sees that the caller may change something; the objects are known only
+//! here.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,23 +23,23 @@ use crate::api::error::ApiError;
 pub(super) struct Author {
     /// What it may do.
     pub token: Arc<ApiToken>,
-    /// Where it is.
+    /// Its address.
     pub address: Option<IpAddr>,
-    /// Who writes down what it does.
+    /// Records what it does.
     pub auditor: Arc<Auditor>,
 }
 
 impl Author {
-    /// Who operations say has made them.
+    /// The subject that operations name as their creator.
     pub fn subject(&self) -> SmolStr {
         self.token.id.as_str().into()
     }
 
-    /// Whether the caller may make an entity what a file says.
+    /// Whether the caller may create or change an entity as the file says.
     ///
     /// # Errors
-    /// PERMISSION_DENIED; NOT_FOUND for a device of a registry that the caller may not know of; UNAUTHENTICATED if the token
-    /// was revoked meanwhile.
+    /// PERMISSION_DENIED; NOT_FOUND for a device of a registry that the caller may not know of; UNAUTHENTICATED if the
+    /// token was revoked meanwhile.
     pub fn check(&self, entity: &PutEntity, catalog: &Catalog) -> Result<(), ApiError> {
         let token = catalog.token(&self.token.id).ok_or(ApiError::Revoked)?;
         if token.allows(ApiAction::Change) {
@@ -52,7 +53,7 @@ impl Author {
             PutEntity::Device { registry: RegistryReference::Id(id), .. } => {
                 match catalog.registry(id.as_str()) {
                     Some(registry) => (&registry.attributes.folder_id, Some(id.as_str())),
-                    // The catalog says so.
+                    // The catalog reports that.
                     None => return Ok(()),
                 }
             }
@@ -66,7 +67,7 @@ impl Author {
         }
     }
 
-    /// Writes down that an entity was created or changed.
+    /// Records that an entity was created or changed.
     pub fn note_put(&self, entity: &PutEntity, change: PutChange, id: &str, catalog: &Catalog) {
         let event_type = match (entity, change) {
             (_, PutChange::Unchanged) => return,
@@ -85,12 +86,12 @@ impl Author {
         self.note(event_type, id, folder.as_ref(), Ok(()));
     }
 
-    /// Writes down that a device was deleted.
+    /// Records that a device was deleted.
     pub fn note_deletion(&self, id: &str, folder: Option<&FolderId>) {
         self.note("yandex.cloud.audit.iot.devices.DeleteDevice", id, folder, Ok(()));
     }
 
-    /// Writes down that an object was refused for lack of rights.
+    /// Records that an object was refused for lack of rights.
     pub fn note_refusal(&self, status: &Status) {
         self.note("rookery.audit.FleetService.Apply", "", None, Err(status));
     }

@@ -15,7 +15,7 @@ use crate::api::convert::fleet::{
 /// Devices that are converted at once.
 const DEVICES_AT_ONCE: usize = 100;
 
-/// What has still to be sent.
+/// What remains to be sent.
 struct ExportCursor {
     catalog: Catalog,
     without_passwords: bool,

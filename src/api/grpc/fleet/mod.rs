@@ -18,7 +18,7 @@ use super::call::{Backend, accept};
 use crate::api::access::Caller;
 use crate::api::connection::Peer;
 
-/// Answers that wait for a slow client before nothing more is done.
+/// Most answers that wait for a slow client; then the work pauses.
 const ANSWERS_MAX: usize = 256;
 
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -44,7 +44,7 @@ impl FleetService for FleetApi {
         request: Request<Streaming<pb::ApplyRequest>>,
     ) -> Result<Response<Self::ApplyStream>, Status> {
         let Some(caller) = request.extensions().get::<Caller>() else {
-            // Unreachable behind the access layer; without it nobody gets in.
+            // Unreachable behind the access layer; without that layer every call is refused.
             return Err(Status::unauthenticated("the caller is unknown"));
         };
         let author = Author {
@@ -53,7 +53,8 @@ impl FleetService for FleetApi {
             auditor: Arc::clone(&self.backend.auditor),
         };
         let (answers, answered) = mpsc::channel(ANSWERS_MAX);
-        // The API's time limit is for the first answer: what goes on for longer must not wait for it.
+        // The API's time limit applies to the first answer, so the work runs in a task that this answer does not wait
+        // for.
         tokio::spawn(apply::run(self.backend.catalog.clone(), author, request.into_inner(), answers).boxed());
         Ok(Response::new(Box::pin(ReceiverStream::new(answered))))
     }

@@ -26,7 +26,7 @@ use crate::diagnosis::{DeviceFacts, Finding, Happening, Permission, Resemblance,
 /// Most entries of the evidence.
 const EVIDENCE_MAX: usize = 20;
 
-/// The log and the memory of a node note one refusal at slightly different times.
+/// The log and the memory of a node record the same refusal at slightly different times.
 const SAME_MOMENT_S: u64 = 2;
 
 /// Answers `GetDeviceStatus`.
@@ -48,14 +48,14 @@ pub async fn status(
     });
     let answers = answers.await;
     let language = Language::of_tag(&request.language);
-    // What the nodes told may be newer than the first view, and looking at it may take a while.
+    // The answers of the nodes may be newer than the first view, and evaluating them may take a while.
     let catalog = backend.catalog.view();
     let finding_out =
         tokio::task::spawn_blocking(move || Inquiry { catalog, device }.answer(answers, language));
     finding_out.await.map_err(|_| Status::internal("the status could not be found out"))
 }
 
-/// A happening with its text.
+/// An event with its text.
 struct DescribedEvent {
     happening: Happening,
     text: String,
@@ -152,7 +152,7 @@ impl Inquiry {
         Some(DescribedEvent { happening, text: repeated(text, client.attempts, moment(client.first_at)) })
     }
 
-    /// By what a refused client is taken for the device, if by anything.
+    /// Why a refused client is taken for the device, if it is.
     fn resemblance(&self, client: &pb::RefusedClient) -> Option<Resemblance> {
         let (id, name) = (self.device.id.as_str(), self.device.name.as_str());
         if client.entity_id == id || client.login == id {
@@ -170,7 +170,8 @@ impl Inquiry {
         (is_there && self.catalog.is_alone_at(&self.device.id, address)).then_some(Resemblance::Address)
     }
 
-    /// The rule that the device lacks, if it was cut off for want of one; and notes in the finding what becomes of its topic.
+    /// The rule that the device lacks, if that is why it was disconnected. Also records in the finding what becomes of
+    /// its topic.
     fn rule_for(&self, finding: &mut Finding) -> Option<Rule> {
         let Finding::Ended { end: End::PublishNotAllowed, subject, permission, .. } = finding else {
             return None;

@@ -28,17 +28,17 @@ use crate::diagnosis::language::{self, Language};
 /// Most devices of a page.
 const DEVICES_PAGE_SIZE_MAX: usize = 1000;
 
-/// Entries of the other lists, if nothing is said.
+/// Default number of entries in the other lists.
 const ENTRIES_DEFAULT: usize = 100;
 
 /// The service.
 pub struct StatusApi {
     backend: Backend,
-    /// The devices as they were searched last. Locked for a moment, never for a search.
+    /// The device directory of the last search. Locked only briefly, never during a search.
     directory: Arc<Mutex<Option<Arc<DeviceDirectory>>>>,
 }
 
-/// What to search the devices of this catalog in.
+/// The directory in which to search the devices of this catalog.
 fn directory(known: &Mutex<Option<Arc<DeviceDirectory>>>, catalog: &Catalog) -> Arc<DeviceDirectory> {
     let last = known.lock().clone();
     last.filter(|last| last.is_of(catalog)).unwrap_or_else(|| {
@@ -64,7 +64,7 @@ impl StatusService for StatusApi {
         let view = self.backend.catalog.view();
         let search = DeviceSearch { reader: Some(call.caller.token), ..search(&request, &view)? };
         let (known, order) = (Arc::clone(&self.directory), request.order());
-        // May look at all devices; the threads of this runtime also renew leases.
+        // May scan all devices; the threads of this runtime also renew leases.
         let searching = tokio::task::spawn_blocking(move || {
             let directory = directory(&known, &view);
             if order == Order::Latest {
@@ -145,7 +145,7 @@ impl StatusService for StatusApi {
     }
 }
 
-/// Whose login or certificate it has become since a client was refused with it.
+/// The entity that has been given this login or certificate since the client was refused.
 fn owner_since(client: &pb::RefusedClient, catalog: &Catalog) -> Option<String> {
     let by_login = || catalog.principal(&client.login).map(|owner| owner.id().to_owned());
     if client.certificate.is_empty() {
@@ -155,8 +155,8 @@ fn owner_since(client: &pb::RefusedClient, catalog: &Catalog) -> Option<String> 
     catalog.by_certificate(&certificate.sha256).map(|found| found.principal.id().to_owned()).or_else(by_login)
 }
 
-/// What is wrong with a client that was refused for the reason of this code. Some codes stand for several mistakes, which the
-/// node names in English.
+/// What is wrong with a client that was refused for the reason of this code. Some codes stand for several mistakes,
+/// which the node names in English.
 fn said(code: &str, language: Language) -> Option<(&'static str, &'static str)> {
     match ConnectionEvent::parse(code) {
         Some(ConnectionEvent::Refused(Refusal::BadWebSocket)) if language == Language::English => None,
@@ -192,7 +192,7 @@ fn search(request: &pb::ListDeviceSummariesRequest, catalog: &Catalog) -> Result
     })
 }
 
-/// The devices that came or went last.
+/// The devices that connected or disconnected most recently.
 fn latest(
     directory: &DeviceDirectory,
     search: &DeviceSearch,

@@ -1,7 +1,7 @@
-//! A node that ends for a while waits until the others can decide without it.
+//! A node that stops temporarily waits until the other voters have a majority without it.
 //!
-//! Kubernetes replaces pods without regard to one that is down already: two of three voters would be gone, and nobody served
-//! until one of them was back.
+//! Kubernetes replaces pods even if one is already down: two of three voters would be gone, and no client would be
+//! served until one of them was back.
 
 use std::time::Duration;
 
@@ -16,16 +16,16 @@ use crate::cli::resource::entries;
 
 const CLUSTER: &str = "rookery.admin.v1.ClusterService";
 
-/// How often the cluster is looked at.
+/// How often the cluster is polled.
 const POLL: Duration = Duration::from_secs(1);
 
 impl CommandContext {
-    /// Returns when the cluster goes on without `node`, or after `limit`.
+    /// Returns when the cluster can go on without `node`, or after `limit`.
     pub(in crate::cli::commands) async fn wait_for_others(&mut self, node: &str, limit: Duration) {
         let begun = clock::monotonic();
         let mut told = false;
         loop {
-            // Whoever cannot be asked now may be part of what is missing.
+            // A failed call counts as no majority: the unreachable node may be one of the missing voters.
             if self.others_suffice(node).await.unwrap_or(false) {
                 return;
             }
@@ -48,13 +48,13 @@ impl CommandContext {
     }
 }
 
-/// Whether the voters have a majority without `node`, or could not have one whatever it waits for.
+/// Whether the voters have a majority without `node`, or could not have one however long it waits.
 fn suffice_without(node: &str, nodes: &[Value]) -> bool {
     let voters: Vec<_> = nodes.iter().filter(|it| it.text("role") == "voter").collect();
     let Some(own) = voters.iter().find(|it| it.text("name") == node) else { return true };
     let stays = |other: &Value| match other.text("state") {
         "leader" | "follower" => true,
-        // It ends as well. One of two that end at once has to be the first.
+        // That node is stopping too. Of two that stop at once, one has to go first.
         "draining" => other.number("id") > own.number("id"),
         _ => false,
     };

@@ -22,7 +22,7 @@ const PASSWORD_KEYS: [&str; 4] = ["file", "env", "hash", "generate"];
 pub struct PasswordReference {
     /// Its id.
     pub id: String,
-    /// Where the file speaks of it.
+    /// Where the file mentions it.
     pub place: Place,
     /// Where it is.
     pub source: PasswordLocation,
@@ -35,7 +35,7 @@ pub enum PasswordLocation {
     File(PathBuf),
     /// In a variable of the environment.
     Variable(String),
-    /// Nowhere: it is made.
+    /// Nowhere: it is generated.
     Generate,
 }
 
@@ -50,7 +50,7 @@ impl PasswordReference {
                 Zeroizing::new(text.trim_end_matches(['\r', '\n']).to_owned())
             }
             PasswordLocation::Variable(name) => match std::env::var(name) {
-                // A profile with the line ends of Windows puts a carriage return behind each value.
+                // A shell profile with Windows line endings appends a carriage return to each value.
                 Ok(text) => Zeroizing::new(Zeroizing::new(text).trim_end_matches(['\r', '\n']).to_owned()),
                 Err(std::env::VarError::NotPresent) => return Err(format!("the variable {name} is not set")),
                 Err(std::env::VarError::NotUnicode(_)) => {
@@ -137,7 +137,7 @@ fn digest(digits: &str) -> Option<Vec<u8>> {
     (bytes.len() == 32 && rest.is_empty()).then_some(bytes)
 }
 
-/// The passwords of a map by their ids: for the server, and those that have still to be read.
+/// The passwords of a map by their ids: for the server, and those that have yet to be read.
 pub(super) fn passwords(
     node: Node,
     directory: &FilePath,

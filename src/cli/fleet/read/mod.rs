@@ -1,8 +1,8 @@
-//! Fleet files: from texts to objects for the server, with every mistake at its place.
+//! Fleet files: from texts to objects for the server, with the position of every mistake.
 //!
 //! [`yaml`], [`json`] and [`table`] make a tree of [`node`]s that know their [`place`]; here the tree becomes
-//! [`Object`]s. What can be known without the server is checked here, by the rules of the domain, so that all of it
-//! is told at once.
+//! [`Object`]s. What can be known without the server is checked here, by the rules of the domain, so that all mistakes
+//! are reported at once.
 
 mod credentials;
 mod rules;
@@ -64,7 +64,7 @@ const BROKER_KEYS: [&str; 10] = [
 const LOG_KEYS: [&str; 4] = ["level", "off", "group", "folder"];
 const LOG_LEVELS: [&str; 6] = ["trace", "debug", "info", "warn", "error", "fatal"];
 
-/// Fields of which the server may complain, so that their places are kept.
+/// Fields that the server may refuse, whose positions are therefore kept.
 const BLAMED: [&str; 6] = ["id", "name", "topic_aliases", "certificates", "passwords", "log"];
 
 /// A registry, device or broker of a file.
@@ -83,7 +83,7 @@ pub struct Object {
 }
 
 impl Object {
-    /// The place of a field, or of the object.
+    /// The position of a field, or of the object.
     pub fn place_of(&self, field: &str) -> Place {
         self.fields.iter().find(|(known, _)| *known == field).map_or(self.place, |(_, place)| *place)
     }
@@ -96,7 +96,7 @@ pub struct FleetFile {
     pub objects: Vec<Object>,
     /// What is wrong.
     pub mistakes: Mistakes,
-    /// Where each identity is: kind and place of the name, and the name.
+    /// The position of each identity, by the kind and scope of the name, and the name.
     known: HashMap<(String, String), Place>,
 }
 
@@ -164,7 +164,7 @@ fn is_of_devices(path: &FilePath) -> bool {
 }
 
 impl FleetFile {
-    /// Takes a whole file; paths in it begin in `directory`.
+    /// Reads a whole file; paths in it are relative to `directory`.
     fn take_file(&mut self, name: &str, directory: &FilePath, text: &str) {
         let file = self.mistakes.open(name.to_owned());
         let is_json = text.trim_start().starts_with('{');
@@ -419,7 +419,7 @@ impl FleetFile {
 
     fn aliases(&mut self, node: Node, id: &str, path: &Path<'_>) -> pb::Pairs {
         let place = node.place;
-        // Where the id is not chosen, only `{id}` can mean it, or one that the server knows.
+        // If the file gives no id, the device can only be named by `{id}`, or by an id that the server knows.
         let device = DeviceId::new(if id.is_empty() { "{id}" } else { id });
         let pairs = self.pairs(node, path);
         for (place, alias, target) in &pairs {
@@ -468,7 +468,7 @@ impl FleetFile {
         })
     }
 
-    /// The second object of a name would silently overwrite the first.
+    /// A second object with the same name would silently overwrite the first.
     fn check_unique(&mut self, common: &EntityFields, scope: String, path: &Path<'_>) {
         let identities = [("id", "id".to_owned(), &common.id), ("name", scope, &common.name)];
         for (key, scope, text) in identities.into_iter().filter(|(_, _, text)| !text.is_empty()) {

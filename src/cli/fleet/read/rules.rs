@@ -39,7 +39,7 @@ pub(super) fn rules(node: Node, path: &Path<'_>, mistakes: &mut Mistakes) -> Vec
             note: note.unwrap_or_default(),
         });
     }
-    // What is malformed already is not told twice.
+    // A malformed rule is not reported twice.
     if mistakes.count() == known {
         check(&rules, &places, place_of_list, path, mistakes);
     }

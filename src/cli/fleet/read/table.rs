@@ -6,10 +6,10 @@ use csv::{ByteRecord, ReaderBuilder, StringRecord, Trim};
 use crate::cli::tree::node::{Content, Key, Node};
 use crate::cli::tree::place::{Mistakes, Path, Place};
 
-/// Signs between cells, in the order in which they are tried.
+/// Cell delimiters, in the order in which they are tried.
 const DELIMITERS: [u8; 3] = *b",;\t";
 
-/// So many lines may be above the header.
+/// Most lines above the header.
 const LINES_ABOVE_MAX: usize = 20;
 
 /// The name of the password that a table gives to a device.
@@ -31,7 +31,7 @@ const COLUMNS: [(&str, &[&str]); 12] = [
     ("password_generate", &["passwords", PASSWORD, "generate"]),
 ];
 
-/// Beginnings of columns of which there can be many.
+/// Prefixes of columns that can occur many times.
 const LABEL: &str = "label.";
 const ALIAS: &str = "alias.";
 
@@ -40,7 +40,7 @@ type Header = Vec<Option<Vec<String>>>;
 
 /// The devices of a table, one per line.
 pub fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
-    // A spreadsheet may say first what stands between the cells.
+    // A spreadsheet may declare the delimiter in its first line.
     let (given, text, above) = match text.split_once('\n') {
         Some((first, rest))
             if first.trim_end().len() == 5 && first.to_ascii_lowercase().starts_with("sep=") =>
@@ -97,7 +97,7 @@ fn cells(record: ByteRecord) -> Option<StringRecord> {
     StringRecord::from_byte_record(record).ok()
 }
 
-/// The line of the header, if cells are separated so.
+/// The line of the header, if cells are separated by this delimiter.
 fn header(text: &str, delimiter: u8) -> Option<(u8, u64)> {
     let records = reader(text, delimiter).into_byte_records().take(LINES_ABOVE_MAX).filter_map(Result::ok);
     let mut records = records.filter_map(|record| Some((record.position()?.line(), cells(record)?)));
@@ -122,8 +122,8 @@ fn header_of(record: &StringRecord, place: Place, mistakes: &mut Mistakes) -> He
     header
 }
 
-/// Where the cells of a column belong: `None` without a name, nowhere with one that is not known. People write names
-/// of columns in any letters, but in an alias case counts.
+/// Where the cells of a column belong: `None` without a name, nowhere with one that is not known. Column names ignore
+/// case, except for the name of an alias.
 fn column(name: &str) -> Option<Vec<String>> {
     if name.is_empty() {
         return None;
@@ -159,7 +159,7 @@ fn device(header: &Header, record: &StringRecord, place: Place, mistakes: &mut M
             _ => mistakes.add(place, &Path::Root, format!("cell {} has no name in the header", index + 1)),
         }
     }
-    // The one certificate of a table stands in a list elsewhere.
+    // A table has one certificate where other formats have a list.
     for (_, node) in entries.iter_mut().filter(|(key, _)| key.text == "certificates") {
         let certificate = std::mem::replace(&mut node.content, Content::Nothing);
         node.content = Content::List(vec![Node { place, content: certificate }]);
@@ -200,7 +200,7 @@ mod tests {
         (devices, said)
     }
 
-    /// Without places, which differ.
+    /// Without positions, which differ.
     fn contents(text: &str) -> String {
         let (devices, said) = devices(text);
         assert_eq!(said, Vec::<String>::new(), "{text}");

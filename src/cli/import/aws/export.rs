@@ -1,5 +1,4 @@
-//! Outputs of `aws iot`, told apart by their keys. Some do not say whose they are: there the end of the file's name
-//! does.
+//! Outputs of `aws iot`, recognized by their keys. If an output does not name its owner, the end of the file name does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -39,7 +38,7 @@ pub struct AwsCertificate {
     pub is_active: bool,
 }
 
-/// Lists of ARNs that belong to whom the name of their file says.
+/// Lists of ARNs whose owner is given by the name of their file.
 type Lists = Vec<(FileLine, String, Vec<String>)>;
 
 /// Reads a folder.

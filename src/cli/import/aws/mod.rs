@@ -18,7 +18,7 @@ use super::rights::{self, ImportedRights, Refused};
 use crate::cli::arguments::import::AwsArguments;
 use crate::cli::error::CliError;
 
-/// The fleet of an account, and what is to be said about it.
+/// The fleet of an account, and the report on it.
 ///
 /// # Errors
 /// [`CliError`] with all mistakes of all files.

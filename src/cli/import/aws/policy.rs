@@ -1,7 +1,7 @@
 //! Policies of AWS IoT as rights on topics.
 //!
-//! Their `*` stands for any characters, also `/`; topic filters of MQTT have whole levels. What has no equal here is
-//! told.
+//! Their `*` stands for any characters, also `/`; topic filters of MQTT have whole levels. What has no equivalent here
+//! is reported.
 
 use std::collections::BTreeSet;
 
@@ -38,10 +38,10 @@ pub struct Policy {
 #[derive(Default)]
 struct Topics([BTreeSet<String>; 3]);
 
-/// Reads the document of a policy. What becomes no rule is noted under its name.
+/// Reads the document of a policy. What cannot become a rule is recorded under its name.
 ///
 /// # Errors
-/// A message if it is no policy.
+/// A message if it is not a policy.
 pub fn read(name: &str, document: &str, refused: &mut Refused) -> Result<Policy, String> {
     let nodes = look::parse(document).map_err(|error| error.message)?;
     let statements = nodes.first().and_then(|policy| policy.get("Statement")).ok_or("has no Statement")?;
@@ -54,7 +54,7 @@ pub fn read(name: &str, document: &str, refused: &mut Refused) -> Result<Policy,
         add(statement, is_allowed, into, name, refused);
     }
     let [publish, subscribe, receive] = allowed.0;
-    // Both are needed there to get a message.
+    // AWS requires both to deliver a message.
     let read = subscribe.iter().flat_map(|one| receive.iter().filter_map(|other| intersect(one, other)));
     let read = read.collect();
     let [denied_publish, denied_subscribe, denied_receive] = denied.0;

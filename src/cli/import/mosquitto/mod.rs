@@ -38,13 +38,13 @@ enum Topic<'a> {
     Pattern(&'a str),
 }
 
-/// Everybody who is named, by user name, and what concerns all.
+/// All named users by user name, and the settings that apply to all.
 #[derive(Default)]
 struct Users {
     by_name: BTreeMap<String, User>,
     /// What every user may do.
     everybody: Permissions,
-    /// Whether anything says who may do what; if not, everybody may do everything.
+    /// Whether there is any access list; without one, every user may do everything.
     has_access_list: bool,
     /// Users that the plugin has switched off.
     disabled: BTreeSet<String>,
@@ -67,7 +67,7 @@ struct Permissions {
     denied: ImportedRights,
 }
 
-/// The fleet of a broker, and what is to be said about it.
+/// The fleet of a broker, and the report on it.
 ///
 /// # Errors
 /// [`CliError`] with all mistakes of all files.
@@ -106,7 +106,7 @@ impl Users {
         self.by_name.entry(name.to_owned()).or_default()
     }
 
-    /// Notes what a user, or everybody, may do: publish, read or both. In a pattern `%u` is the user name.
+    /// Records what one user, or every user, may do: publish, read or both. In a pattern `%u` is the user name.
     fn allow(&mut self, user: Option<&str>, topic: Topic<'_>, publish: bool, subscribe: bool) {
         let text = match topic {
             Topic::Literal(text) => text.to_owned(),
@@ -129,7 +129,7 @@ impl Users {
         }
     }
 
-    /// Notes what a user, or everybody, must not do. Whatever a client identifier may be is denied.
+    /// Records what one user, or every user, must not do. A level with the client identifier is denied for every value.
     fn deny(&mut self, user: Option<&str>, topic: Topic<'_>, publish: bool, subscribe: bool) {
         let text = match topic {
             Topic::Literal(text) => text.to_owned(),
@@ -176,7 +176,7 @@ impl Users {
                     Err(error) => unusable.push(format!("{}: {error}", code(&name))),
                 }
             }
-            // What is said about a user comes before what is said about all.
+            // A user's own entries take precedence over those for all users.
             let mut own = user.access.allowed;
             let mut common = self.everybody.allowed.clone();
             common.deny(&device, &self.everybody.denied, &mut self.refused);

@@ -6,10 +6,10 @@ use crate::cli::error::CliError;
 use crate::cli::import::labels;
 use crate::cli::import::mistakes::{FileLine, ImportMistakes};
 
-/// Signs between cells, in the order in which they are tried.
+/// Cell delimiters, in the order in which they are tried.
 const DELIMITERS: [u8; 3] = *b",;\t";
 
-/// So many lines may be above the names of the columns.
+/// Most lines above the header.
 const LINES_ABOVE_MAX: usize = 20;
 
 /// What a column says of a device.
@@ -112,10 +112,10 @@ pub struct Table {
 
 /// Reads a table however it is separated.
 pub fn read(text: &str, mapping: &Mapping, place: &FileLine, mistakes: &mut ImportMistakes) -> Option<Table> {
-    // The library counts a line too few where lines end as on Windows.
+    // With Windows line endings, the library's line numbers are one too low.
     let text = text.replace("\r\n", "\n");
     let text = text.as_str();
-    // A spreadsheet may say first what stands between the cells.
+    // A spreadsheet may declare the delimiter in its first line.
     let (delimiters, text, above) = match text.split_once('\n') {
         Some((first, rest)) if first.trim_end().len() == 5 && first.to_lowercase().starts_with("sep=") => {
             (vec![first.as_bytes()[4]], rest, 1)

@@ -25,7 +25,7 @@ use super::report::{ImportReport, code};
 use crate::cli::arguments::import::CsvArguments;
 use crate::cli::error::CliError;
 
-/// The devices of a table, and what is to be said about them.
+/// The devices of a table, and the report on them.
 ///
 /// # Errors
 /// [`CliError`] with all mistakes of the table.

@@ -11,7 +11,7 @@ use crate::cli::import::fleet::ImportedCertificate;
 use crate::cli::import::mistakes::ImportMistakes;
 use crate::cli::import::report::{ImportReport, code};
 
-/// What is to be said about certificates.
+/// Remarks on certificates, for the report.
 #[derive(Default)]
 struct Remarks {
     unusable: Vec<String>,

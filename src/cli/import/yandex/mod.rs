@@ -1,7 +1,7 @@
 //! `rookery import yandex`: a fleet of Yandex IoT Core with its ids, names, aliases and certificates.
 //!
-//! [`objects`] recognises what stands in the files, [`certificates`] gives certificates to their owners; here the fleet
-//! is put together.
+//! [`objects`] recognises what is in the files, [`certificates`] gives certificates to their owners; here the fleet is
+//! put together.
 
 mod certificates;
 mod objects;
@@ -18,7 +18,7 @@ use super::report::{ImportReport, code, codes};
 use crate::cli::arguments::import::YandexArguments;
 use crate::cli::error::CliError;
 
-/// The fleet of an export, and what is to be said about it.
+/// The fleet of an export, and the report on it.
 ///
 /// # Errors
 /// [`CliError`] with all mistakes of all files.
@@ -179,7 +179,7 @@ fn assign_aliases(export: &mut YandexExport, report: &mut ImportReport) {
     }
     for aliases in sorted.values_mut() {
         aliases.sort_unstable();
-        // Whatever begins like an alias stands right behind it.
+        // After sorting, an alias that starts with another comes right after it.
         for pair in aliases.windows(2).filter(|pair| conflicts(pair[0].0, pair[1].0)) {
             let [(first, one), (second, other)] = [pair[0], pair[1]];
             conflicting.push(format!(

@@ -1,4 +1,4 @@
-//! Recognises the objects of Yandex IoT Core by their keys, whatever files and lists they stand in: the outputs of `yc`
+//! Recognises the objects of Yandex IoT Core by their keys, whatever files and lists they are in: the outputs of `yc`
 //! that the vendor's guide asks for, answers of the REST API, and backups of the vendor's support, whose form is not
 //! public.
 
@@ -109,7 +109,7 @@ pub struct ObjectReader<'a> {
     pub stem: String,
 }
 
-/// What stands around an object.
+/// The context of an object.
 #[derive(Clone, Copy, Default)]
 struct Surroundings<'a> {
     /// The key of the list that it is in.
@@ -126,7 +126,7 @@ enum ObjectKind {
     Password,
     Alias,
     Stream,
-    /// No object of the service, but there may be some in it.
+    /// Not an object of the service, but it may contain some.
     Wrapper,
     /// Either a device or a password of a registry.
     Unclear,
@@ -253,7 +253,7 @@ impl ObjectReader<'_> {
         name.to_lowercase().contains(word)
     }
 
-    /// Whose a credential, alias or export is. The key also tells what kind of thing that is.
+    /// The owner of a credential, alias or export. The key also gives the kind of the owner.
     fn owner(&mut self, node: &Node, around: &str) -> String {
         let place = self.place.at(node.line());
         let References { registries, brokers } = &mut self.export.named;
@@ -272,7 +272,7 @@ impl ObjectReader<'_> {
     }
 
     fn certificate(&mut self, line: u64, owner: &str, pem: &str, fingerprint: &str) {
-        // What is hidden was named before.
+        // Masked values were already reported.
         if pem.contains(MASK) {
             return;
         }
@@ -394,7 +394,7 @@ impl ObjectReader<'_> {
         if fits(id) {
             return Some(id.to_owned());
         }
-        // What is hidden was named before.
+        // Masked values were already reported.
         if !id.contains(MASK) {
             let message =
                 "id must have 1 to 50 letters, digits and characters of ._:@-, the first a letter or digit";
