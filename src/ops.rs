@@ -1,20 +1,40 @@
 //! The operations listener: `/metrics`, `/livez`, `/readyz` over plain HTTP, for the internal network.
 
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::future::ready;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
-use axum::extract::State;
-use axum::http::StatusCode;
-use axum::response::IntoResponse;
-use axum::routing::get;
+use futures::FutureExt as _;
+use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::graceful::GracefulShutdown;
 use rookery_engine::observe::health::Checks;
 use rookery_engine::observe::metrics::Metrics;
 use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+/// Open connections. At the limit the oldest is closed, so that idle clients cannot lock a health probe out.
+const CONNECTIONS_MAX: usize = 128;
+
+/// A connection that sends no complete request for this long is closed. Longer than the usual scrape intervals.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(75);
+
+/// Pause after a failed accept, for example when no file descriptor is left.
+const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// How long answers in progress may take when the listener stops. A client that never finishes its request must not
 /// keep the node from stopping.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
+
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 
 /// What the listener shows.
 pub struct Operations {
@@ -27,52 +47,69 @@ pub struct Operations {
 }
 
 /// Serves until `stop` completes, and then at most one second more.
-///
-/// # Errors
-/// Those of the listener.
-pub async fn serve(
-    listener: TcpListener,
-    operations: Arc<Operations>,
-    stop: impl Future<Output = ()> + Send + 'static,
-) -> std::io::Result<()> {
-    let router = Router::new()
-        .route("/metrics", get(metrics))
-        .route("/livez", get(alive))
-        .route("/readyz", get(ready))
-        .with_state(operations);
-    let (stopping, stopped) = tokio::sync::oneshot::channel::<()>();
-    let serving = axum::serve(listener, router).with_graceful_shutdown(async move {
-        stop.await;
-        drop(stopping);
-    });
-    let grace_is_over = async move {
-        // Only ever dropped, so the error is the signal.
-        let _ = stopped.await;
-        tokio::time::sleep(SHUTDOWN_GRACE).await;
-    };
-    tokio::select! {
-        result = serving.into_future() => result,
-        () = grace_is_over => Ok(()),
+pub async fn serve(listener: TcpListener, operations: Arc<Operations>, stop: impl Future<Output = ()>) {
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(REQUEST_TIMEOUT);
+    let service = service_fn(move |request| ready(Ok::<_, Infallible>(operations.answer(&request))));
+    let (graceful, mut stop) = (GracefulShutdown::new(), pin!(stop));
+    let mut connections: VecDeque<JoinHandle<()>> = VecDeque::new();
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            () = &mut stop => break,
+        };
+        let Ok((stream, _)) = accepted else {
+            sleep(ACCEPT_RETRY).await;
+            continue;
+        };
+        connections.retain(|connection| !connection.is_finished());
+        if connections.len() >= CONNECTIONS_MAX
+            && let Some(oldest) = connections.pop_front()
+        {
+            oldest.abort();
+        }
+        let connection = graceful.watch(http.serve_connection(TokioIo::new(stream), service.clone()));
+        // An error ends this connection and concerns its client only.
+        connections.push_back(tokio::spawn(connection.map(drop).boxed()));
+    }
+    drop(listener);
+    let _late = timeout(SHUTDOWN_GRACE, graceful.shutdown()).await;
+    connections.iter().for_each(JoinHandle::abort);
+}
+
+impl Operations {
+    /// hyper leaves the body out when it answers HEAD.
+    fn answer<Body>(&self, request: &Request<Body>) -> Response<String> {
+        let page: fn(&Self) -> Response<String> = match request.uri().path() {
+            "/metrics" => |it| metrics(&it.metrics),
+            "/livez" => |it| health(&it.alive),
+            "/readyz" => |it| health(&it.ready),
+            _ => return response(StatusCode::NOT_FOUND, PLAIN_TEXT, String::new()),
+        };
+        if [Method::GET, Method::HEAD].contains(request.method()) {
+            return page(self);
+        }
+        let mut refusal = response(StatusCode::METHOD_NOT_ALLOWED, PLAIN_TEXT, String::new());
+        refusal.headers_mut().insert(ALLOW, HeaderValue::from_static("GET,HEAD"));
+        refusal
     }
 }
 
-async fn metrics(State(operations): State<Arc<Operations>>) -> impl IntoResponse {
-    const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    match operations.metrics.encode() {
-        Ok(text) => (StatusCode::OK, [("content-type", CONTENT_TYPE)], text),
-        Err(_) => (StatusCode::INTERNAL_SERVER_ERROR, [("content-type", "text/plain")], String::new()),
+fn metrics(metrics: &Metrics) -> Response<String> {
+    match metrics.encode() {
+        Ok(text) => response(StatusCode::OK, OPEN_METRICS, text),
+        Err(_) => response(StatusCode::INTERNAL_SERVER_ERROR, PLAIN_TEXT, String::new()),
     }
 }
 
-async fn alive(State(operations): State<Arc<Operations>>) -> impl IntoResponse {
-    answer(&operations.alive)
-}
-
-async fn ready(State(operations): State<Arc<Operations>>) -> impl IntoResponse {
-    answer(&operations.ready)
-}
-
-fn answer(checks: &Checks) -> (StatusCode, String) {
+fn health(checks: &Checks) -> Response<String> {
     let (healthy, report) = checks.run();
-    (if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, report)
+    response(if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, PLAIN_TEXT, report)
+}
+
+fn response(status: StatusCode, content_type: &'static str, body: String) -> Response<String> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
 }

@@ -6,6 +6,7 @@
 
 mod redact;
 mod server;
+mod services;
 
 #[allow(missing_docs, clippy::all, clippy::wildcard_imports, clippy::too_many_lines, clippy::large_futures)]
 mod packages {
@@ -13,6 +14,7 @@ mod packages {
 }
 
 pub use packages::{google, rookery, yandex};
+pub use services::Services;
 
 /// The encoded `google.protobuf.FileDescriptorSet` of every file of this crate and of all their
 /// imports, custom options included: for server reflection, validation and transcoding.

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures::{Stream, StreamExt};
 use rookery_engine::observe::health::Checks;
-use rookery_proto::FILE_DESCRIPTOR_SET;
 use rookery_proto::rookery::admin::v1::access_service_server::AccessServiceServer;
 use rookery_proto::rookery::admin::v1::audit_service_server::AuditServiceServer;
 use rookery_proto::rookery::admin::v1::backup_service_server::BackupServiceServer;
@@ -30,9 +29,9 @@ use rookery_proto::yandex::cloud::iot::devices::v1::device_service_server::Devic
 use rookery_proto::yandex::cloud::iot::devices::v1::registry_data_service_server::RegistryDataServiceServer;
 use rookery_proto::yandex::cloud::iot::devices::v1::registry_service_server::RegistryServiceServer;
 use rookery_proto::yandex::cloud::operation::operation_service_server::OperationServiceServer;
+use rookery_proto::{FILE_DESCRIPTOR_SET, Services};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
-use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic_health::pb::health_server::HealthServer;
 
@@ -133,7 +132,7 @@ where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let (ending, end) = tokio::sync::oneshot::channel::<()>();
-    let routes = routes(&backend, HealthApi::start(ready, end), &limits)?;
+    let services = services(&backend, HealthApi::start(ready, end), &limits)?;
     let rest = RestLayer {
         request_bytes_max: limits.request_bytes_max,
         // Before the server's own timeout, which answers in gRPC.
@@ -151,11 +150,10 @@ where
         .http2_max_pending_accept_reset_streams(Some(limits.reset_streams_max))
         .layer(rest)
         .layer(AccessLayer::new(bearers, backend.auditor, limits.request_bytes_max))
-        .layer(TraceLayer)
-        .add_routes(routes);
+        .layer(TraceLayer);
     let incoming = incoming.filter_map(async |connection| connection.ok().map(io::Result::Ok));
     let (stopping, stopped) = tokio::sync::oneshot::channel::<()>();
-    let serving = server.serve_with_incoming_shutdown(incoming, async move {
+    let serving = server.serve_with_incoming_shutdown(services, incoming, async move {
         shutdown.await;
         drop((stopping, ending));
     });
@@ -171,7 +169,7 @@ where
     }
 }
 
-fn routes(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Result<Routes, ServeError> {
+fn services(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Result<Services, ServeError> {
     macro_rules! limited {
         (anonymous $server:ident, $api:expr) => {
             $server::new($api).max_decoding_message_size(ANONYMOUS_REQUEST_BYTES_MAX)
@@ -184,33 +182,32 @@ fn routes(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Result
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
     };
-    let mut routes = Routes::builder();
-    routes
-        .add_service(limited!(anonymous HealthServer, health))
-        .add_service(reflection().build_v1()?)
-        .add_service(reflection().build_v1alpha()?)
-        .add_service(limited!(RegistryServiceServer, RegistryApi::new(backend.clone())))
-        .add_service(limited!(DeviceServiceServer, DeviceApi::new(backend.clone())))
-        .add_service(limited!(BrokerServiceServer, BrokerApi::new(backend.clone())))
-        .add_service(limited!(RegistryDataServiceServer, RegistryDataApi::new(backend.clone())))
-        .add_service(limited!(DeviceDataServiceServer, DeviceDataApi::new(backend.clone())))
-        .add_service(limited!(BrokerDataServiceServer, BrokerDataApi::new(backend.clone())))
-        .add_service(limited!(OperationServiceServer, OperationApi::new(backend.clone())))
-        .add_service(limited!(anonymous ApiEndpointServiceServer, EndpointApi))
-        .add_service(limited!(anonymous IamTokenServiceServer, IamTokenApi::new(backend.clone())))
-        .add_service(limited!(RuleServiceServer, RuleApi::new(backend.clone())))
-        .add_service(limited!(RetainedServiceServer, RetainedApi::new(backend.clone())))
-        .add_service(limited!(MessageServiceServer, MessageApi::new(backend.clone())))
-        .add_service(limited!(AccessServiceServer, AccessApi::new(backend.clone())))
-        .add_service(limited!(AuditServiceServer, AuditApi::new(backend.clone())))
-        .add_service(limited!(TokenServiceServer, TokenApi::new(backend.clone())))
-        .add_service(limited!(ClusterServiceServer, ClusterApi::new(backend.clone())))
-        .add_service(limited!(NodeServiceServer, NodeApi::new(backend.clone())))
-        .add_service(limited!(SessionServiceServer, SessionApi::new(backend.clone())))
-        .add_service(limited!(SpaceServiceServer, SpaceApi::new(backend.clone())))
-        .add_service(limited!(BackupServiceServer, BackupApi::new(backend.clone())))
-        .add_service(limited!(ConnectionLogServiceServer, ConnectionLogApi::new(backend.clone())))
-        .add_service(limited!(StatusServiceServer, StatusApi::new(backend.clone())))
-        .add_service(limited!(FleetServiceServer, FleetApi::new(backend.clone())));
-    Ok(routes.routes())
+    let services = Services::default()
+        .with(limited!(anonymous HealthServer, health))
+        .with(reflection().build_v1()?)
+        .with(reflection().build_v1alpha()?)
+        .with(limited!(RegistryServiceServer, RegistryApi::new(backend.clone())))
+        .with(limited!(DeviceServiceServer, DeviceApi::new(backend.clone())))
+        .with(limited!(BrokerServiceServer, BrokerApi::new(backend.clone())))
+        .with(limited!(RegistryDataServiceServer, RegistryDataApi::new(backend.clone())))
+        .with(limited!(DeviceDataServiceServer, DeviceDataApi::new(backend.clone())))
+        .with(limited!(BrokerDataServiceServer, BrokerDataApi::new(backend.clone())))
+        .with(limited!(OperationServiceServer, OperationApi::new(backend.clone())))
+        .with(limited!(anonymous ApiEndpointServiceServer, EndpointApi))
+        .with(limited!(anonymous IamTokenServiceServer, IamTokenApi::new(backend.clone())))
+        .with(limited!(RuleServiceServer, RuleApi::new(backend.clone())))
+        .with(limited!(RetainedServiceServer, RetainedApi::new(backend.clone())))
+        .with(limited!(MessageServiceServer, MessageApi::new(backend.clone())))
+        .with(limited!(AccessServiceServer, AccessApi::new(backend.clone())))
+        .with(limited!(AuditServiceServer, AuditApi::new(backend.clone())))
+        .with(limited!(TokenServiceServer, TokenApi::new(backend.clone())))
+        .with(limited!(ClusterServiceServer, ClusterApi::new(backend.clone())))
+        .with(limited!(NodeServiceServer, NodeApi::new(backend.clone())))
+        .with(limited!(SessionServiceServer, SessionApi::new(backend.clone())))
+        .with(limited!(SpaceServiceServer, SpaceApi::new(backend.clone())))
+        .with(limited!(BackupServiceServer, BackupApi::new(backend.clone())))
+        .with(limited!(ConnectionLogServiceServer, ConnectionLogApi::new(backend.clone())))
+        .with(limited!(StatusServiceServer, StatusApi::new(backend.clone())))
+        .with(limited!(FleetServiceServer, FleetApi::new(backend.clone())));
+    Ok(services)
 }

@@ -152,12 +152,7 @@ pub async fn open(
     if let Some(listener) = ops {
         doors.addresses.push(("ops", listener.local_addr().map_err(NodeStartError::system("ops listener"))?));
         let operations = Arc::new(samples::operations(parts, counters, websockets, standing));
-        let stopping = stop_signal(stopped);
-        doors.others.push(service.spawn(async move {
-            if let Err(error) = ops::serve(listener, operations, stopping).await {
-                tracing::error!(%error, "the operations listener ended");
-            }
-        }));
+        doors.others.push(service.spawn(ops::serve(listener, operations, until_stopped(stopped)).boxed()));
     }
     // Opened earlier, with the storage: peers are not clients.
     doors.addresses.extend(parts.store.peer_address().map(|address| ("peer", address)));
@@ -209,10 +204,6 @@ async fn bind_ops(address: SocketAddr, service: &Runtime) -> Result<TcpListener,
 async fn until_stopped(mut stopped: watch::Receiver<bool>) {
     // An error means that the sender is gone, and with it the node.
     let _ = stopped.wait_for(|stop| *stop).await;
-}
-
-fn stop_signal(stopped: watch::Receiver<bool>) -> impl Future<Output = ()> + Send + 'static {
-    until_stopped(stopped)
 }
 
 fn serve_api(

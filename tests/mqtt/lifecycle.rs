@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    io::Write as _,
+    io::{Read as _, Write as _},
     net::{TcpListener, TcpStream},
     path::Path,
     process::{Command, Output},
@@ -15,7 +15,7 @@ use rookery_harness::{
     node::Node,
     ops,
     packet::Connect,
-    runtime::{run, until},
+    runtime::{WAIT, run, until},
 };
 
 use crate::{BINARY, fixture, node};
@@ -97,6 +97,33 @@ fn health_endpoints_answer() {
     let syncs = ops::metric(node(), "rookery_log_sync_seconds_count").expect("it is measured");
     assert!(syncs > 0.0, "starting a cluster is written to disk");
     assert_eq!(ops::get(node(), "/no/such/path").0, 404);
+}
+
+#[test]
+fn health_endpoints_answer_get_and_head_on_one_connection_and_refuse_other_methods() {
+    let mut stream = TcpStream::connect(node().address("ops")).expect("the listener is open");
+    let requests = "HEAD /metrics HTTP/1.1\r\n\r\nPOST /livez HTTP/1.1\r\n\r\n\
+                    GET /livez?verbose HTTP/1.1\r\nConnection: close\r\n\r\n";
+    stream.write_all(requests.as_bytes()).expect("the node reads");
+    let mut answers = String::new();
+    stream.read_to_string(&mut answers).expect("the node answers");
+    let [head, post, get, report] = answers.split("\r\n\r\n").collect::<Vec<_>>()[..] else {
+        panic!("three answers, of which only the last has a body: {answers}");
+    };
+    assert!(head.starts_with("HTTP/1.1 200") && head.contains("application/openmetrics-text"), "{head}");
+    assert!(post.starts_with("HTTP/1.1 405") && post.contains("allow: GET,HEAD"), "{post}");
+    assert!(get.starts_with("HTTP/1.1 200") && report.contains("ok"), "{get} {report}");
+}
+
+#[test]
+fn idle_connections_are_limited_and_do_not_lock_a_health_probe_out() {
+    let node = Node::start(BINARY);
+    let connect = |_| TcpStream::connect(node.address("ops")).expect("the listener is open");
+    let mut idle: Vec<_> = (0..128).map(connect).collect();
+    assert_eq!(ops::get(&node, "/livez").0, 200);
+    // Shorter than the timeout of an idle connection, so only the limit can have closed it.
+    idle[0].set_read_timeout(Some(WAIT)).expect("it is not zero");
+    assert_eq!(idle[0].read(&mut [0]).expect("the oldest connection is closed"), 0);
 }
 
 /// A node needs no cluster to start, only to serve.

@@ -53,12 +53,12 @@ impl Collector {
         (collector, format!("http://127.0.0.1:{port}"))
     }
 
-    async fn serve(mut server: Server) -> (Self, u16) {
+    async fn serve(server: Server) -> (Self, u16) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
         let port = listener.local_addr().expect("it is bound").port();
         let collector = Self::default();
         let service = TraceServiceServer::new(collector.clone());
-        tokio::spawn(server.add_service(service).serve_with_incoming(TcpListenerStream::new(listener)));
+        tokio::spawn(server.serve_with_incoming(service, TcpListenerStream::new(listener)));
         (collector, port)
     }
 

@@ -1,5 +1,8 @@
 //! What the caller implements: the replicated machine and a view of it.
 
+use std::any::Any;
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 /// The replicated machine. Equal command sequences must give equal states on every node, so an implementation reads
@@ -33,6 +36,40 @@ pub trait Replica: Send + Sync + 'static {
     /// # Errors
     /// When the bytes are not a state this version understands.
     fn restore(&self, source: &mut dyn std::io::Read) -> Result<(), RestoreError>;
+}
+
+/// A response of any [`Replica`].
+pub(crate) type AnyResponse = Box<dyn Any + Send>;
+
+/// A [`Replica`] as the inside of a node sees it. If the node were generic over the replica, every package that uses
+/// it would compile all of Raft again.
+pub(crate) type AnyReplica = dyn Replica<Response = AnyResponse>;
+
+/// Hides the type of a replica. [`crate::Proposer`] gives the responses their type back.
+pub(crate) fn erase<R: Replica>(replica: Arc<R>) -> Box<AnyReplica> {
+    Box::new(Erased(replica))
+}
+
+struct Erased<R>(Arc<R>);
+
+impl<R: Replica> Replica for Erased<R> {
+    type Response = AnyResponse;
+
+    fn apply(&self, index: u64, commands: &[Bytes]) -> Vec<AnyResponse> {
+        self.0.apply(index, commands).into_iter().map(|response| Box::new(response) as AnyResponse).collect()
+    }
+
+    fn node_changed(&self, index: u64, change: NodeChange) {
+        self.0.node_changed(index, change);
+    }
+
+    fn view(&self, format: u32) -> Box<dyn SnapshotView> {
+        self.0.view(format)
+    }
+
+    fn restore(&self, source: &mut dyn std::io::Read) -> Result<(), RestoreError> {
+        self.0.restore(source)
+    }
 }
 
 /// A change of one node's epoch.

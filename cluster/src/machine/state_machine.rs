@@ -1,4 +1,4 @@
-//! Drives the [`Replica`]: the Raft library's state machine on one side, the caller's on the other.
+//! Drives the [`crate::Replica`]: the Raft library's state machine on one side, the caller's on the other.
 //!
 //! [`Machine`] lives as long as the node and outlives a failure of the storage, so that reads go on and nothing needs
 //! to be replayed afterwards. [`StateMachine`] is what one Raft core holds; when a new core takes over, the old one's
@@ -24,7 +24,7 @@ use crate::entries::raft::{
 use crate::entries::record::{self, LogIdRecord, MembershipRecord, SnapshotHeader};
 use crate::interface::error::{ClusterStartError, CommandOutcome, ProposeError, UnavailableReason};
 use crate::interface::formats::WrittenFormat;
-use crate::interface::replica::{NodeChange, Replica, RestoreError, SnapshotView};
+use crate::interface::replica::{AnyReplica, AnyResponse, NodeChange, RestoreError, SnapshotView};
 use crate::machine::applied::Applied;
 use crate::machine::dedup::{self, DedupTable, DedupVerdict};
 use crate::proposer::pending::PendingCommands;
@@ -34,9 +34,9 @@ use crate::storage::snapshot::format::Verified;
 use crate::storage::snapshot::steps::SnapshotStep;
 
 /// The replica together with what must change in step with it.
-pub(crate) struct Machine<R: Replica> {
-    replica: Arc<R>,
-    pending: Arc<PendingCommands<R::Response>>,
+pub(crate) struct Machine {
+    replica: Box<AnyReplica>,
+    pending: Arc<PendingCommands<AnyResponse>>,
     place: Arc<OnceLock<ClusterPlace>>,
     applied: Arc<Applied>,
     /// Held while commands are applied: this makes the applies of two Raft cores follow each other.
@@ -71,24 +71,24 @@ enum ApplyError {
 }
 
 /// Own commands that were applied, and their responses.
-type Answered<T> = (u64, Vec<T>);
+type Answered = (u64, Vec<AnyResponse>);
 
 /// The new table of nodes, and what this means for the replica.
 type ChangedNodes = (Nodes, Option<(NodeChange, EvictionReason)>);
 
 /// What an entry caused besides the new state. Waiters are notified without the machine's lock.
-struct ApplyOutcome<T> {
-    answered: Vec<Answered<T>>,
+struct ApplyOutcome {
+    answered: Vec<Answered>,
     nodes: Option<ChangedNodes>,
 }
 
-impl<R: Replica> Machine<R> {
+impl Machine {
     pub(crate) fn new(
-        replica: Arc<R>,
-        pending: Arc<PendingCommands<R::Response>>,
+        replica: Box<AnyReplica>,
+        pending: Arc<PendingCommands<AnyResponse>>,
         place: Arc<OnceLock<ClusterPlace>>,
         applied: Arc<Applied>,
-    ) -> Machine<R> {
+    ) -> Machine {
         Machine {
             replica,
             pending,
@@ -134,7 +134,7 @@ impl<R: Replica> Machine<R> {
     }
 
     /// The handle for a new Raft core. The previous core's handle is refused from now on.
-    pub(crate) fn next_generation(self: &Arc<Self>) -> StateMachine<R> {
+    pub(crate) fn next_generation(self: &Arc<Self>) -> StateMachine {
         let mut state = self.state.lock();
         state.generation += 1;
         StateMachine { machine: Arc::clone(self), generation: state.generation }
@@ -188,7 +188,7 @@ impl<R: Replica> Machine<R> {
         Ok(())
     }
 
-    fn apply_entry(&self, generation: u64, entry: Entry) -> Result<ApplyOutcome<R::Response>, ApplyError> {
+    fn apply_entry(&self, generation: u64, entry: Entry) -> Result<ApplyOutcome, ApplyError> {
         let mut state = self.state.lock();
         if state.generation != generation {
             return Err(ApplyError::Superseded);
@@ -216,7 +216,7 @@ impl<R: Replica> Machine<R> {
         state: &mut State,
         log_id: LogId,
         batch: &CommandBatch,
-        outcome: &mut ApplyOutcome<R::Response>,
+        outcome: &mut ApplyOutcome,
     ) -> Result<(), ApplyError> {
         let index = log_id.index;
         let bytes = batch.command_bytes() as u64;
@@ -324,7 +324,7 @@ impl<R: Replica> Machine<R> {
         state: &mut State,
         index: u64,
         commands: &[Bytes],
-    ) -> Result<Vec<R::Response>, ApplyError> {
+    ) -> Result<Vec<AnyResponse>, ApplyError> {
         // The replica is not used again after a panic, so what it left half done is never seen by an apply.
         let fault = match catch_unwind(AssertUnwindSafe(|| self.replica.apply(index, commands))) {
             Ok(responses) if responses.len() == commands.len() => return Ok(responses),
@@ -374,13 +374,13 @@ const UNKNOWN: ProposeError =
     ProposeError::Unavailable { reason: UnavailableReason::StorageFailed, outcome: CommandOutcome::Unknown };
 
 /// One Raft core's handle to the machine.
-pub(crate) struct StateMachine<R: Replica> {
-    machine: Arc<Machine<R>>,
+pub(crate) struct StateMachine {
+    machine: Arc<Machine>,
     generation: u64,
 }
 
-impl<R: Replica> RaftStateMachine<TypeConfig> for StateMachine<R> {
-    type SnapshotBuilder = SnapshotBuilder<R>;
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
         let state = self.machine.state.lock();
@@ -400,7 +400,7 @@ impl<R: Replica> RaftStateMachine<TypeConfig> for StateMachine<R> {
         Ok(vec![(); count])
     }
 
-    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder<R> {
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let (header, view, bytes) = self.machine.freeze();
         SnapshotBuilder {
             machine: Arc::clone(&self.machine),
@@ -434,7 +434,7 @@ impl<R: Replica> RaftStateMachine<TypeConfig> for StateMachine<R> {
     }
 }
 
-impl<R: Replica> Machine<R> {
+impl Machine {
     /// Installs a snapshot of another node. It is on disk: either [`crate::storage::snapshot::arriving`] stored it
     /// before the Raft core was notified, or it is stored now.
     fn install(&self, generation: u64, meta: &SnapshotMeta, file: &SnapshotFile) -> Result<(), String> {
@@ -467,15 +467,15 @@ impl<R: Replica> Machine<R> {
 }
 
 /// A frozen view that is about to be written.
-pub(crate) struct SnapshotBuilder<R: Replica> {
-    machine: Arc<Machine<R>>,
+pub(crate) struct SnapshotBuilder {
+    machine: Arc<Machine>,
     /// Applied bytes when the view was taken.
     bytes: u64,
     /// Behind a lock only because the Raft library asks for a type that could be shared.
     frozen: Mutex<Option<(SnapshotHeader, Box<dyn SnapshotView>)>>,
 }
 
-impl<R: Replica> RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder<R> {
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     /// A snapshot that cannot be written is no reason to stop: the Raft core is given the previous one again, which it
     /// ignores, and the attempt is repeated later.
     async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {

@@ -24,8 +24,10 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+use rookery_proto::Services;
+use rookery_proto::rookery::cluster::v1::change_request::Change;
 use tokio::sync::watch;
-use tonic::service::Routes;
 
 use crate::entries::nodes::Nodes;
 use crate::entries::raft::{Raft, RaftMember};
@@ -105,8 +107,13 @@ impl MembershipModule {
     }
 
     /// Adds the services of this module to those of the peer listener.
-    pub(crate) fn add_services(&self, routes: Routes) -> Routes {
-        routes.add_service(self.introducer.service()).add_service(self.router.service())
+    pub(crate) fn add_services(&self, services: Services) -> Services {
+        services.with(self.introducer.service()).with(self.router.service())
+    }
+
+    /// Has the leader make a change.
+    pub(crate) fn change(&self, change: Change) -> BoxFuture<'_, Result<ChangeReport, MembershipError>> {
+        Box::pin(self.router.ask(change))
     }
 
     /// Waits until this node has found or founded its cluster.

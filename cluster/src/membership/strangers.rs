@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -101,11 +101,13 @@ async fn who_is_at(address: &str, channels: &Channels) -> Vec<PeerIdentity> {
 ///
 /// # Errors
 /// When the directory cannot be read.
-pub async fn strangers_of(
-    data_dir: &Path,
-    join: &[String],
-) -> Result<Option<(String, Strangers)>, ClusterStartError> {
-    let Some(own) = identity::place_of(data_dir)? else { return Ok(None) };
-    let strangers = look(&own, join, &Channels::new(None)).await;
-    Ok(Some((own.cluster_id, strangers)))
+pub fn strangers_of<'a>(
+    data_dir: &'a Path,
+    join: &'a [String],
+) -> BoxFuture<'a, Result<Option<(String, Strangers)>, ClusterStartError>> {
+    Box::pin(async move {
+        let Some(own) = identity::place_of(data_dir)? else { return Ok(None) };
+        let strangers = look(&own, join, &Channels::new(None)).await;
+        Ok(Some((own.cluster_id, strangers)))
+    })
 }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_proto::Services;
 use rookery_proto::rookery::cluster::v1::introduction_client::IntroductionClient;
 use rookery_proto::rookery::cluster::v1::{HelloRequest, JoinRequest, JoinResponse};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 use tonic::Code;
-use tonic::service::Routes;
 use zeroize::Zeroizing;
 
 use super::bootstrap::{FoundingDecision, Label, Myself};
@@ -60,7 +60,7 @@ impl Peer {
             join: join.to_vec(),
         };
         let introducer = Introducer::new(secret(secret_text), me);
-        let routes = Routes::new(introducer.service());
+        let routes = Services::default().with(introducer.service());
         let admission = Arc::new(PeerAdmission::default());
         let server = PeerServer::start(listener, tls::unknown_server().unwrap(), admission, routes).unwrap();
         let dialer = Dialer::new(None, secret(secret_text));

@@ -12,7 +12,6 @@ use crate::consensus::raft_client::RaftClients;
 use crate::entries::nodes::FOUNDER_NODE_ID;
 use crate::entries::raft::{Metrics, Raft, RaftMember};
 use crate::interface::error::ClusterStartError;
-use crate::interface::replica::Replica;
 use crate::machine::state_machine::StateMachine;
 use crate::node::shared::SharedNode;
 use crate::node::tasks::{self, NodeTasks};
@@ -32,9 +31,7 @@ static NUMBERS: AtomicU64 = AtomicU64::new(1);
 impl Generation {
     /// Opens the log and applies what is known to be committed and was not applied yet. A node that is the only voter
     /// leads when this returns, has applied everything, and serves.
-    pub(crate) async fn open<R: Replica>(
-        shared: &Arc<SharedNode<R>>,
-    ) -> Result<Generation, ClusterStartError> {
+    pub(crate) async fn open(shared: &Arc<SharedNode>) -> Result<Generation, ClusterStartError> {
         let storage = Arc::clone(shared);
         let opening = tokio::task::spawn_blocking(move || open_storage(&storage));
         let (log, machine) = opening.await.unwrap_or_else(|panic| {
@@ -77,9 +74,7 @@ impl Generation {
 
 /// Opens the log that continues the newest snapshot. The replica holds that snapshot's state or a later one. Blocks on
 /// disk.
-fn open_storage<R: Replica>(
-    shared: &SharedNode<R>,
-) -> Result<(LogStore, StateMachine<R>), ClusterStartError> {
+fn open_storage(shared: &SharedNode) -> Result<(LogStore, StateMachine), ClusterStartError> {
     let machine = shared.machine.next_generation();
     shared.machine.catch_up()?;
     let snapshots = Arc::clone(&shared.place().snapshots);
@@ -89,10 +84,10 @@ fn open_storage<R: Replica>(
     Ok((log, machine))
 }
 
-async fn start_raft<R: Replica>(
-    shared: &Arc<SharedNode<R>>,
+async fn start_raft(
+    shared: &Arc<SharedNode>,
     log: &LogStore,
-    machine: StateMachine<R>,
+    machine: StateMachine,
 ) -> Result<Raft, ClusterStartError> {
     check_history(shared, log)?;
     let config = config(&shared.place().cluster_id, shared.options.kept_entries)?;
@@ -110,13 +105,13 @@ async fn start_raft<R: Replica>(
 }
 
 /// Where peers reach this node; empty if it runs alone.
-fn own_address<R: Replica>(shared: &SharedNode<R>) -> String {
+fn own_address(shared: &SharedNode) -> String {
     shared.peer_settings.as_ref().map_or_else(String::new, |settings| settings.advertise.clone())
 }
 
 /// Accepts calls of other nodes, waits until a node that is the only voter leads, and starts the tasks.
-async fn begin<R: Replica>(
-    shared: &Arc<SharedNode<R>>,
+async fn begin(
+    shared: &Arc<SharedNode>,
     raft: &Raft,
     log: &LogStore,
     number: u64,
@@ -150,7 +145,7 @@ async fn begin<R: Replica>(
 }
 
 /// Refuses to go on with a log that does not continue what this directory has held before.
-fn check_history<R: Replica>(shared: &SharedNode<R>, log: &LogStore) -> Result<(), ClusterStartError> {
+fn check_history(shared: &SharedNode, log: &LogStore) -> Result<(), ClusterStartError> {
     if shared.place().identity.is_initialized() && !log.has_vote() {
         return Err(ClusterStartError::LogMissing { path: shared.log_path() });
     }

@@ -14,12 +14,14 @@ mod tasks;
 mod upgrade;
 mod view;
 
+use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_proto::rookery::cluster::v1::change_request::Change;
 use tokio::sync::{mpsc, watch};
@@ -33,7 +35,7 @@ use crate::interface::events::ClusterEvents;
 use crate::interface::lease::Lease;
 use crate::interface::options::NodeOptions;
 use crate::interface::peer::{ClusterMember, PeerService};
-use crate::interface::replica::Replica;
+use crate::interface::replica::{self, AnyReplica, Replica};
 use crate::interface::status::{NodeState, NodeStatus};
 use crate::link::Links;
 use crate::liveness::Liveness;
@@ -60,10 +62,11 @@ const SNAPSHOT_REPEAT: Duration = Duration::from_millis(100);
 /// Everything runs on the tokio runtime that called [`ClusterNode::start`], except the log's writer thread and blocking
 /// work. That runtime needs more than one thread, or applying a large batch delays everything else on it.
 pub struct ClusterNode<R: Replica> {
-    shared: Arc<SharedNode<R>>,
+    shared: Arc<SharedNode>,
     requests: mpsc::Sender<SupervisorRequest>,
     supervisor: Mutex<Option<JoinHandle<()>>>,
     peer_address: Option<SocketAddr>,
+    replica: PhantomData<R>,
 }
 
 impl<R: Replica> ClusterNode<R> {
@@ -82,23 +85,11 @@ impl<R: Replica> ClusterNode<R> {
         effects: Arc<Effects>,
         peers: Arc<dyn PeerService>,
     ) -> Result<ClusterNode<R>, ClusterStartError> {
-        let prepared = tokio::task::spawn_blocking(move || Prepared::open(options, replica, effects, peers));
-        let prepared =
-            prepared.await.map_err(|panic| ClusterStartError::Raft { reason: panic.to_string() })?;
-        let Prepared { shared, mut home, listener } = prepared?;
-        home.server = listener.map(|listener| serve_peers(&shared, listener)).transpose()?;
-        let peer_address = home.server.as_ref().map(PeerServer::address);
-        let generation = match shared.place.get() {
-            Some(_) => Some(open(&shared, &mut home).await?),
-            None => None,
-        };
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
-        let mut status = shared.view.status.subscribe();
-        let supervisor =
-            tokio::spawn(supervisor::run(Arc::clone(&shared), generation, receiver, home).boxed());
-        // The sender lives in `shared`, so this cannot fail.
-        let _current = status.wait_for(|status| status.state != NodeState::Starting).await;
-        Ok(ClusterNode { shared, requests, supervisor: Mutex::new(Some(supervisor)), peer_address })
+        let (shared, supervisor, peer_address) =
+            launch(options, replica::erase(replica), effects, peers, receiver).await?;
+        let supervisor = Mutex::new(Some(supervisor));
+        Ok(ClusterNode { shared, requests, supervisor, peer_address, replica: PhantomData })
     }
 
     /// Proposes a command; see [`Proposer::propose`].
@@ -241,7 +232,7 @@ impl<R: Replica> ClusterNode<R> {
 
     async fn change(&self, change: Change) -> Result<ChangeReport, MembershipError> {
         match &self.shared.membership {
-            Some(membership) => membership.router().ask(change).await,
+            Some(membership) => membership.change(change).await,
             None => {
                 Err(MembershipError::Refused { reason: "this node runs alone; it has no peers".to_owned() })
             }
@@ -340,11 +331,40 @@ impl<R: Replica> ClusterNode<R> {
     }
 }
 
+/// A started node, its supervisor, and the address of its peer listener.
+type Launched = (Arc<SharedNode>, JoinHandle<()>, Option<SocketAddr>);
+
+/// Opens the files and starts the tasks. The future is boxed so that Raft is compiled here and nowhere else: every
+/// package that awaits an `async fn` compiles it, and all that it awaits, again.
+fn launch(
+    options: NodeOptions,
+    replica: Box<AnyReplica>,
+    effects: Arc<Effects>,
+    peers: Arc<dyn PeerService>,
+    requests: mpsc::Receiver<SupervisorRequest>,
+) -> BoxFuture<'static, Result<Launched, ClusterStartError>> {
+    Box::pin(async move {
+        let prepared = tokio::task::spawn_blocking(move || Prepared::open(options, replica, effects, peers));
+        let prepared =
+            prepared.await.map_err(|panic| ClusterStartError::Raft { reason: panic.to_string() })?;
+        let Prepared { shared, mut home, listener } = prepared?;
+        home.server = listener.map(|listener| serve_peers(&shared, listener)).transpose()?;
+        let peer_address = home.server.as_ref().map(PeerServer::address);
+        let generation = match shared.place.get() {
+            Some(_) => Some(open(&shared, &mut home).await?),
+            None => None,
+        };
+        let mut status = shared.view.status.subscribe();
+        let supervisor =
+            tokio::spawn(supervisor::run(Arc::clone(&shared), generation, requests, home).boxed());
+        // The sender lives in `shared`, so this cannot fail.
+        let _current = status.wait_for(|status| status.state != NodeState::Starting).await;
+        Ok((shared, supervisor, peer_address))
+    })
+}
+
 /// Opens the first generation of a node that belongs to a cluster.
-async fn open<R: Replica>(
-    shared: &Arc<SharedNode<R>>,
-    home: &mut Home,
-) -> Result<Generation, ClusterStartError> {
+async fn open(shared: &Arc<SharedNode>, home: &mut Home) -> Result<Generation, ClusterStartError> {
     let generation = Generation::open(shared).await?;
     if let Err(error) = supervisor::note_vote(shared, &generation) {
         shared.detach();

@@ -18,7 +18,6 @@ use crate::consensus::{ElectionContext, history};
 use crate::entries::convert;
 use crate::entries::raft::{LogId, Raft, TypeConfig, Vote};
 use crate::interface::options::WINDOW_ENTRIES;
-use crate::interface::replica::Replica;
 use crate::liveness::LivenessControl;
 use crate::node::shared::SharedNode;
 use crate::proposer::intake::ProposalIntake;
@@ -41,7 +40,7 @@ pub(crate) struct RaftService {
 }
 
 impl RaftService {
-    pub(crate) fn new<R: Replica>(shared: &SharedNode<R>) -> RaftService {
+    pub(crate) fn new(shared: &SharedNode) -> RaftService {
         RaftService {
             node_name: shared.options.node_name.clone(),
             raft: shared.raft.subscribe(),

@@ -13,7 +13,7 @@ use crate::entries::raft::{Metrics, Raft};
 use crate::interface::error::ClusterStartError;
 use crate::interface::options::{NodeOptions, PeerSettings};
 use crate::interface::peer::PeerService;
-use crate::interface::replica::Replica;
+use crate::interface::replica::AnyResponse;
 use crate::interface::status::NodeState;
 use crate::link::Links;
 use crate::liveness::LivenessControl;
@@ -31,7 +31,7 @@ use crate::transport::server::PeerServer;
 use crate::transport::{Channels, PeerAdmission};
 
 /// The modules of a running node. Only [`crate::node`] sees it as a whole; everything else is given what it needs.
-pub(crate) struct SharedNode<R: Replica> {
+pub(crate) struct SharedNode {
     pub(crate) options: NodeOptions,
     /// `None` on a node that runs alone.
     pub(crate) peer_settings: Option<PeerSettings>,
@@ -45,8 +45,8 @@ pub(crate) struct SharedNode<R: Replica> {
     pub(crate) admission: Arc<PeerAdmission>,
     pub(crate) channels: Channels,
     pub(crate) links: Links,
-    pub(crate) commands: Commands<R::Response>,
-    pub(crate) machine: Arc<Machine<R>>,
+    pub(crate) commands: Commands<AnyResponse>,
+    pub(crate) machine: Arc<Machine>,
     pub(crate) reader: StateReader,
     /// Answers readers while this node leads.
     pub(crate) read_index: ReadIndex,
@@ -57,7 +57,7 @@ pub(crate) struct SharedNode<R: Replica> {
     pub(crate) view: NodeView,
 }
 
-impl<R: Replica> SharedNode<R> {
+impl SharedNode {
     pub(crate) fn log_path(&self) -> PathBuf {
         self.options.data_dir.join("log")
     }

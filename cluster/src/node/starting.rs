@@ -11,7 +11,7 @@ use crate::interface::effects::Effects;
 use crate::interface::error::ClusterStartError;
 use crate::interface::options::{LEASE_UNRECORDED, NodeOptions, PeerOptions, PeerSettings};
 use crate::interface::peer::PeerService;
-use crate::interface::replica::Replica;
+use crate::interface::replica::AnyReplica;
 use crate::link::{Equipment, Links};
 use crate::liveness::LivenessControl;
 use crate::machine::applied::Applied;
@@ -33,32 +33,32 @@ use crate::storage::{credentials, join_request};
 use crate::transport::server::PeerServer;
 use crate::transport::{Channels, PeerAdmission};
 
-pub(crate) fn serve_peers<R: Replica>(
-    shared: &Arc<SharedNode<R>>,
+pub(crate) fn serve_peers(
+    shared: &Arc<SharedNode>,
     listener: std::net::TcpListener,
 ) -> Result<PeerServer, ClusterStartError> {
     let credentials = shared.place.get().and_then(|place| place.credentials.as_ref());
     let tls = credentials.map_or_else(pki::tls::unknown_server, pki::tls::member_server);
     let tls = tls.map_err(unusable(shared))?;
-    let routes = tasks::routes(shared);
+    let routes = tasks::services(shared);
     PeerServer::start(listener, tls, Arc::clone(&shared.admission), routes)
         .map_err(|error| ClusterStartError::Peers { reason: error.to_string() })
 }
 
 /// A node whose files are open except for the log.
-pub(crate) struct Prepared<R: Replica> {
-    pub(crate) shared: Arc<SharedNode<R>>,
+pub(crate) struct Prepared {
+    pub(crate) shared: Arc<SharedNode>,
     pub(crate) home: Home,
     pub(crate) listener: Option<std::net::TcpListener>,
 }
 
-impl<R: Replica> Prepared<R> {
+impl Prepared {
     pub(crate) fn open(
         mut options: NodeOptions,
-        replica: Arc<R>,
+        replica: Box<AnyReplica>,
         effects: Arc<Effects>,
         service: Arc<dyn PeerService>,
-    ) -> Result<Prepared<R>, ClusterStartError> {
+    ) -> Result<Prepared, ClusterStartError> {
         let (listener, peer_settings) = split(options.peers.take())?;
         let data_dir = DataDir::lock(&options.data_dir)?;
         let own = Own::open(&data_dir, peer_settings.as_ref())?;
@@ -76,13 +76,13 @@ impl<R: Replica> Prepared<R> {
 }
 
 /// Puts the modules of a node together. None of them does anything yet.
-fn assemble<R: Replica>(
+fn assemble(
     options: NodeOptions,
     peer_settings: Option<PeerSettings>,
     guard: Arc<DiskGuard>,
     channels: Channels,
-    (replica, effects, service): (Arc<R>, Arc<Effects>, Arc<dyn PeerService>),
-) -> SharedNode<R> {
+    (replica, effects, service): (Box<AnyReplica>, Arc<Effects>, Arc<dyn PeerService>),
+) -> SharedNode {
     let (place, commands) = (Arc::new(OnceLock::new()), Commands::new(&options, &guard));
     let (admission, links) = (Arc::new(PeerAdmission::default()), Links::default());
     let formats = options.release.formats;
@@ -190,8 +190,8 @@ pub(crate) fn settle(
 
 /// Makes the node a member: restores the newest snapshot into the replica and lets certificates take effect. Blocks on
 /// disk.
-pub(crate) fn take<R: Replica>(
-    shared: &SharedNode<R>,
+pub(crate) fn take(
+    shared: &SharedNode,
     identity: &NodeIdentity,
     credentials: Option<PeerCredentials>,
 ) -> Result<(), ClusterStartError> {
@@ -221,7 +221,7 @@ pub(crate) fn take<R: Replica>(
     restore(shared, newest)
 }
 
-fn start_links<R: Replica>(shared: &SharedNode<R>, node_id: u64) {
+fn start_links(shared: &SharedNode, node_id: u64) {
     shared.links.start(Equipment {
         own_id: node_id,
         release: shared.options.release.clone(),
@@ -233,7 +233,7 @@ fn start_links<R: Replica>(shared: &SharedNode<R>, node_id: u64) {
     });
 }
 
-fn restore<R: Replica>(shared: &SharedNode<R>, newest: Option<Verified>) -> Result<(), ClusterStartError> {
+fn restore(shared: &SharedNode, newest: Option<Verified>) -> Result<(), ClusterStartError> {
     let (Some(newest), Some(path)) = (newest, shared.place().snapshots.current_path()) else { return Ok(()) };
     shared.machine.restore(&newest, None).map_err(|source| ClusterStartError::Restore { path, source })
 }
@@ -273,7 +273,7 @@ pub(crate) fn open_credentials(
 }
 
 /// Turns an error about certificates into one about this node's files.
-pub(crate) fn unusable<R: Replica>(shared: &SharedNode<R>) -> impl Fn(PeerPkiError) -> ClusterStartError {
+pub(crate) fn unusable(shared: &SharedNode) -> impl Fn(PeerPkiError) -> ClusterStartError {
     let path = shared.options.data_dir.join("peer");
     move |error| ClusterStartError::CredentialsInvalid { path: path.clone(), rule: error.to_string() }
 }

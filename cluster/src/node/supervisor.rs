@@ -7,7 +7,6 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::interface::error::{ClusterStartError, ProposeError, UnavailableReason};
-use crate::interface::replica::Replica;
 use crate::interface::status::NodeState;
 use crate::node::generation::Generation;
 use crate::node::shared::{Home, SharedNode};
@@ -41,8 +40,8 @@ enum GenerationEnd {
 }
 
 /// Runs until the owner asks for the end or is gone. Without a generation the node still has to find its cluster.
-pub(crate) async fn run<R: Replica>(
-    shared: Arc<SharedNode<R>>,
+pub(crate) async fn run(
+    shared: Arc<SharedNode>,
     generation: Option<Generation>,
     mut requests: mpsc::Receiver<SupervisorRequest>,
     mut home: Home,
@@ -92,7 +91,7 @@ pub(crate) async fn run<R: Replica>(
 }
 
 /// Answers all callers after a generation failed, and returns why.
-fn fail<R: Replica>(shared: &SharedNode<R>, fault: Option<&str>, reason: String) -> UnavailableReason {
+fn fail(shared: &SharedNode, fault: Option<&str>, reason: String) -> UnavailableReason {
     let (state, why) = match fault {
         Some(_) => (NodeState::ReplicaFailed, UnavailableReason::ReplicaFailed),
         None => match shared.commands.queue.storage_failure() {
@@ -110,8 +109,8 @@ fn fail<R: Replica>(shared: &SharedNode<R>, fault: Option<&str>, reason: String)
 
 /// Joins or founds a cluster and opens the first generation, however long that takes. `None` when the owner requests
 /// shutdown.
-async fn join<R: Replica>(
-    shared: &Arc<SharedNode<R>>,
+async fn join(
+    shared: &Arc<SharedNode>,
     home: &mut Home,
     requests: &mut mpsc::Receiver<SupervisorRequest>,
 ) -> Option<Generation> {
@@ -154,9 +153,7 @@ async fn join<R: Replica>(
 }
 
 /// Waits until the node has found its cluster, or founded one.
-async fn obtain_credentials<R: Replica>(
-    shared: &SharedNode<R>,
-) -> Result<PeerCredentials, ClusterStartError> {
+async fn obtain_credentials(shared: &SharedNode) -> Result<PeerCredentials, ClusterStartError> {
     match &shared.membership {
         Some(membership) => membership.obtain_credentials(&shared.options.data_dir).await,
         // A node without peers founds its cluster when it is opened.
@@ -165,8 +162,8 @@ async fn obtain_credentials<R: Replica>(
 }
 
 /// Writes the new identity to disk and lets it take effect.
-async fn take_place<R: Replica>(
-    shared: &Arc<SharedNode<R>>,
+async fn take_place(
+    shared: &Arc<SharedNode>,
     home: &mut Home,
     credentials: PeerCredentials,
 ) -> Result<(), ClusterStartError> {
@@ -182,10 +179,7 @@ async fn take_place<R: Replica>(
 }
 
 /// Notes on disk that the log has held a vote.
-pub(crate) fn note_vote<R: Replica>(
-    shared: &SharedNode<R>,
-    generation: &Generation,
-) -> Result<(), ClusterStartError> {
+pub(crate) fn note_vote(shared: &SharedNode, generation: &Generation) -> Result<(), ClusterStartError> {
     if !shared.place().identity.is_initialized() && generation.log.has_vote() {
         shared.place().identity.change(|identity| identity.initialized = true)?;
     }
@@ -193,8 +187,8 @@ pub(crate) fn note_vote<R: Replica>(
 }
 
 /// Follows one Raft core until it ends.
-async fn watch_generation<R: Replica>(
-    shared: &SharedNode<R>,
+async fn watch_generation(
+    shared: &SharedNode,
     generation: &Generation,
     requests: &mut mpsc::Receiver<SupervisorRequest>,
 ) -> GenerationEnd {
@@ -255,7 +249,7 @@ async fn watch_generation<R: Replica>(
 }
 
 /// Whether the log after the newest snapshot has grown enough for the next one.
-fn snapshot_is_due<R: Replica>(shared: &SharedNode<R>) -> bool {
+fn snapshot_is_due(shared: &SharedNode) -> bool {
     let applied = shared.machine.applied_index().map_or(0, |index| index + 1);
     let covered = shared.place().snapshots.current_index().map_or(0, |index| index + 1);
     applied.saturating_sub(covered) >= shared.options.snapshot_entries
@@ -270,8 +264,8 @@ async fn trigger_snapshot(generation: &Generation) {
 }
 
 /// Retries reopening the storage forever, with a growing delay. `None` when the owner requests shutdown.
-async fn reopen<R: Replica>(
-    shared: &Arc<SharedNode<R>>,
+async fn reopen(
+    shared: &Arc<SharedNode>,
     requests: &mut mpsc::Receiver<SupervisorRequest>,
 ) -> Option<Generation> {
     let mut delay = shared.options.reopen_delay_min;
@@ -320,7 +314,7 @@ async fn until_shutdown(requests: &mut mpsc::Receiver<SupervisorRequest>) {
 }
 
 /// Commits what is queued and closes everything.
-async fn end<R: Replica>(shared: &SharedNode<R>, home: &mut Home, mut generation: Generation) {
+async fn end(shared: &SharedNode, home: &mut Home, mut generation: Generation) {
     generation.end_tasks().await;
     shared.commands.queue.set_gate(Gate::Closing);
     if let Some(driver) = &mut home.driver {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use rookery_proto::Services;
 use rookery_proto::rookery::cluster::v1::change_request::Change;
 use rookery_proto::rookery::cluster::v1::raft_server::RaftServer;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
-use tonic::service::Routes;
 
 use crate::consensus::ElectionContext;
 use crate::consensus::election::ElectionGuard;
@@ -18,7 +18,6 @@ use crate::entries::raft::Raft;
 use crate::interface::error::ClusterStartError;
 use crate::interface::lease::LeaseState;
 use crate::interface::peer::MemberRole;
-use crate::interface::replica::Replica;
 use crate::link::Links;
 use crate::liveness::{LivenessControl, LivenessTasks, Propose};
 use crate::membership::{Lookout, Search};
@@ -38,12 +37,12 @@ const STEP_ASIDE_TICK: Duration = Duration::from_secs(3);
 const SERVE_MAX: Duration = Duration::from_secs(10);
 
 /// The services of the peer listener. They exist before the node belongs to a cluster, and outlive its Raft cores.
-pub(crate) fn routes<R: Replica>(shared: &Arc<SharedNode<R>>) -> Routes {
+pub(crate) fn services(shared: &Arc<SharedNode>) -> Services {
     let raft = RaftServer::new(RaftService::new(shared)).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let routes = Routes::new(raft).add_service(shared.links.service());
+    let services = Services::default().with(raft).with(shared.links.service());
     match &shared.membership {
-        Some(membership) => membership.add_services(routes),
-        None => routes,
+        Some(membership) => membership.add_services(services),
+        None => services,
     }
 }
 
@@ -64,8 +63,8 @@ impl NodeTasks {
 
 /// Starts the tasks beside a Raft core. A node that is the only voter
 /// serves when this returns, unless a peer keeps it from that.
-pub(crate) async fn start<R: Replica>(
-    shared: &Arc<SharedNode<R>>,
+pub(crate) async fn start(
+    shared: &Arc<SharedNode>,
     raft: &Raft,
     log: &LogStore,
     is_only_voter: bool,
@@ -128,7 +127,7 @@ async fn report_unreachable(links: Links, reported: watch::Sender<BTreeSet<u64>>
 }
 
 /// Lets another voter lead while the disk of the leader is nearly full: the other one can still take commands.
-async fn step_aside<R: Replica>(shared: Arc<SharedNode<R>>) {
+async fn step_aside(shared: Arc<SharedNode>) {
     let Some(router) = shared.membership.as_ref().map(|membership| membership.router()) else { return };
     let mut ticks = tokio::time::interval(STEP_ASIDE_TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -159,7 +158,7 @@ async fn step_aside<R: Replica>(shared: Arc<SharedNode<R>>) {
 
 /// Waits until this node serves, or its Raft core has ended. With peers not for long: one of them, a learner, may keep
 /// this node from serving, and the owner must be able to ask why.
-async fn until_serving<R: Replica>(shared: &SharedNode<R>, raft: &Raft) -> Result<(), ClusterStartError> {
+async fn until_serving(shared: &SharedNode, raft: &Raft) -> Result<(), ClusterStartError> {
     let (mut state, mut metrics) = (shared.machine.applied().lease.state(), raft.metrics());
     let patience = if shared.peer_settings.is_some() { SERVE_MAX } else { Duration::MAX };
     tokio::select! {

@@ -9,14 +9,13 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::entries::command::{SetFormat, SetLease, SystemChange, milliseconds};
 use crate::interface::formats::{self, FORMAT_OF_LEASES, Formats};
 use crate::interface::options::{LEASE_OF_NEW_CLUSTERS, LEASE_UNRECORDED};
-use crate::interface::replica::Replica;
 use crate::node::shared::SharedNode;
 
 /// How often the leader checks. Nothing waits for it.
 const TICK: Duration = Duration::from_secs(1);
 
 /// Runs beside a Raft core until it is aborted.
-pub(crate) async fn run<R: Replica>(shared: Arc<SharedNode<R>>) {
+pub(crate) async fn run(shared: Arc<SharedNode>) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -44,7 +43,7 @@ pub(crate) async fn run<R: Replica>(shared: Arc<SharedNode<R>>) {
 
 /// The lease that comes on record with a format: a new cluster begins with its own, and one that exists keeps what it
 /// has.
-fn first_lease<R: Replica>(shared: &SharedNode<R>, format: u32) -> Option<SetLease> {
+fn first_lease(shared: &SharedNode, format: u32) -> Option<SetLease> {
     let nodes = shared.machine.nodes();
     let configured = shared.peer_settings.as_ref().and_then(|settings| settings.lease);
     let until_now = configured.unwrap_or(LEASE_UNRECORDED);
@@ -55,7 +54,7 @@ fn first_lease<R: Replica>(shared: &SharedNode<R>, format: u32) -> Option<SetLea
 }
 
 /// The formats that each member can write, if it has reported them to this leader; empty on other nodes.
-fn members<R: Replica>(shared: &SharedNode<R>) -> BTreeMap<u64, Option<Formats>> {
+fn members(shared: &SharedNode) -> BTreeMap<u64, Option<Formats>> {
     let own_id = shared.place().node_id;
     if !shared.view.shows_leader(own_id) {
         return BTreeMap::new();

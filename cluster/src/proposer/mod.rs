@@ -20,6 +20,7 @@ pub(crate) mod queue;
 pub(crate) mod system;
 pub(crate) mod window;
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -27,7 +28,7 @@ use tokio::sync::oneshot;
 
 use crate::interface::error::{CommandOutcome, ProposeError, UnavailableReason};
 use crate::interface::formats::WrittenFormat;
-use crate::interface::replica::Replica;
+use crate::interface::replica::{AnyResponse, Replica};
 use crate::storage::disk::Importance;
 use pending::Waiter;
 use queue::CommandQueue;
@@ -35,19 +36,20 @@ use queue::CommandQueue;
 /// A handle to propose commands; clones are cheap and stay valid until the node ends, then they answer
 /// [`ProposeError::Closing`].
 pub struct Proposer<R: Replica> {
-    queue: Arc<CommandQueue<R::Response>>,
+    queue: Arc<CommandQueue<AnyResponse>>,
     format: WrittenFormat,
+    replica: PhantomData<R>,
 }
 
 impl<R: Replica> Clone for Proposer<R> {
     fn clone(&self) -> Proposer<R> {
-        Proposer { queue: Arc::clone(&self.queue), format: self.format.clone() }
+        Proposer::new(Arc::clone(&self.queue), self.format.clone())
     }
 }
 
 impl<R: Replica> Proposer<R> {
-    pub(crate) fn new(queue: Arc<CommandQueue<R::Response>>, format: WrittenFormat) -> Proposer<R> {
-        Proposer { queue, format }
+    pub(crate) fn new(queue: Arc<CommandQueue<AnyResponse>>, format: WrittenFormat) -> Proposer<R> {
+        Proposer { queue, format, replica: PhantomData }
     }
 
     /// The format in which commands are to be written: all members read it.
@@ -83,7 +85,7 @@ impl<R: Replica> Proposer<R> {
         command: Bytes,
         on_done: impl FnOnce(Result<R::Response, ProposeError>) + Send + 'static,
     ) {
-        self.queue.submit(command, Importance::Ordinary, Waiter::new(on_done));
+        self.queue.submit(command, Importance::Ordinary, waiter(on_done));
     }
 
     /// Proposes like [`Self::try_submit`], and is refused for lack of space only when half of the reserve is used up:
@@ -94,6 +96,12 @@ impl<R: Replica> Proposer<R> {
         command: Bytes,
         on_done: impl FnOnce(Result<R::Response, ProposeError>) + Send + 'static,
     ) {
-        self.queue.submit(command, Importance::Essential, Waiter::new(on_done));
+        self.queue.submit(command, Importance::Essential, waiter(on_done));
     }
+}
+
+/// A waiter that gives the response its type back.
+fn waiter<T: 'static>(on_done: impl FnOnce(Result<T, ProposeError>) + Send + 'static) -> Waiter<AnyResponse> {
+    let typed = |response: AnyResponse| *response.downcast().expect("a proposer has the type of its replica");
+    Waiter::new(move |result| on_done(result.map(typed)))
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use rookery_proto::rookery::cluster::v1::link_client::LinkClient;
 use rookery_proto::rookery::cluster::v1::{AskRequest, AskResponse};
 use tokio::time::timeout;
@@ -17,7 +18,15 @@ use crate::interface::peer::PeerService;
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks another node.
-pub(crate) async fn ask(channels: &Channels, node_id: u64, question: Bytes) -> Result<Bytes, AskError> {
+pub(crate) fn ask(
+    channels: &Channels,
+    node_id: u64,
+    question: Bytes,
+) -> BoxFuture<'_, Result<Bytes, AskError>> {
+    Box::pin(call(channels, node_id, question))
+}
+
+async fn call(channels: &Channels, node_id: u64, question: Bytes) -> Result<Bytes, AskError> {
     let unreachable = |reason: String| AskError::Unreachable { node_id, reason };
     let channel = channels.channel(node_id, Purpose::Bulk).map_err(|error| match error {
         ChannelError::UnknownNode(_) | ChannelError::NoIdentity => AskError::UnknownNode { node_id },

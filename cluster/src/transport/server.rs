@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use parking_lot::RwLock;
+use rookery_proto::Services;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -17,7 +18,6 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
 
@@ -52,7 +52,7 @@ pub(crate) struct PeerServer {
 }
 
 impl PeerServer {
-    /// Serves `routes` on `listener`.
+    /// Serves `services` on `listener`.
     ///
     /// # Errors
     /// When the system refuses to hand the listener over.
@@ -60,7 +60,7 @@ impl PeerServer {
         listener: std::net::TcpListener,
         tls: ServerTls,
         admission: Arc<PeerAdmission>,
-        routes: Routes,
+        services: Services,
     ) -> io::Result<PeerServer> {
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
@@ -81,11 +81,10 @@ impl PeerServer {
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_frame_size(FRAME_BYTES_MAX)
-            .max_concurrent_streams(CALLS_MAX)
-            .add_routes(routes);
+            .max_concurrent_streams(CALLS_MAX);
         let incoming = ReceiverStream::new(incoming).map(Ok::<PeerStream, io::Error>);
         let serving = tokio::spawn(async move {
-            if let Err(error) = server.serve_with_incoming(incoming).await {
+            if let Err(error) = server.serve_with_incoming(services, incoming).await {
                 tracing::error!(%error, "the peer listener ended");
             }
         });

@@ -17,6 +17,7 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
 use rand::RngExt as _;
 use rookery_engine::input::file;
 use serde_json::Value as Json;
+use serde_path_to_error::Track;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -187,8 +188,11 @@ impl Client {
         let service_descriptor = self.pool.get_service_by_name(service).ok_or_else(unknown)?;
         let method = service_descriptor.methods().find(|known| known.name() == method).ok_or_else(unknown)?;
         let paths = request.as_object_mut().and_then(|fields| fields.remove("update_mask"));
-        let mut message = DynamicMessage::deserialize(method.input(), request)
-            .map_err(|error| CliError::Answer(format!("request of {}: {error}", method.full_name())))?;
+        let mut track = Track::new();
+        let request = serde_path_to_error::Deserializer::new(request, &mut track);
+        let mut message = DynamicMessage::deserialize(method.input(), request).map_err(|error| {
+            CliError::Answer(format!("request of {}, at {}: {error}", method.full_name(), track.path()))
+        })?;
         if let Some(Json::Array(paths)) = paths {
             let paths = paths.iter().filter_map(Json::as_str).map(|path| Value::String(path.to_owned()));
             let paths = Value::List(paths.collect());

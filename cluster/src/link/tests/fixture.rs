@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_proto::Services;
 use tokio::sync::Semaphore;
-use tonic::service::Routes;
 use zeroize::Zeroizing;
 
 use crate::interface::barrier::Barrier;
@@ -147,7 +147,8 @@ impl TestNode {
         admission.set_cluster(CLUSTER);
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let tls = member_server(&credentials(id)).unwrap();
-        let server = PeerServer::start(listener, tls, admission, Routes::new(links.service())).unwrap();
+        let server =
+            PeerServer::start(listener, tls, admission, Services::default().with(links.service())).unwrap();
         let address = server.address();
         TestNode {
             id: u64::from(id),

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::LogStore;
 use crate::entries::raft::{StorageError, TypeConfig};
-use crate::interface::replica::{Replica, RestoreError, SnapshotView};
+use crate::interface::replica::{Replica, RestoreError, SnapshotView, erase};
 use crate::machine::applied::Applied;
 use crate::machine::state_machine::{Machine, StateMachine};
 use crate::storage::identity::{IdentityFile, NodeIdentity};
@@ -61,8 +61,8 @@ impl Drop for Guard {
     }
 }
 
-impl StoreBuilder<TypeConfig, LogStore, StateMachine<Empty>, Guard> for Builder {
-    async fn build(&self) -> Result<(Guard, LogStore, StateMachine<Empty>), StorageError> {
+impl StoreBuilder<TypeConfig, LogStore, StateMachine, Guard> for Builder {
+    async fn build(&self) -> Result<(Guard, LogStore, StateMachine), StorageError> {
         let dir = tempfile::tempdir().unwrap();
         let log = LogStore::open_alone(&dir.path().join("log")).unwrap();
         let guard = DiskGuard::new(Arc::new(StatvfsProbe), dir.path(), Some(0)).unwrap();
@@ -83,7 +83,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine<Empty>, Guard> for Builder 
             Arc::default(),
             crate::Links::default(),
         );
-        let machine = Machine::new(Arc::new(Empty), Arc::default(), place, applied);
+        let machine = Machine::new(erase(Arc::new(Empty)), Arc::default(), place, applied);
         let machine = Arc::new(machine).next_generation();
         Ok((Guard { log: log.clone(), _dir: dir }, log, machine))
     }
