@@ -7,8 +7,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::thread::JoinHandle;
+use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
+use std::thread::{JoinHandle, Thread, park_timeout};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -23,7 +23,7 @@ use crate::interface::options::SyncObserver;
 
 /// Maximum number of requests written as one group.
 const GROUP_REQUESTS_MAX: usize = 64;
-/// After this time without a request a commit position is worth a sync of its own.
+/// After this time without a write a commit position is worth a sync of its own. An idle writer checks this often.
 const QUIET: Duration = Duration::from_millis(100);
 
 type Flushed = openraft::storage::LogFlushed<TypeConfig>;
@@ -62,9 +62,20 @@ enum WriteRequest {
 /// Handle to the writer thread.
 pub(super) struct LogWriter {
     requests: Sender<WriteRequest>,
+    /// Dropped after `requests`, so that the thread sees at once that they have ended.
+    waker: Waker,
     thread: JoinHandle<()>,
     #[cfg(test)]
     database: Database,
+}
+
+/// Wakes the writer thread, also when it is dropped.
+struct Waker(Thread);
+
+impl Drop for Waker {
+    fn drop(&mut self) {
+        self.0.unpark();
+    }
 }
 
 impl LogWriter {
@@ -81,11 +92,14 @@ impl LogWriter {
         #[cfg(test)]
         let for_tests = database.clone();
         let path = path.to_owned();
-        let mut worker = Worker { path, database, mark, tail, failure, syncs, committed: None, failed: None };
+        let written_at = Instant::now();
+        let mut worker =
+            Worker { path, database, mark, tail, failure, syncs, committed: None, written_at, failed: None };
         let thread =
             std::thread::Builder::new().name("raft-log".to_owned()).spawn(move || worker.run(&receiver))?;
         Ok(LogWriter {
             requests,
+            waker: Waker(thread.thread().clone()),
             thread,
             #[cfg(test)]
             database: for_tests,
@@ -102,8 +116,9 @@ impl LogWriter {
         receiver
     }
 
+    /// Does not wake the writer: that would double its wake-ups, for something that waits for the next write anyway.
     pub(super) fn committed(&self, committed: LogId) {
-        self.send(WriteRequest::Committed(committed));
+        self.enqueue(WriteRequest::Committed(committed));
     }
 
     pub(super) fn truncate(&self, start: u64, end: u64) -> oneshot::Receiver<Result<(), String>> {
@@ -131,8 +146,13 @@ impl LogWriter {
         self.database.fail_next_write();
     }
 
-    /// A request to a thread that is gone is dropped; the caller sees the closed channel.
     fn send(&self, request: WriteRequest) {
+        self.enqueue(request);
+        self.waker.0.unpark();
+    }
+
+    /// A request to a thread that is gone is dropped; the caller sees the closed channel.
+    fn enqueue(&self, request: WriteRequest) {
         if self.requests.send(request).is_err() {
             tracing::error!("the log writer thread is gone");
         }
@@ -149,6 +169,7 @@ struct Worker {
     syncs: SyncObserver,
     /// Newest commit position, written together with the next group, or when there is none for [`QUIET`].
     committed: Option<LogId>,
+    written_at: Instant,
     failed: Option<String>,
 }
 
@@ -178,16 +199,19 @@ impl Worker {
     /// The next request. A commit position that no group has included is written when the writer is idle: it shows
     /// later that this node knows more than the others.
     fn next(&mut self, requests: &Receiver<WriteRequest>) -> Option<WriteRequest> {
-        if self.committed.is_some() {
-            match requests.recv_timeout(QUIET) {
-                Err(RecvTimeoutError::Timeout) => {
+        loop {
+            match requests.try_recv() {
+                Err(TryRecvError::Empty) => {}
+                next => return next.ok(),
+            }
+            match (self.committed, QUIET.checked_sub(self.written_at.elapsed())) {
+                (Some(_), None) => {
                     let database = self.database.clone();
                     self.commit(database.group(), None, Confirmations::default());
                 }
-                next => return next.ok(),
+                (_, rest) => park_timeout(rest.unwrap_or(QUIET)),
             }
         }
-        requests.recv().ok()
     }
 
     /// Writes the requests in order and returns whether to go on. Removals form groups of their own, because one
@@ -263,6 +287,7 @@ impl Worker {
                 Err(error) => self.fail(&error),
             }
         }
+        self.written_at = Instant::now();
         match &self.failed {
             None => {
                 if let Some(index) = confirm.last_index {
@@ -308,5 +333,26 @@ impl Confirmations {
         for done in self.done {
             let _gone = done.send(Err(reason.to_owned()));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::CommittedLeaderId;
+    use openraft::storage::RaftLogStorage as _;
+
+    use super::super::LogStore;
+    use super::*;
+
+    #[tokio::test]
+    async fn a_commit_position_is_synced_although_no_write_follows() {
+        let (dir, (synced, syncs)) = (tempfile::tempdir().unwrap(), channel());
+        let observer = Arc::new(move |_time| synced.send(()).unwrap());
+        let mut log = LogStore::open(&dir.path().join("log"), None, Arc::new(|_| true), observer).unwrap();
+        for index in 0..2 {
+            log.save_committed(Some(LogId::new(CommittedLeaderId::new(1, 1), index))).await.unwrap();
+            syncs.recv_timeout(Duration::from_secs(60)).expect("the writer finds it without being woken");
+        }
+        log.close();
     }
 }
