@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::Message;
 use tonic::body::Body;
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::tokio_stream::Stream;
 use tonic::codegen::{BoxFuture, http};
 use tonic::server::{Grpc, UnaryService};
@@ -141,6 +141,14 @@ fn unreadable(error: &prost::DecodeError) -> EncodedAnswer {
 /// Leaves messages as they are on the wire.
 struct BytesCodec;
 
+impl BytesCodec {
+    /// Most messages are small, and a buffer grows to the size of a larger one in one step. tonic would begin each
+    /// call with two buffers of 8 KiB. The second number is tonic's default.
+    fn buffers() -> BufferSettings {
+        BufferSettings::new(256, 32 * 1024)
+    }
+}
+
 impl Codec for BytesCodec {
     type Encode = Bytes;
     type Decode = Bytes;
@@ -164,6 +172,10 @@ impl Encoder for BytesCodec {
         buffer.put_slice(&message);
         Ok(())
     }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        Self::buffers()
+    }
 }
 
 impl Decoder for BytesCodec {
@@ -172,6 +184,10 @@ impl Decoder for BytesCodec {
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
         Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        Self::buffers()
     }
 }
 

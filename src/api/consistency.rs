@@ -86,7 +86,7 @@ impl Consistency {
 }
 
 /// The time that the caller gives the call: at most eight digits and a unit. The transport refuses any other form.
-fn deadline(headers: &HeaderMap) -> Option<Duration> {
+pub fn deadline(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(DEADLINE)?.to_str().ok()?;
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let number: u64 = number.parse().ok().filter(|_| number.len() <= 8)?;
@@ -146,7 +146,21 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_longer_than_his_deadline() {
+    fn the_deadline_of_a_call_is_read_in_all_its_units() {
+        let read = |text: &str| deadline(&headers(DEADLINE, text));
+        assert_eq!(read("2H"), Some(Duration::from_secs(7200)));
+        assert_eq!(read("3M"), Some(Duration::from_secs(180)));
+        assert_eq!(read("99999999S"), Some(Duration::from_secs(99_999_999)));
+        assert_eq!(read("1500m"), Some(Duration::from_millis(1500)));
+        assert_eq!(read("7u"), Some(Duration::from_micros(7)));
+        assert_eq!(read("7n"), Some(Duration::from_nanos(7)));
+        for nonsense in ["", "S", "7", "-7S", "123456789S", "7s"] {
+            assert_eq!(read(nonsense), None, "{nonsense}");
+        }
+    }
+
+    #[test]
+    fn no_call_waits_longer_than_its_deadline() {
         let patience = |value| Consistency::Linearizable.patience(&headers(DEADLINE, value));
         assert_eq!(patience("2S"), Some(Duration::from_millis(1800)));
         assert_eq!(patience("100m"), Some(Duration::from_millis(90)));

@@ -6,6 +6,8 @@ use std::task::{Context, Poll};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rookery_engine::observe::traces;
+use rookery_proto::Services;
+use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Request, Response};
 use tower::{Layer, Service};
 use tracing::Instrument as _;
@@ -14,38 +16,36 @@ use tracing::Instrument as _;
 #[derive(Debug, Clone, Copy)]
 pub struct TraceLayer;
 
-impl<S> Layer<S> for TraceLayer {
-    type Service = Traced<S>;
+impl Layer<Services> for TraceLayer {
+    type Service = Traced;
 
-    fn layer(&self, inner: S) -> Traced<S> {
+    fn layer(&self, inner: Services) -> Traced {
         Traced { inner }
     }
 }
 
-/// A service whose calls have spans.
-#[derive(Debug, Clone)]
-pub struct Traced<S> {
-    inner: S,
+/// Services whose calls have spans.
+#[derive(Clone)]
+pub struct Traced {
+    inner: Services,
 }
 
-impl<S, RequestBody, ResponseBody> Service<Request<RequestBody>> for Traced<S>
-where
-    S: Service<Request<RequestBody>, Response = Response<ResponseBody>, Error = Infallible>,
-    S::Future: Send + 'static,
-    ResponseBody: 'static,
-{
-    type Response = S::Response;
-    type Error = S::Error;
-    type Future = BoxFuture<'static, Result<S::Response, S::Error>>;
+impl Service<Request<Body>> for Traced {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         self.inner.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<RequestBody>) -> Self::Future {
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
         let headers = request.headers();
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let span = traces::call(request.uri().path(), &header);
+        if span.is_disabled() {
+            return self.inner.call(request);
+        }
         let answering = span.in_scope(|| self.inner.call(request)).instrument(span.clone());
         answering
             .inspect(move |answer| {

@@ -1,17 +1,21 @@
 //! Opens one TLS connection to a peer.
 
+use std::future::ready;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, TryFutureExt as _};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::{Channel, Endpoint, Uri};
+use tower::{Service, service_fn};
 
 use super::{CONNECTION_WINDOW_BYTES, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES};
 use crate::pki::{self, PeerIdentity, SessionBinding, session_binding};
@@ -62,11 +66,7 @@ async fn connect_to(address: SocketAddr, source: Option<IpAddr>) -> io::Result<T
 
 /// A channel that dials when it is used, and again after its connection was lost.
 pub(crate) fn lazy_channel(target: DialTarget) -> Channel {
-    let connector = tower::service_fn(move |_uri| {
-        let target = target.clone();
-        async move { dial(target).await.map(TokioIo::new) }
-    });
-    endpoint().connect_with_connector_lazy(connector)
+    endpoint().connect_with_connector_lazy(connector(Box::new(move || dial(target.clone()).boxed())))
 }
 
 /// A channel to whichever node answers at `address`, and what binds the proofs of an introduction to its connection.
@@ -83,12 +83,9 @@ pub(crate) async fn introduction_channel(
     let stream = dial(DialTarget { address: address.to_owned(), name, tls, source }).await?;
     let binding = session_binding(stream.get_ref().1).map_err(io::Error::other)?;
     let mut stream = Some(stream);
-    let connector = tower::service_fn(move |_uri| {
-        let stream =
-            stream.take().map(TokioIo::new).ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected));
-        std::future::ready(stream)
-    });
-    let channel = endpoint().connect_with_connector(connector).await.map_err(io::Error::other)?;
+    let once = move || ready(stream.take().ok_or_else(|| io::ErrorKind::NotConnected.into())).boxed();
+    let channel =
+        endpoint().connect_with_connector(connector(Box::new(once))).await.map_err(io::Error::other)?;
     Ok((channel, binding))
 }
 
@@ -103,6 +100,13 @@ pub(crate) async fn who_answers(address: SocketAddr, source: Option<IpAddr>) -> 
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let certificate = certificate.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidData))?;
     PeerIdentity::of_certificate(certificate).map_err(io::Error::other)
+}
+
+/// Both kinds of channel have this one type of connector, so that tonic's client is compiled once.
+fn connector(
+    mut open: Box<dyn FnMut() -> BoxFuture<'static, io::Result<TlsStream<TcpStream>>> + Send>,
+) -> impl Service<Uri, Response = TokioIo<TlsStream<TcpStream>>, Error = io::Error, Future: Send> + Send {
+    service_fn(move |_uri| open().map_ok(TokioIo::new))
 }
 
 fn endpoint() -> Endpoint {

@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status};
 
 use crate::api::access::{CalledMethod, Caller};
 use crate::api::audit::{Auditor, Concerned};
+use crate::api::consistency::deadline;
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::follow::SessionOpener;
@@ -64,23 +65,7 @@ pub fn accept<M: prost::Message + Name>(request: Request<M>) -> Result<(Call, M)
     };
     check(&message).map_err(ApiError::Invalid)?;
     let idempotency_key = idempotency_key(&metadata, method).map_err(ApiError::from)?;
-    Ok((Call { caller: caller.clone(), idempotency_key, timeout: timeout(&metadata) }, message))
-}
-
-/// The deadline of the call, as gRPC writes it: up to eight digits and a unit.
-fn timeout(metadata: &MetadataMap) -> Option<Duration> {
-    let text = metadata.get("grpc-timeout")?.to_str().ok()?;
-    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let count: u64 = digits.parse().ok().filter(|_| digits.len() <= 8)?;
-    match unit {
-        "H" => Some(Duration::from_secs(count * 3600)),
-        "M" => Some(Duration::from_secs(count * 60)),
-        "S" => Some(Duration::from_secs(count)),
-        "m" => Some(Duration::from_millis(count)),
-        "u" => Some(Duration::from_micros(count)),
-        "n" => Some(Duration::from_nanos(count)),
-        _ => None,
-    }
+    Ok((Call { caller: caller.clone(), idempotency_key, timeout: deadline(metadata.as_ref()) }, message))
 }
 
 /// The client's key that keeps a retry from taking effect twice (U-P9).
@@ -149,28 +134,5 @@ impl Backend {
     ) -> Result<(), ApiError> {
         let principal = self.catalog.read(find)?;
         Ok(self.publisher.publish(principal, message).await?)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_deadline_of_a_call_is_read_in_all_its_units() {
-        let read = |text: &str| {
-            let mut metadata = MetadataMap::new();
-            metadata.insert("grpc-timeout", text.parse().expect("ASCII"));
-            timeout(&metadata)
-        };
-        assert_eq!(read("2H"), Some(Duration::from_secs(7200)));
-        assert_eq!(read("3M"), Some(Duration::from_secs(180)));
-        assert_eq!(read("99999999S"), Some(Duration::from_secs(99_999_999)));
-        assert_eq!(read("1500m"), Some(Duration::from_millis(1500)));
-        assert_eq!(read("7u"), Some(Duration::from_micros(7)));
-        assert_eq!(read("7n"), Some(Duration::from_nanos(7)));
-        for nonsense in ["", "S", "7", "-7S", "123456789S", "7s"] {
-            assert_eq!(read(nonsense), None, "{nonsense}");
-        }
     }
 }

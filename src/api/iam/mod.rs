@@ -41,10 +41,9 @@ impl Bearers {
 impl Tokens for Bearers {
     fn find(&self, secret: &[u8]) -> Option<Caller> {
         let hash = hash_secret(secret);
-        let signed = SignedToken::parse(secret);
         self.catalog.read(|catalog| {
             let by_key = || {
-                let signed = signed.as_ref()?;
+                let signed = SignedToken::parse(secret)?;
                 let account = catalog.token(&signed.key_id)?;
                 signed.is_valid(&self.operators.token_key(), account, clock::now()).then_some(account)
             };
