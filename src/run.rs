@@ -17,7 +17,7 @@ use crate::cli::{self, Cli, CliCommand, next};
 use crate::config::{self, Config, LogFormat, Sources};
 use crate::demo;
 use crate::logging;
-use crate::logging::output::{PATIENCE, say};
+use crate::logging::output::{WAIT_MAX, say};
 
 /// `EX_CONFIG` of `sysexits.h`.
 const EXIT_CONFIGURATION: u8 = 78;
@@ -65,7 +65,7 @@ fn report(result: anyhow::Result<ExitCode>) -> ExitCode {
 /// Prints a node's final error. The process ends even if the output is not read, so that it can be restarted.
 fn complain(text: &str, code: ExitCode) -> ExitCode {
     // There is nowhere left to report a failure.
-    let _ = say(io::stderr(), format!("{}\n", plain_text::lines(text)), PATIENCE);
+    let _ = say(io::stderr(), format!("{}\n", plain_text::lines(text)), WAIT_MAX);
     code
 }
 
@@ -136,7 +136,7 @@ async fn announce(node: &app::RunningNode) -> anyhow::Result<()> {
     let mut lines: String =
         node.listeners().iter().map(|(name, address)| format!("{name} {address}\n")).collect();
     lines.push_str("ready\n");
-    match tokio::task::spawn_blocking(|| say(io::stdout(), lines, PATIENCE)).await? {
+    match tokio::task::spawn_blocking(|| say(io::stdout(), lines, WAIT_MAX)).await? {
         Err(error) if error.kind() == io::ErrorKind::TimedOut => {
             tracing::warn!("nobody reads standard output: the listeners are announced when somebody does");
             Ok(())

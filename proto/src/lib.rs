@@ -20,5 +20,6 @@ pub use services::Services;
 /// imports, custom options included: for server reflection, validation and transcoding.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/descriptors.bin");
 
-/// The part of [`FILE_DESCRIPTOR_SET`] that a client needs beside the well-known types. Each command reads it at its start.
+/// The part of [`FILE_DESCRIPTOR_SET`] that a client needs beside the well-known types. Each command reads it at its
+/// start.
 pub const CLIENT_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/client_descriptors.bin");

@@ -25,7 +25,7 @@ const ERROR_CHARACTERS_MAX: usize = 300;
 /// The resource that an answer is about. Handlers put it into the extensions of an answer whose request could not name
 /// it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Concerned(pub SmolStr);
+pub struct AffectedResource(pub SmolStr);
 
 /// A call, as the audit log records it.
 #[derive(Debug, Clone, Default)]
@@ -44,7 +44,7 @@ pub struct AuditedCall {
 
 /// The key by which refused calls count as similar.
 #[derive(PartialEq, Eq, Hash)]
-struct Alike {
+struct RefusalKey {
     event_type: &'static str,
     subject: Option<TokenId>,
     address: Option<IpAddr>,
@@ -57,8 +57,8 @@ struct Alike {
 pub struct Auditor {
     log: AuditLog,
     /// A separate throttle for callers without a valid token, so that they cannot crowd out the others.
-    strangers: Mutex<LogThrottle<Alike>>,
-    known: Mutex<LogThrottle<Alike>>,
+    strangers: Mutex<LogThrottle<RefusalKey>>,
+    known: Mutex<LogThrottle<RefusalKey>>,
 }
 
 impl Auditor {
@@ -121,7 +121,7 @@ impl Auditor {
     }
 
     fn left_out(&self, call: &AuditedCall, code: i32) -> Option<u64> {
-        let alike = Alike {
+        let alike = RefusalKey {
             event_type: call.event_type,
             subject: call.token.as_ref().map(|token| token.id.clone()),
             address: call.address,

@@ -14,10 +14,10 @@ pub const ALLOW_STALE: &str = "allow-stale";
 const DEADLINE: &str = "grpc-timeout";
 
 /// Longest wait for the newest state, below the time that the server gives a call.
-const PATIENCE_MAX: Duration = Duration::from_secs(25);
+const WAIT_MAX: Duration = Duration::from_secs(25);
 
 /// Longest wait of a call that can be answered without the newest state.
-const PATIENCE_BEST_EFFORT: Duration = Duration::from_secs(1);
+const WAIT_BEST_EFFORT: Duration = Duration::from_secs(1);
 
 /// What a call is answered from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,11 +75,11 @@ impl Consistency {
     }
 
     /// How long the call may wait for the newest state; `None` if neither the consistency nor the caller sets a limit.
-    pub fn patience(self, headers: &HeaderMap) -> Option<Duration> {
+    pub fn wait_max(self, headers: &HeaderMap) -> Option<Duration> {
         // A part of the time is kept for the answer.
-        let of_caller = deadline(headers).map(|deadline| deadline.mul_f64(0.9).min(PATIENCE_MAX));
+        let of_caller = deadline(headers).map(|deadline| deadline.mul_f64(0.9).min(WAIT_MAX));
         match self {
-            Self::BestEffort => Some(of_caller.unwrap_or(PATIENCE_MAX).min(PATIENCE_BEST_EFFORT)),
+            Self::BestEffort => Some(of_caller.unwrap_or(WAIT_MAX).min(WAIT_BEST_EFFORT)),
             Self::Linearizable | Self::Local => of_caller,
         }
     }
@@ -161,16 +161,16 @@ mod tests {
 
     #[test]
     fn no_call_waits_longer_than_its_deadline() {
-        let patience = |value| Consistency::Linearizable.patience(&headers(DEADLINE, value));
-        assert_eq!(patience("2S"), Some(Duration::from_millis(1800)));
-        assert_eq!(patience("100m"), Some(Duration::from_millis(90)));
-        assert_eq!(patience("99999999H"), Some(PATIENCE_MAX));
+        let wait_max = |value| Consistency::Linearizable.wait_max(&headers(DEADLINE, value));
+        assert_eq!(wait_max("2S"), Some(Duration::from_millis(1800)));
+        assert_eq!(wait_max("100m"), Some(Duration::from_millis(90)));
+        assert_eq!(wait_max("99999999H"), Some(WAIT_MAX));
         for nonsense in ["", "S", "x", "1", "123456789S", "1.5S", "-1S"] {
-            assert_eq!(patience(nonsense), None, "{nonsense:?}");
+            assert_eq!(wait_max(nonsense), None, "{nonsense:?}");
         }
-        assert_eq!(Consistency::Linearizable.patience(&HeaderMap::new()), None);
-        let best_effort = |headers| Consistency::BestEffort.patience(&headers);
-        assert_eq!(best_effort(HeaderMap::new()), Some(PATIENCE_BEST_EFFORT));
+        assert_eq!(Consistency::Linearizable.wait_max(&HeaderMap::new()), None);
+        let best_effort = |headers| Consistency::BestEffort.wait_max(&headers);
+        assert_eq!(best_effort(HeaderMap::new()), Some(WAIT_BEST_EFFORT));
         assert_eq!(best_effort(headers(DEADLINE, "100m")), Some(Duration::from_millis(90)));
     }
 }

@@ -150,7 +150,7 @@ impl Viewer {
                     None
                 }
                 frame = self.next() => {
-                    let Some(frame) = frame else { return say_farewell(&sender, room, left_out).await };
+                    let Some(frame) = frame else { return send_last_message(&sender, room, left_out).await };
                     if frame.header.packet_type != PacketType::Publish {
                         continue;
                     }
@@ -187,7 +187,7 @@ impl Viewer {
 }
 
 /// The session has ended. A caller that is behind learns this after it has read the remaining answers.
-async fn say_farewell(sender: &mpsc::Sender<Waiting>, room: Arc<Semaphore>, left_out: u64) {
+async fn send_last_message(sender: &mpsc::Sender<Waiting>, room: Arc<Semaphore>, left_out: u64) {
     let answer = pb::FollowResponse { message: None, left_out };
     if let Ok(place) = room.try_acquire_many_owned(0)
         && left_out > 0

@@ -26,7 +26,7 @@ use rookery_proto::rookery::node::v1::{Answer, Backlog, Backlogs, Done, Question
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::certificates::CertificateStanding;
+use super::certificates::CertificateState;
 use super::drain::Drain;
 use super::trust::SharedTrust;
 use super::{audit_log, connection_log, device_history, disk};
@@ -44,11 +44,11 @@ const HASH_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The state of the node outside the storage and the message path.
 #[derive(Clone)]
-pub struct Standings {
+pub struct NodeConditions {
     /// Whether the node is draining.
     pub drain: Arc<Drain>,
     /// The state of the certificate that clients see.
-    pub certificate: Arc<CertificateStanding>,
+    pub certificate: Arc<CertificateState>,
     /// What members share with each other.
     pub trust: Arc<SharedTrust>,
     /// Who has changed what through this node.
@@ -61,7 +61,7 @@ pub struct NodeAnswers {
     store: Arc<Store>,
     environment: Arc<Environment>,
     drain: Arc<Drain>,
-    certificate: Arc<CertificateStanding>,
+    certificate: Arc<CertificateState>,
     trust: Arc<SharedTrust>,
     audit_log: AuditLog,
     data_dir: PathBuf,
@@ -78,10 +78,10 @@ impl NodeAnswers {
         release: Release,
         store: &Arc<Store>,
         environment: &Arc<Environment>,
-        standings: &Standings,
+        conditions: &NodeConditions,
         data_dir: &Path,
     ) -> Self {
-        let Standings { drain, certificate, trust, audit_log } = standings.clone();
+        let NodeConditions { drain, certificate, trust, audit_log } = conditions.clone();
         Self {
             release,
             store: Arc::clone(store),
@@ -237,7 +237,7 @@ impl NodeAnswers {
         let status = self.store.status().borrow().clone();
         let lease = self.store.lease();
         let serving = lease.is_valid();
-        let draining = self.environment.entrance.is_draining();
+        let draining = self.environment.gate.is_draining();
         let state = match status.role {
             _ if draining => "draining",
             _ if !serving => "fenced",

@@ -8,9 +8,9 @@ use super::first_start::NodeOrigin;
 use crate::config::Config;
 
 /// Runs as long as the node.
-pub async fn tell(store: Arc<Store>, config: Config, origin: NodeOrigin) {
+pub async fn log_changes(store: Arc<Store>, config: Config, origin: NodeOrigin) {
     // A data directory that belongs to no cluster yet joins the configured one.
-    if !origin.has_place {
+    if !origin.is_member {
         return;
     }
     let (cluster, listen) = (&config.cluster, &config.listen);

@@ -21,14 +21,14 @@ use crate::config::Config;
 use crate::pki::{self, ServerIdentity, ServerNames, Validity, joint, validity};
 
 /// Time between two checks of the files.
-const LOOK: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Unusable files are reported after this many checks: certificate and key may be replaced one after the other.
-const LOOKS_UNTIL_COMPLAINT: u32 = 2;
+const POLLS_UNTIL_WARNING: u32 = 2;
 
 /// What is known of the certificate in use, for operators.
 #[derive(Debug, Default)]
-pub struct CertificateStanding {
+pub struct CertificateState {
     /// End of its validity, in seconds since 1970.
     expires_s: AtomicU64,
     /// Whether the files hold something else that cannot be used.
@@ -37,7 +37,7 @@ pub struct CertificateStanding {
     is_unsettled: AtomicBool,
 }
 
-impl CertificateStanding {
+impl CertificateState {
     /// Records the certificate that is now in use.
     pub fn note(&self, identity: &ServerIdentity) {
         let expires = identity.not_after().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -77,7 +77,7 @@ pub struct CertificateWatch {
     config: Config,
     /// The TLS sides of all listeners.
     listeners: Vec<Arc<ServerTls>>,
-    standing: Arc<CertificateStanding>,
+    certificate_state: Arc<CertificateState>,
     /// The certificate in use.
     identity: ServerIdentity,
     /// The names that it must cover, if the node issued it.
@@ -87,7 +87,7 @@ pub struct CertificateWatch {
     /// Digest of files that could not be used, and the number of checks that saw it.
     refused: Option<([u8; 32], u32)>,
     /// Whether the log already says that clients refuse the certificate.
-    has_told: bool,
+    has_reported: bool,
     /// Whether the clock was plausible enough to judge validity at the last check.
     is_clock_set: bool,
 }
@@ -98,33 +98,42 @@ impl CertificateWatch {
         config: &Config,
         identity: &ServerIdentity,
         listeners: Vec<Arc<ServerTls>>,
-        standing: Arc<CertificateStanding>,
+        certificate_state: Arc<CertificateState>,
     ) -> Self {
         let used = content(&first_start::certificate_files(config));
         let is_clock_set = validity::trusted(clock::system_time()).is_some();
         let (config, identity) = (config.clone(), identity.clone());
         let names = first_start::server_names(&config);
-        let (refused, has_told) = (None, false);
-        let this =
-            Self { config, listeners, standing, identity, names, used, refused, has_told, is_clock_set };
+        let (refused, has_reported) = (None, false);
+        let this = Self {
+            config,
+            listeners,
+            certificate_state,
+            identity,
+            names,
+            used,
+            refused,
+            has_reported,
+            is_clock_set,
+        };
         this.note_authority();
         this
     }
 
     /// Runs as long as the node. Notifying `now` triggers a check at once.
     pub async fn run(mut self, now: Arc<Notify>) {
-        let mut looks = tokio::time::interval(LOOK);
-        looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut polls = tokio::time::interval(POLL_INTERVAL);
+        polls.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let is_asked = tokio::select! {
-                _ = looks.tick() => false,
+                _ = polls.tick() => false,
                 () = now.notified() => true,
             };
-            self.look(clock::system_time(), is_asked);
+            self.poll(clock::system_time(), is_asked);
             if is_asked {
                 self.note_authority();
             }
-            self.tell_refusal(clock::system_time());
+            self.log_refusal(clock::system_time());
         }
     }
 
@@ -132,17 +141,17 @@ impl CertificateWatch {
     fn note_authority(&self) {
         let is_own = self.config.security.tls.is_none();
         let is_unsettled = is_own && joint::is_unsettled(&first_start::own_certificates(&self.config));
-        self.standing.is_unsettled.store(is_unsettled, Ordering::Relaxed);
+        self.certificate_state.is_unsettled.store(is_unsettled, Ordering::Relaxed);
     }
 
     /// Logs once that clients refuse the certificate in use.
-    fn tell_refusal(&mut self, now: SystemTime) {
+    fn log_refusal(&mut self, now: SystemTime) {
         let validity = self.identity.key().cert.first().and_then(Validity::of);
         let problem = validity.and_then(|validity| validity.problem(now));
-        if let Some(problem) = problem.as_ref().filter(|_| !self.has_told) {
+        if let Some(problem) = problem.as_ref().filter(|_| !self.has_reported) {
             tracing::error!("the server's certificate {problem}: clients refuse it");
         }
-        self.has_told = problem.is_some();
+        self.has_reported = problem.is_some();
     }
 
     /// Whether the node must issue itself a new certificate: the current one is due for renewal, lacks a new address of
@@ -157,16 +166,17 @@ impl CertificateWatch {
             may_have_changed && !pki::is_current(&first_start::own_certificates(&self.config), &names, now);
         self.names = names;
         let was_clock_set = std::mem::replace(&mut self.is_clock_set, validity::trusted(now).is_some());
-        let is_worn = self.identity.key().cert.first().is_some_and(|leaf| pki::is_worn(leaf, now));
-        is_worn || is_other || self.is_clock_set && !was_clock_set
+        let is_due_for_renewal =
+            self.identity.key().cert.first().is_some_and(|leaf| pki::is_due_for_renewal(leaf, now));
+        is_due_for_renewal || is_other || self.is_clock_set && !was_clock_set
     }
 
-    fn look(&mut self, now: SystemTime, is_asked: bool) {
+    fn poll(&mut self, now: SystemTime, is_asked: bool) {
         let is_due = self.is_due(now, is_asked);
         let held = content(&first_start::certificate_files(&self.config));
         if held == self.used && !is_due {
             self.refused = None;
-            self.standing.is_stale.store(false, Ordering::Relaxed);
+            self.certificate_state.is_stale.store(false, Ordering::Relaxed);
             return;
         }
         // The files are being replaced, or are gone. The certificate in use stays.
@@ -176,7 +186,7 @@ impl CertificateWatch {
         match self.replace() {
             Ok(()) => {
                 tracing::info!(
-                    expires_s = self.standing.expires_s.load(Ordering::Relaxed),
+                    expires_s = self.certificate_state.expires_s.load(Ordering::Relaxed),
                     certificates = self.identity.key().cert.len(),
                     "a new server certificate is in use"
                 );
@@ -193,22 +203,22 @@ impl CertificateWatch {
         for listener in &self.listeners {
             listener.replace_key(&identity.key()).map_err(|error| error.to_string())?;
         }
-        self.standing.note(&identity);
+        self.certificate_state.note(&identity);
         self.identity = identity;
         Ok(())
     }
 
     /// Logs why the files cannot be used: once for each content, and on every requested check.
     fn complain(&mut self, content: [u8; 32], error: &str, is_asked: bool) {
-        let looks = match self.refused {
-            Some((known, looks)) if known == content => looks.saturating_add(1),
+        let polls = match self.refused {
+            Some((known, polls)) if known == content => polls.saturating_add(1),
             _ => 1,
         };
-        self.refused = Some((content, looks));
-        if looks >= LOOKS_UNTIL_COMPLAINT || is_asked {
-            self.standing.is_stale.store(true, Ordering::Relaxed);
+        self.refused = Some((content, polls));
+        if polls >= POLLS_UNTIL_WARNING || is_asked {
+            self.certificate_state.is_stale.store(true, Ordering::Relaxed);
         }
-        if looks == LOOKS_UNTIL_COMPLAINT || is_asked {
+        if polls == POLLS_UNTIL_WARNING || is_asked {
             tracing::error!(error, "the new server certificate cannot be used; the old one stays");
         }
     }
@@ -250,13 +260,13 @@ mod tests {
         let config = load(&Sources { flags, ..Sources::default() }).unwrap();
         let identity = first_start::server_identity(&config).unwrap();
         let tls = Arc::new(ServerTls::new(TlsSettings::default(), &identity.key()).unwrap());
-        let standing = Arc::new(CertificateStanding::default());
-        standing.note(&identity);
-        CertificateWatch::new(&config, &identity, vec![tls], standing)
+        let certificate_state = Arc::new(CertificateState::default());
+        certificate_state.note(&identity);
+        CertificateWatch::new(&config, &identity, vec![tls], certificate_state)
     }
 
-    fn look(watch: &mut CertificateWatch) {
-        watch.look(clock::system_time(), false);
+    fn poll(watch: &mut CertificateWatch) {
+        watch.poll(clock::system_time(), false);
     }
 
     #[test]
@@ -270,27 +280,30 @@ mod tests {
         let (tls_cert, tls_key) = (text(&path("data/server.pem")), text(&path("data/server.key")));
         let mut watch = watch(Flags { tls_cert, tls_key, ..Flags::default() });
         let used = watch.used;
-        look(&mut watch);
+        poll(&mut watch);
         assert_eq!(watch.used, used);
         symlink(path("new"), path("next")).unwrap();
         fs::rename(path("next"), path("data")).unwrap();
-        look(&mut watch);
+        poll(&mut watch);
         assert_ne!(watch.used, used, "the new one is in use");
         let used = watch.used;
         // A key of another certificate.
         fs::copy(path("old/server.key"), path("new/server.key")).unwrap();
-        for looks in 1..=3 {
-            look(&mut watch);
+        for polls in 1..=3 {
+            poll(&mut watch);
             assert_eq!(watch.used, used);
-            assert_eq!(watch.standing.is_stale.load(Ordering::Relaxed), looks >= LOOKS_UNTIL_COMPLAINT);
+            assert_eq!(
+                watch.certificate_state.is_stale.load(Ordering::Relaxed),
+                polls >= POLLS_UNTIL_WARNING
+            );
         }
         fs::remove_file(path("new/server.pem")).unwrap();
-        look(&mut watch);
+        poll(&mut watch);
         assert_eq!(watch.used, used);
         fs::copy(path("old/server.pem"), path("new/server.pem")).unwrap();
-        look(&mut watch);
+        poll(&mut watch);
         assert_ne!(watch.used, used);
-        assert!(!watch.standing.is_stale.load(Ordering::Relaxed));
+        assert!(!watch.certificate_state.is_stale.load(Ordering::Relaxed));
     }
 
     #[test]
@@ -301,10 +314,10 @@ mod tests {
         let mut watch =
             watch(Flags { tls_cert: text(&certificate), tls_key: text(&key), ..Flags::default() });
         fs::remove_file(certificate).unwrap();
-        look(&mut watch);
-        assert!(!watch.standing.is_stale.load(Ordering::Relaxed));
-        watch.look(clock::system_time(), true);
-        assert!(watch.standing.is_stale.load(Ordering::Relaxed));
+        poll(&mut watch);
+        assert!(!watch.certificate_state.is_stale.load(Ordering::Relaxed));
+        watch.poll(clock::system_time(), true);
+        assert!(watch.certificate_state.is_stale.load(Ordering::Relaxed));
     }
 
     #[test]
@@ -314,18 +327,18 @@ mod tests {
         let leaf = |watch: &CertificateWatch| watch.identity.key().cert[0].clone();
         let first = leaf(&watch);
         let now = clock::system_time();
-        look(&mut watch);
-        watch.look(UNIX_EPOCH, false);
+        poll(&mut watch);
+        watch.poll(UNIX_EPOCH, false);
         assert_eq!(leaf(&watch), first, "a clock that is not set says nothing about a certificate");
         // The disk holds certificates that were issued while the clock was years ahead.
         let pki = directory.path().join("pki");
         let ahead = now + Duration::from_secs(4 * 365 * 24 * 3600);
         fs::remove_file(pki.join("server.pem")).unwrap();
         pki::open_or_create(&pki, &ServerNames::new(&[]), ahead).unwrap();
-        look(&mut watch);
+        poll(&mut watch);
         let second = leaf(&watch);
         assert_ne!(second, first);
-        look(&mut watch);
+        poll(&mut watch);
         assert!(Validity::of(&leaf(&watch)).unwrap().problem(now).is_none(), "made anew");
         assert_eq!(watch.used, content(&first_start::certificate_files(&watch.config)));
     }

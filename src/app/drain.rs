@@ -24,7 +24,7 @@ const LEADERSHIP_MAX: Duration = Duration::from_secs(3);
 const SHED_RATE: u32 = 50;
 
 /// How often a stopping node checks whether clients are left.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Sessions are ended in this many steps per second, if the rate is high enough.
 const STEPS_PER_SECOND: u32 = 50;
@@ -55,7 +55,7 @@ impl Drain {
         let mut running = self.running.lock();
         if running.is_none() {
             self.stop_shedding();
-            self.environment.entrance.set_draining(true);
+            self.environment.gate.set_draining(true);
             let (store, environment) = (Arc::clone(&self.store), Arc::clone(&self.environment));
             *running = Some(self.runtime.spawn(async move {
                 give_up_leadership(&store).await;
@@ -77,12 +77,12 @@ impl Drain {
             running.abort();
         }
         self.stop_shedding();
-        self.environment.entrance.set_draining(true);
+        self.environment.gate.set_draining(true);
         // Stopping a leader costs an election, but the node does not wait long for a successor.
         let _ = timeout(LEADERSHIP_MAX, give_up_leadership(&self.store)).await;
         tokio::select! {
             () = end_sessions(&self.environment, self.rate) => {}
-            () = nobody_is_left(&self.environment) => {}
+            () = no_other_node_serves(&self.environment) => {}
         }
     }
 
@@ -91,7 +91,7 @@ impl Drain {
     pub fn shed(&self, sessions: u32, sessions_per_second: u32) -> u64 {
         let rate = if sessions_per_second == 0 { SHED_RATE } else { sessions_per_second };
         self.stop_shedding();
-        if sessions == 0 || self.environment.entrance.is_draining() {
+        if sessions == 0 || self.environment.gate.is_draining() {
             return 0;
         }
         let ids = sessions_here(&self.environment, usize::try_from(sessions).unwrap_or(usize::MAX));
@@ -117,7 +117,7 @@ impl Drain {
     pub fn end(&self) {
         if let Some(running) = self.running.lock().take() {
             running.abort();
-            self.environment.entrance.set_draining(false);
+            self.environment.gate.set_draining(false);
         }
     }
 }
@@ -149,10 +149,10 @@ async fn give_up_leadership(store: &Store) {
 }
 
 /// Waits until no client is connected, or the node has lost its lease and cannot record disconnects in the log.
-async fn nobody_is_left(environment: &Environment) {
+async fn no_other_node_serves(environment: &Environment) {
     let open = || environment.shards.iter().map(|shard| shard.counters.connections_open.get()).sum::<u64>();
     while open() > 0 && environment.lease.is_valid() {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

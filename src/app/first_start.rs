@@ -74,25 +74,25 @@ pub fn prepare_data_dir(path: &Path) -> Result<(), NodeStartError> {
 /// What is known of a node before its storage is opened.
 pub struct NodeOrigin {
     /// Whether the directory already belongs to a cluster from an earlier start.
-    pub has_place: bool,
+    pub is_member: bool,
 }
 
 impl NodeOrigin {
     /// Inspects the data directory and, before the first start, checks the addresses. Marks the private CA as unsettled
     /// if the node may join a cluster that has another CA.
     pub fn of(config: &Config) -> Result<Self, NodeStartError> {
-        let has_place = config.node.data_dir.join(STORAGE_DIRECTORY).join(IDENTITY_FILE).exists();
-        if !has_place {
+        let is_member = config.node.data_dir.join(STORAGE_DIRECTORY).join(IDENTITY_FILE).exists();
+        if !is_member {
             check_addresses(config)?;
         }
         let directory = own_certificates(config);
-        let founds = !has_place && config.cluster.founds_alone();
+        let founds = !is_member && config.cluster.founds_alone();
         let has_authority = ["ca.pem", "ca.key"].iter().any(|file| directory.join(file).exists());
-        let joins = !has_place || !has_authority;
+        let joins = !is_member || !has_authority;
         if config.security.tls.is_none() && !founds && joins {
             joint::mark_unsettled(&directory)?;
         }
-        Ok(Self { has_place })
+        Ok(Self { is_member })
     }
 
     /// The name of the node, and whether it is only a default, which the name on record in the cluster overrides. A new
@@ -100,7 +100,7 @@ impl NodeOrigin {
     pub fn node_name(&self, config: &Config) -> (String, bool) {
         match &config.node.name {
             Some(name) => (name.clone(), false),
-            None if self.has_place => (FORMER_NAME.to_owned(), true),
+            None if self.is_member => (FORMER_NAME.to_owned(), true),
             None => (names::host_name().map_or(FORMER_NAME.to_owned(), short), true),
         }
     }

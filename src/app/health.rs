@@ -3,31 +3,31 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_engine::actors::entrance::Entrance;
 use rookery_engine::actors::fence;
+use rookery_engine::actors::gate::ConnectGate;
 use rookery_engine::actors::own_node::OwnNode;
 use rookery_engine::actors::shard::Shards;
 use rookery_engine::clock;
 use rookery_engine::observe::health::{Check, Checks};
 use rookery_engine::store::{Lease, NodeState};
 
-use super::certificates::CertificateStanding;
+use super::certificates::CertificateState;
 use super::disk;
-use super::parts::DoorParts;
+use super::parts::ListenerParts;
 
 /// A connection thread that makes no progress for this long counts as dead.
 const SHARD_SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// Whether the process works: `/livez`.
-pub fn liveness(parts: &DoorParts<'_>) -> Checks {
+pub fn liveness(parts: &ListenerParts<'_>) -> Checks {
     Checks(vec![shards_move(&parts.environment.shards)])
 }
 
 /// Whether the node should get traffic: `/readyz`, and the health service of the API.
-pub fn readiness(parts: &DoorParts<'_>, certificate: &Arc<CertificateStanding>) -> Checks {
+pub fn readiness(parts: &ListenerParts<'_>, certificate: &Arc<CertificateState>) -> Checks {
     Checks(vec![
         shards_move(&parts.environment.shards),
-        not_draining(&parts.environment.entrance),
+        not_draining(&parts.environment.gate),
         has_joined(parts.environment.own_node.clone()),
         is_trusted(certificate),
         is_not_fenced(parts.environment.lease.clone()),
@@ -51,9 +51,9 @@ fn shards_move(shards: &Shards) -> Check {
     Check { name: "connection threads", run: Arc::new(run) }
 }
 
-fn not_draining(entrance: &Arc<Entrance>) -> Check {
-    let entrance = Arc::clone(entrance);
-    let run = move || if entrance.is_draining() { Err("the node is draining".to_owned()) } else { Ok(None) };
+fn not_draining(gate: &Arc<ConnectGate>) -> Check {
+    let gate = Arc::clone(gate);
+    let run = move || if gate.is_draining() { Err("the node is draining".to_owned()) } else { Ok(None) };
     Check { name: "accepting", run: Arc::new(run) }
 }
 
@@ -66,7 +66,7 @@ fn has_joined(own_node: OwnNode) -> Check {
 }
 
 /// Clients that trust the cluster's CA must only reach nodes that have adopted it.
-fn is_trusted(certificate: &Arc<CertificateStanding>) -> Check {
+fn is_trusted(certificate: &Arc<CertificateState>) -> Check {
     let certificate = Arc::clone(certificate);
     let run = move || match certificate.is_unsettled() {
         false => Ok(None),
@@ -80,7 +80,7 @@ fn is_not_fenced(lease: Lease) -> Check {
     Check { name: "lease", run: Arc::new(run) }
 }
 
-fn storage_serves(parts: &DoorParts<'_>) -> Check {
+fn storage_serves(parts: &ListenerParts<'_>) -> Check {
     let status = parts.store.status();
     let run = move || {
         let status = status.borrow();

@@ -13,10 +13,10 @@ mod connection_log;
 mod descriptors;
 mod device_history;
 mod disk;
-mod doors;
 mod drain;
 mod first_start;
 mod health;
+mod listeners;
 mod operators;
 mod parts;
 mod peers;
@@ -33,8 +33,8 @@ use std::sync::Arc;
 
 use crate::pki::ServerPkiError;
 use actix_rt::Arbiter;
-use answers::{NodeAnswers, Standings};
-use certificates::CertificateStanding;
+use answers::{NodeAnswers, NodeConditions};
+use certificates::CertificateState;
 use drain::Drain;
 use futures::FutureExt as _;
 use operators::ClusterOperators;
@@ -125,12 +125,12 @@ pub struct RunningNode {
     environment: Arc<Environment>,
     store: Arc<store::Store>,
     drain: Arc<Drain>,
-    doors: doors::Doors,
+    listeners: listeners::Listeners,
     arbiters: Vec<Arbiter>,
     /// Raft, storage, the API and operations.
     service: Threads,
     /// Accepts and TLS handshakes.
-    entrance: Threads,
+    acceptor: Threads,
 }
 
 /// Starts a node of this release on the current thread, which must run an actix `System`.
@@ -146,7 +146,7 @@ pub async fn start(config: &Config, release: &Release) -> Result<RunningNode, No
     let service = Threads::start("service", 2)?;
     // A wave of handshakes may take every core; it is bounded elsewhere.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let entrance = Threads::start("entrance", cores)?;
+    let acceptor = Threads::start("acceptor", cores)?;
 
     let shards = shard::shards(config.node.connection_threads);
     let forwarding = Arc::new(Forwarding::new(config.limits.node_backlog_bytes_max));
@@ -189,28 +189,28 @@ pub async fn start(config: &Config, release: &Release) -> Result<RunningNode, No
     let runtime = service.handle().clone();
     let drain = Drain::new(Arc::clone(&store), Arc::clone(&environment), runtime, config.node.drain_rate);
     let drain = Arc::new(drain);
-    let standings = answer_questions(&peers, release, (&store, &environment, &drain), config)?;
+    let conditions = answer_questions(&peers, release, (&store, &environment, &drain), config)?;
     watch(&service, &store, &environment, config);
 
-    let parts = parts::DoorParts {
+    let parts = parts::ListenerParts {
         environment: &environment,
         store: &store,
         verifier: &verifier,
         operators: &operators(&service, &store, &environment, config),
         arbiters: &arbiters,
-        certificate: &standings.certificate,
-        audit_log: &standings.audit_log,
+        certificate: &conditions.certificate,
+        audit_log: &conditions.audit_log,
     };
-    let doors = doors::open(config, &parts, &service, &entrance).await?;
-    service.spawn(standings.trust.run(doors.certificates_wanted()).boxed());
-    service.spawn(astray::tell(Arc::clone(&store), config.clone(), origin).boxed());
-    Ok(RunningNode { environment, store, drain, doors, arbiters, service, entrance })
+    let listeners = listeners::open(config, &parts, &service, &acceptor).await?;
+    service.spawn(conditions.trust.run(listeners.certificates_wanted()).boxed());
+    service.spawn(astray::log_changes(Arc::clone(&store), config.clone(), origin).boxed());
+    Ok(RunningNode { environment, store, drain, listeners, arbiters, service, acceptor })
 }
 
 impl RunningNode {
     /// The listeners with their real addresses, in the order of the documentation.
     pub fn listeners(&self) -> &[(&'static str, SocketAddr)] {
-        &self.doors.addresses
+        &self.listeners.addresses
     }
 }
 
@@ -254,29 +254,28 @@ fn answer_questions(
     release: &Release,
     (store, environment, drain): (&Arc<store::Store>, &Arc<Environment>, &Arc<Drain>),
     config: &Config,
-) -> Result<Standings, NodeStartError> {
+) -> Result<NodeConditions, NodeStartError> {
     let audit_log = AuditLog::open(&config.node.data_dir.join("audit"));
-    let standings = Standings {
+    let conditions = NodeConditions {
         audit_log: audit_log.map_err(NodeStartError::system("audit log"))?,
         drain: Arc::clone(drain),
-        certificate: Arc::new(CertificateStanding::default()),
+        certificate: Arc::new(CertificateState::default()),
         trust: Arc::new(SharedTrust::new(Arc::clone(store), config)),
     };
-    let answers = NodeAnswers::new(release.clone(), store, environment, &standings, &config.node.data_dir);
+    let answers = NodeAnswers::new(release.clone(), store, environment, &conditions, &config.node.data_dir);
     let answers = Arc::new(answers);
     peers.answer_by(Box::new(move |question| {
         let answers = Arc::clone(&answers);
         Box::pin(async move { answers.answer(question).await })
     }));
-    Ok(standings)
+    Ok(conditions)
 }
 
 /// Starts the background tasks that watch sessions still to be ended, the lease and the disk.
 fn watch(service: &Threads, store: &store::Store, environment: &Arc<Environment>, config: &Config) {
     service.spawn(Arc::clone(&environment.session_leases).retry().boxed());
-    let (lease, entrance) = (environment.lease.clone(), Arc::clone(&environment.entrance));
-    service
-        .spawn(fence::watch(lease, environment.shards.clone(), entrance, config.cluster.fenced_drop).boxed());
+    let (lease, gate) = (environment.lease.clone(), Arc::clone(&environment.gate));
+    service.spawn(fence::watch(lease, environment.shards.clone(), gate, config.cluster.fenced_drop).boxed());
     service.spawn(disk::watch(store.status()).boxed());
 }
 

@@ -8,11 +8,11 @@ use rookery_engine::observe::audit_log::AuditLog;
 use rookery_engine::store::Store;
 use rookery_engine::verify::password::PasswordVerifier;
 
-use super::certificates::CertificateStanding;
+use super::certificates::CertificateState;
 use super::operators::ClusterOperators;
 
 /// What the listeners hand their connections to.
-pub struct DoorParts<'a> {
+pub struct ListenerParts<'a> {
     /// The message path.
     pub environment: &'a Arc<Environment>,
     /// The storage.
@@ -24,7 +24,7 @@ pub struct DoorParts<'a> {
     /// The threads for connections.
     pub arbiters: &'a [Arbiter],
     /// What is known of the server's certificate.
-    pub certificate: &'a Arc<CertificateStanding>,
+    pub certificate: &'a Arc<CertificateState>,
     /// Who has changed what through this node.
     pub audit_log: &'a AuditLog,
 }

@@ -61,8 +61,8 @@ fn join_secret(config: &Config) -> Result<Zeroizing<Vec<u8>>, NodeStartError> {
     }
     let (data_dir, own) = (&config.node.data_dir, config.node.data_dir.join(JOIN_SECRET_FILE));
     if !own.exists() {
-        let has_place = data_dir.join(STORAGE_DIRECTORY).join(IDENTITY_FILE).exists();
-        if !has_place && !config.cluster.founds_alone() {
+        let is_member = data_dir.join(STORAGE_DIRECTORY).join(IDENTITY_FILE).exists();
+        if !is_member && !config.cluster.founds_alone() {
             let text = "a node that joins others needs the secret of their cluster (--join-secret-file)";
             let error = io::Error::new(io::ErrorKind::NotFound, text);
             return Err(NodeStartError::System { what: format!("join secret {}", own.display()), error });

@@ -25,9 +25,9 @@ impl HangUps {
             tracing::info!(
                 "SIGHUP: reading the certificates again, and opening the connection log and the audit log anew"
             );
-            node.doors.look_at_certificates();
+            node.listeners.reload_certificates();
             node.environment.event_log.records.reopen();
-            node.doors.audit_log.reopen();
+            node.listeners.audit_log.reopen();
         }
     }
 }

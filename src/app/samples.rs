@@ -16,18 +16,18 @@ use rookery_engine::observe::metrics::{Family, Metrics, Sample, SampleValue};
 use rookery_engine::store::NodeStatus;
 use rookery_engine::verify::password::PasswordVerifier;
 
-use super::certificates::CertificateStanding;
+use super::certificates::CertificateState;
 use super::health;
-use super::parts::DoorParts;
+use super::parts::ListenerParts;
 use crate::logging;
 use crate::ops::Operations;
 
 /// Everything for the operations listener.
 pub fn operations(
-    parts: &DoorParts<'_>,
+    parts: &ListenerParts<'_>,
     listeners: Vec<(&'static str, Arc<ListenerCounters>)>,
     websockets: Arc<WebSockets>,
-    certificate: Arc<CertificateStanding>,
+    certificate: Arc<CertificateState>,
 ) -> Operations {
     let (shards, all_shards) = (parts.environment.shards.clone(), parts.environment.shards.clone());
     let forwarding = Arc::clone(&parts.environment.forwarding);

@@ -61,8 +61,8 @@ impl RunningNode {
     /// Stops the node. In a cluster it is drained first. Returns whether every client was disconnected within `grace`.
     pub async fn stop(mut self, grace: Duration) -> bool {
         let deadline = (clock::monotonic() + grace).into();
-        self.environment.entrance.stop();
-        self.doors.close_mqtt();
+        self.environment.gate.stop();
+        self.listeners.close_mqtt();
         let _ = timeout_at(deadline, self.drain.finish()).await;
         for shard in self.environment.shards.iter() {
             shard.control(Control::CloseAll(CloseReason::ShuttingDown));
@@ -72,7 +72,7 @@ impl RunningNode {
         // stopped. An unreachable node does not hold up the shutdown.
         let _ = tokio::time::timeout(SENT_MAX, all_sent(&self.store)).await;
         tracing::info!(clean, "MQTT clients are disconnected");
-        self.doors.close_others().await;
+        self.listeners.close_others().await;
         let store = self.store;
         // The storage lives on its own runtime; a task that cannot be joined has already ended.
         let _ = self.service.spawn(async move { store.shutdown().await }.boxed()).await;
@@ -82,14 +82,14 @@ impl RunningNode {
         }
         // Joined elsewhere, so that a second signal ends a process with a stuck thread. One that panicked has ended
         // too.
-        let (log, audit_log) = (self.environment.event_log.records.clone(), self.doors.audit_log.clone());
+        let (log, audit_log) = (self.environment.event_log.records.clone(), self.listeners.audit_log.clone());
         let join = move || {
             log.flush();
             audit_log.flush();
             self.arbiters.into_iter().for_each(|arbiter| drop(arbiter.join()));
         };
         let _ = tokio::task::spawn_blocking(join).await;
-        drop((self.entrance, self.service));
+        drop((self.acceptor, self.service));
         clean
     }
 }

@@ -72,7 +72,7 @@ pub enum KubernetesError {
 
 /// What becomes of a pod that ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum PodFate {
     /// Its set is to have fewer replicas.
     Surplus,
     /// Its set is stopped as a whole.
@@ -102,13 +102,13 @@ impl Pod {
     }
 
     /// Decides by the spec of the set. A set scaled to zero keeps its members, so that it can start again as it was.
-    fn fate(&self, set: &Value) -> Option<Fate> {
+    fn fate(&self, set: &Value) -> Option<PodFate> {
         let replicas = set["spec"]["replicas"].as_u64()?;
         let first = set["spec"]["ordinals"]["start"].as_u64().unwrap_or_default();
         Some(match self.ordinal >= first + replicas {
-            _ if replicas == 0 || !set["metadata"]["deletionTimestamp"].is_null() => Fate::Stopped,
-            true => Fate::Surplus,
-            false => Fate::Returns,
+            _ if replicas == 0 || !set["metadata"]["deletionTimestamp"].is_null() => PodFate::Stopped,
+            true => PodFate::Surplus,
+            false => PodFate::Returns,
         })
     }
 }
@@ -121,7 +121,7 @@ fn variable(name: &'static str) -> Result<String, KubernetesError> {
 ///
 /// # Errors
 /// [`KubernetesError`]; then nothing is known.
-pub async fn fate() -> Result<Fate, KubernetesError> {
+pub async fn fate() -> Result<PodFate, KubernetesError> {
     let pod = Pod::from_environment()?;
     let address =
         format!("{}:{}", variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);
@@ -215,15 +215,15 @@ mod tests {
     fn a_pod_is_surplus_when_its_number_is_not_among_those_wanted() {
         let pod = Pod::new("r-3", String::new()).unwrap();
         let fate = |set: Value| pod.fate(&set);
-        assert_eq!(fate(json!({"spec": {"replicas": 4}})), Some(Fate::Returns));
-        assert_eq!(fate(json!({"spec": {"replicas": 3}})), Some(Fate::Surplus));
-        assert_eq!(fate(json!({"spec": {"replicas": 3, "ordinals": {"start": 1}}})), Some(Fate::Returns));
+        assert_eq!(fate(json!({"spec": {"replicas": 4}})), Some(PodFate::Returns));
+        assert_eq!(fate(json!({"spec": {"replicas": 3}})), Some(PodFate::Surplus));
+        assert_eq!(fate(json!({"spec": {"replicas": 3, "ordinals": {"start": 1}}})), Some(PodFate::Returns));
         // Every node left, and a backup that was restored then was thrown away by the next start.
-        assert_eq!(fate(json!({"spec": {"replicas": 0}})), Some(Fate::Stopped));
-        assert_eq!(fate(json!({"spec": {"replicas": 0, "ordinals": {"start": 1}}})), Some(Fate::Stopped));
+        assert_eq!(fate(json!({"spec": {"replicas": 0}})), Some(PodFate::Stopped));
+        assert_eq!(fate(json!({"spec": {"replicas": 0, "ordinals": {"start": 1}}})), Some(PodFate::Stopped));
         let deleted =
             json!({"metadata": {"deletionTimestamp": "2026-12-01T00:00:00Z"}, "spec": {"replicas": 4}});
-        assert_eq!(fate(deleted), Some(Fate::Stopped));
+        assert_eq!(fate(deleted), Some(PodFate::Stopped));
         assert_eq!(fate(json!({"kind": "Status"})), None);
     }
 }

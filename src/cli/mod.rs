@@ -54,7 +54,7 @@ use self::client::Client;
 use self::commands::{CommandContext, backup};
 use self::error::{CliError, Failure};
 
-/// A self-hosted IoT message broker: MQTT 3.1.1, registries of devices, the API of Yandex IoT Core
+/// A self-hosted IoT message broker: MQTT 5 and 3.1.1, registries of devices, the API of Yandex IoT Core
 #[derive(Parser, Debug)]
 #[command(name = "rookery", version, max_term_width = 100, after_help = FIRST_STEPS)]
 pub struct Cli {

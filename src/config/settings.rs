@@ -1,7 +1,7 @@
 //! Every key of the configuration, declared once: its type, default and range, and what it does at its limit.
 //!
-//! The unit is the last part of a name: `_s`, `_ms`, `_bytes`. Rules between several keys stand in `validate`. A test compares
-//! the tables of `docs/configuration.md` with this file.
+//! The unit is the last part of a name: `_s`, `_ms`, `_bytes`. Rules between several keys are in `validate`. A test
+//! compares the tables of `docs/configuration.md` with this file.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -21,7 +21,8 @@ const ANY: RangeInclusive<u64> = 0..=u64::MAX;
 /// The least that a queue may be limited to, in bytes.
 const QUEUE_BYTES: RangeInclusive<u64> = 64 * 1024..=u64::MAX;
 
-/// What may be on the way to another node, in bytes: a few chunks, the largest of which holds one message more than 64 KiB.
+/// What may be in flight to another node, in bytes: a few chunks, the largest of which holds one message more than 64
+/// KiB.
 const BACKLOG_BYTES: RangeInclusive<u64> = 2 * 1024 * 1024..=u64::MAX;
 
 /// A message to a permanent topic is one command of the log, which is smaller than 512 KiB.
@@ -146,14 +147,16 @@ settings! {
         outboxes_bytes_max: usize = 1024 * 1024 * 1024, QUEUE_BYTES;
         /// An unacknowledged QoS 1 message is sent again after this time; 0: never.
         redelivery_interval_s: u64 = 20, ANY;
-        /// QoS 1 publishes of one connection that wait for the disk or for other nodes; above it the socket is not read.
+        /// QoS 1 publishes of one connection that wait for the disk or for other nodes; above it the socket is not
+        /// read.
         storing_messages_max: usize = 1000, POSITIVE;
-        /// Bytes on the way to one other node above which its publishers are not read; QoS 0 messages are dropped for a node
-        /// that cannot be reached.
+        /// Bytes in flight to one other node above which its publishers are not read; QoS 0 messages are dropped for a
+        /// node that cannot be reached.
         node_backlog_bytes_max: usize = 32 * 1024 * 1024, BACKLOG_BYTES;
         /// Stored messages sent for one SUBSCRIBE. Further ones are left out.
         stored_messages_per_subscribe_max: usize = 10_000, ANY;
-        /// How often one connection of a device may publish (U-M11): QoS 0 beyond it is dropped, QoS 1 waits. 0: no limit.
+        /// How often one connection of a device may publish (U-M11): QoS 0 beyond it is dropped, QoS 1 waits. 0: no
+        /// limit.
         device_messages_per_second_max: u32 = 0, ANY;
         /// How often all clients of a broker together may publish on one node; the same. 0: no limit.
         broker_messages_per_second_max: u32 = 0, ANY;

@@ -17,7 +17,7 @@ use crate::cli::error::CliError;
 use crate::cli::mqtt::connection::{MqttSession, failed};
 
 /// How long a message may take before the demo gives up.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// Telemetry goes up, a command comes down, both with QoS 1.
 pub async fn tell(client: &ClientArguments, mqtts: SocketAddr, fleet: &DemoFleet) -> Result<(), DemoError> {
@@ -138,9 +138,9 @@ async fn wait<T>(
             }
         }
     };
-    match tokio::time::timeout(PATIENCE, waiting).await {
+    match tokio::time::timeout(WAIT_MAX, waiting).await {
         Ok(result) => Ok(result?),
-        Err(_) => Err(DemoError::NotDelivered(what, PATIENCE.as_secs())),
+        Err(_) => Err(DemoError::NotDelivered(what, WAIT_MAX.as_secs())),
     }
 }
 

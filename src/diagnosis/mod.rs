@@ -16,7 +16,7 @@ const RIVALRY_TAKEOVERS: usize = 3;
 const RIVALRY_S: u64 = 600;
 
 /// Two records of the same event may be this far apart, in seconds.
-const SAME_MOMENT_S: u64 = 1;
+const SAME_TIME_S: u64 = 1;
 
 /// Why a refused client is taken for a device.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -179,7 +179,7 @@ fn last_session_event(known: &DeviceFacts) -> Option<&Happening> {
         |it: &&Happening| matches!(it.event, Some(ConnectionEvent::Connected | ConnectionEvent::Ended(_)));
     let last = known.happenings.iter().find(is_of_session)?;
     let login = known.monitoring.last_auth_time;
-    Some(last).filter(|last| login.is_none_or(|login| login <= last.at.plus_seconds(SAME_MOMENT_S)))
+    Some(last).filter(|last| login.is_none_or(|login| login <= last.at.plus_seconds(SAME_TIME_S)))
 }
 
 fn last_heard(monitoring: &MonitoringRecord) -> Option<Timestamp> {

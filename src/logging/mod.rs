@@ -24,7 +24,7 @@ const LOG_TARGET: &str = "rookery::observe::logging";
 const SERVER_NAMES: &str = "rustls::msgs::handshake";
 
 /// How long a panicking thread waits for its log line to be written: the process may end with it.
-const PANIC_PATIENCE: Duration = Duration::from_millis(100);
+const PANIC_FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Puts another filter in force.
 type Reload = Box<dyn Fn(EnvFilter) -> bool + Send + Sync>;
@@ -76,9 +76,9 @@ pub enum FilterError {
 
 /// Ensures that what was logged is written before the process ends, see [`finish`].
 #[must_use]
-pub struct UntilTheEnd(());
+pub struct FlushGuard(());
 
-impl Drop for UntilTheEnd {
+impl Drop for FlushGuard {
     fn drop(&mut self) {
         finish();
     }
@@ -90,7 +90,7 @@ impl Drop for UntilTheEnd {
 ///
 /// # Errors
 /// [`LoggingError`], which says what is invalid.
-pub fn start(json: bool, filter: &str, has_collector: bool) -> Result<UntilTheEnd, LoggingError> {
+pub fn start(json: bool, filter: &str, has_collector: bool) -> Result<FlushGuard, LoggingError> {
     let (filtering, handle) = reload::Layer::new(EnvFilter::try_new(filter)?);
     let output = Output::start(std::io::stderr(), |lines| {
         tracing::warn!(
@@ -120,7 +120,7 @@ pub fn start(json: bool, filter: &str, has_collector: bool) -> Result<UntilTheEn
     if has_collector {
         tracing::warn!(target: LOG_TARGET, "a collector of traces is named, but this program was built without the feature otlp");
     }
-    Ok(UntilTheEnd(()))
+    Ok(FlushGuard(()))
 }
 
 fn log_panic(panic: &std::panic::PanicHookInfo<'_>) {
@@ -133,15 +133,15 @@ fn log_panic(panic: &std::panic::PanicHookInfo<'_>) {
     let backtrace = (backtrace.status() == BacktraceStatus::Captured).then(|| backtrace.to_string());
     tracing::error!(target: LOG_TARGET, thread, place, reason, backtrace, "panic");
     if let Some(log) = LOG.get() {
-        log.lines.finish(PANIC_PATIENCE);
+        log.lines.finish(PANIC_FLUSH_TIMEOUT);
     }
 }
 
-/// Waits until what was logged is written, for [`output::PATIENCE`] at most: a process must end even if its log is not
+/// Waits until what was logged is written, for [`output::WAIT_MAX`] at most: a process must end even if its log is not
 /// read.
 pub fn finish() {
     if let Some(log) = LOG.get() {
-        log.lines.finish(output::PATIENCE);
+        log.lines.finish(output::WAIT_MAX);
     }
 }
 

@@ -18,7 +18,7 @@ const WAITING_BYTES_MAX: usize = 1024 * 1024;
 const GATHER: Duration = Duration::from_millis(20);
 
 /// Longest wait for a reader, at the end of the process and for one-time messages.
-pub const PATIENCE: Duration = Duration::from_secs(1);
+pub const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Lines queued for a stream; clones write to the same stream.
 #[derive(Clone)]
@@ -39,15 +39,15 @@ struct State {
 }
 
 impl Output {
-    /// Starts the thread. It calls `tell_lost` with a number of lines when they were lost and the stream takes lines
+    /// Starts the thread. It calls `report_lost` with a number of lines when they were lost and the stream takes lines
     /// again.
     ///
     /// # Errors
     /// The thread cannot be started.
-    pub fn start(stream: impl Write + Send + 'static, tell_lost: fn(u64)) -> io::Result<Self> {
+    pub fn start(stream: impl Write + Send + 'static, report_lost: fn(u64)) -> io::Result<Self> {
         let shared = Arc::new(Shared { state: Mutex::default(), changed: Condvar::new() });
         let for_thread = Arc::clone(&shared);
-        thread::Builder::new().name("log".to_owned()).spawn(move || for_thread.run(stream, tell_lost))?;
+        thread::Builder::new().name("log".to_owned()).spawn(move || for_thread.run(stream, report_lost))?;
         Ok(Self(shared))
     }
 
@@ -56,11 +56,11 @@ impl Output {
         self.0.state.lock().lines_lost
     }
 
-    /// Waits until everything is written, `patience` at most. Returns whether it is.
-    pub fn finish(&self, patience: Duration) -> bool {
+    /// Waits until everything is written, `wait_max` at most. Returns whether it is.
+    pub fn finish(&self, wait_max: Duration) -> bool {
         let is_unfinished = |state: &mut State| state.is_writing || !state.waiting.is_empty();
         let mut state = self.0.state.lock();
-        !self.0.changed.wait_while_for(&mut state, is_unfinished, patience).timed_out()
+        !self.0.changed.wait_while_for(&mut state, is_unfinished, wait_max).timed_out()
     }
 }
 
@@ -84,7 +84,7 @@ impl Write for Output {
 
 impl Shared {
     /// Writes as long as the process lives.
-    fn run(&self, mut stream: impl Write, tell_lost: fn(u64)) {
+    fn run(&self, mut stream: impl Write, report_lost: fn(u64)) {
         let (mut lines, mut told) = (Vec::new(), 0);
         loop {
             self.take(&mut lines);
@@ -98,7 +98,7 @@ impl Shared {
                 let lost = state.lines_lost - told;
                 told = state.lines_lost;
                 drop(state);
-                tell_lost(lost);
+                report_lost(lost);
             }
         }
     }
@@ -121,18 +121,18 @@ fn count(lines: &[u8]) -> u64 {
     lines.iter().filter(|byte| **byte == b'\n').count() as u64
 }
 
-/// Writes a one-time message, and waits for its reader for `patience` at most.
+/// Writes a one-time message, and waits for its reader for `wait_max` at most.
 ///
 /// # Errors
 /// Those of the stream; `TimedOut` if there is no reader in time. It is still written if there is one later.
-pub fn say(mut stream: impl Write + Send + 'static, text: String, patience: Duration) -> io::Result<()> {
+pub fn say(mut stream: impl Write + Send + 'static, text: String, wait_max: Duration) -> io::Result<()> {
     let (done, is_done) = sync_channel(1);
     let write = move || {
         // The caller may have stopped waiting.
         let _ = done.send(stream.write_all(text.as_bytes()).and_then(|()| stream.flush()));
     };
     thread::Builder::new().name("say".to_owned()).spawn(write)?;
-    is_done.recv_timeout(patience).unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    is_done.recv_timeout(wait_max).unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
 #[cfg(test)]
@@ -165,10 +165,10 @@ mod tests {
     fn lines_that_nobody_reads_are_lost_and_counted_and_it_is_told_afterwards() {
         static TOLD: AtomicU64 = AtomicU64::new(0);
         let (stream, read, go_on) = reader();
-        let tell_lost = |lines| {
+        let report_lost = |lines| {
             TOLD.fetch_add(lines, Ordering::Relaxed);
         };
-        let mut output = Output::start(stream, tell_lost).unwrap();
+        let mut output = Output::start(stream, report_lost).unwrap();
         output.write_all(b"first\n").unwrap();
         assert_eq!(read.recv().unwrap(), b"first\n");
         let line = [&[b'x'; 1023][..], b"\n"].concat();
@@ -190,10 +190,10 @@ mod tests {
     fn lines_that_cannot_be_written_are_counted_and_the_next_are_tried() {
         static TOLD: AtomicU64 = AtomicU64::new(0);
         let (stream, read, go_on) = reader();
-        let tell_lost = |lines| {
+        let report_lost = |lines| {
             TOLD.fetch_add(lines, Ordering::Relaxed);
         };
-        let mut output = Output::start(stream, tell_lost).unwrap();
+        let mut output = Output::start(stream, report_lost).unwrap();
         output.write_all(b"lost\nlost, too\n").unwrap();
         go_on.send(Err(io::ErrorKind::StorageFull.into())).unwrap();
         assert_eq!(read.recv().unwrap(), b"lost\nlost, too\n");

@@ -67,7 +67,7 @@ pub fn open_or_create(
     let paths = Paths::new(directory);
     files::create_directory(directory)?;
     match (paths.authority_certificate.exists(), paths.authority_key.exists()) {
-        (true, true) => mend_authority(&paths, now),
+        (true, true) => repair_authority(&paths, now),
         // A server certificate is only made once the CA is complete. So the certificate of the CA was lost later, and
         // clients trust it.
         (false, true) if paths.server_certificate.exists() => {
@@ -99,7 +99,7 @@ pub fn is_current(directory: &Path, names: &ServerNames, now: SystemTime) -> boo
 }
 
 /// Whether a server certificate that was made here must be replaced: it is not valid yet, or not for long.
-pub fn is_worn(certificate: &CertificateDer<'_>, now: SystemTime) -> bool {
+pub fn is_due_for_renewal(certificate: &CertificateDer<'_>, now: SystemTime) -> bool {
     let Some(now) = validity::trusted(now) else { return false };
     !Validity::of(certificate).is_some_and(|validity| validity.covers(now, SERVER_RENEWAL))
 }
@@ -108,7 +108,7 @@ pub fn is_worn(certificate: &CertificateDer<'_>, now: SystemTime) -> bool {
 /// server certificate from now on, because the clock was wrong then or 20 years are over, gets a certificate without an
 /// end, with the same key and name. So devices that carry the old one and check no dates go on trusting the server, and
 /// those that do check can be given the new one. Where this fails, the old one stays.
-fn mend_authority(paths: &Paths, now: SystemTime) {
+fn repair_authority(paths: &Paths, now: SystemTime) {
     let Some(now) = validity::trusted(now) else { return };
     let read = || CertificateDer::from_pem_slice(&files::read(&paths.authority_certificate).ok()?).ok();
     let Some(old) = read() else { return };
@@ -185,7 +185,7 @@ fn usable_server(paths: &Paths, names: &ServerNames, now: SystemTime) -> Option<
     let from_this_authority = chain.last() == Some(&authority);
     let covered = subject_names(chain.first()?)?;
     let complete = names.0.iter().all(|name| covered.contains(name));
-    let fresh = !is_worn(chain.first()?, now);
+    let fresh = !is_due_for_renewal(chain.first()?, now);
     (fresh && from_this_authority && complete).then_some(identity)
 }
 

@@ -19,7 +19,7 @@ pub mod joint;
 pub mod names;
 pub mod validity;
 
-pub use authority::{is_current, is_worn, open_or_create};
+pub use authority::{is_current, is_due_for_renewal, open_or_create};
 pub use identity::{ServerIdentity, load};
 pub use names::ServerNames;
 pub use validity::Validity;

@@ -221,7 +221,7 @@ fn a_live_view_counts_what_it_leaves_out() {
     });
 }
 
-/// Waits until the entity has so many sessions.
+/// Waits until the entity has this many sessions.
 async fn until_sessions(api: &Api, entity: &str, count: usize) {
     let (channel, bearer) = api.parts();
     let mut sessions = SessionServiceClient::with_interceptor(channel, bearer);

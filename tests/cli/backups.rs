@@ -45,7 +45,7 @@ fn files(directory: &Path) -> Vec<String> {
     entries.map(|entry| entry.expect("it can be read").file_name().to_string_lossy().into_owned()).collect()
 }
 
-/// Passes one connection on, and cuts it off after so many bytes to the client.
+/// Passes one connection on, and cuts it off after this many bytes to the client.
 fn relay(target: SocketAddr, bytes_max: usize) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = listener.local_addr().expect("it is bound");

@@ -1,4 +1,5 @@
-//! What `backup restore`, `cluster recover` and others leave in a data directory: the next start must be able to use it.
+//! What `backup restore`, `cluster recover` and others leave in a data directory: the next start must be able to use
+//! it.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, chown, symlink};

@@ -11,7 +11,7 @@ use crate::{bare, failed, text};
 
 const REGISTRY: &str = "arenou2oj4ct42eq8g3n";
 
-/// An export as the vendor's guide makes it, with so many devices. One of them tries to be more than a text.
+/// An export as the vendor's guide makes it, with this many devices. One of them tries to be more than a text.
 fn export(folder: &Path, devices: usize) {
     let registry = format!(r#"[{{"id":"{REGISTRY}","folder_id":"b1g","name":"plant-7","status":"ACTIVE"}}]"#);
     let devices: Vec<String> = (0..devices)

@@ -51,7 +51,8 @@ fn is_valid_for(directory: &Path, kind: &str, name: &str) -> bool {
     verify.current_dir(directory.join("pki")).output().expect("openssl is installed").status.success()
 }
 
-/// No device on another machine could verify the node: its certificate had neither its address nor a flag for more names.
+/// No device on another machine could verify the node: its certificate had neither its address nor a flag for more
+/// names.
 #[test]
 fn the_certificate_covers_where_others_reach_the_node_and_gets_further_names_from_the_same_ca() {
     let directory = janitor::new_directory("names-");

@@ -1,5 +1,6 @@
-//! Clients that we did not write, over TLS, by certificate and by password: mosquitto's command line, libraries for Python
-//! and JavaScript; the SDK of the original service; the demo; and the behaviours of the original service's samples.
+//! Clients that we did not write, over TLS, by certificate and by password: mosquitto's command line, libraries for
+//! Python and JavaScript; the SDK of the original service; the demo; and the behaviours of the original service's
+//! samples.
 
 mod demo;
 mod exchange;

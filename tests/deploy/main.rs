@@ -1,7 +1,7 @@
 //! The deployment files: valid manifests, and a cluster that is scaled and restarted as Kubernetes would.
 //!
-//! The work is done by Python programs beside this file, because their tools are: Helm and the schemas of Kubernetes come
-//! from PyPI, and the devices are Paho's.
+//! The work is done by Python programs beside this file, because their tools are: Helm and the schemas of Kubernetes
+//! come from PyPI, and the devices are Paho's.
 
 use std::env;
 use std::path::Path;

@@ -81,7 +81,7 @@ fn told(output: &Output) -> (i32, String, String) {
     (output.status.code().expect("it ended by itself"), text(&output.stdout), text(&output.stderr))
 }
 
-/// So many devices of a registry, as lines of JSON.
+/// This many devices of a registry, as lines of JSON.
 fn devices(count: usize) -> String {
     (0..count)
         .map(|number| format!("{{\"name\":\"pump-{number}\",\"labels\":{{\"role\":\"pump\"}}}}\n"))

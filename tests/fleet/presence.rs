@@ -1,4 +1,5 @@
-//! Who is online, and why not: an offline device for each reason, by real clients, with the sentence that its owner reads.
+//! Who is online, and why not: an offline device for each reason, by real clients, with the sentence that its owner
+//! reads.
 
 mod cluster;
 mod lists;

@@ -111,7 +111,8 @@ fn text_is_returned_byte_for_byte_and_the_first_certificate_counts() {
 
 #[test]
 fn a_private_key_beside_the_certificate_is_not_stored() {
-    // The text was kept whole: a token of a viewer read the device's private key, and the operation kept it for 30 days.
+    // The text was kept whole: a token of a viewer read the device's private key, and the operation kept it for 30
+    // days.
     run(async {
         let fixture = fixture().await;
         let certificate = certificates::p256();

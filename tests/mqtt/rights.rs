@@ -220,7 +220,7 @@ fn a34_aliases_and_rules_that_hide_each_other_are_refused() {
     });
 }
 
-/// So many sessions follow new rules in the background.
+/// This many sessions follow new rules in the background.
 #[test]
 fn a19_in_a_large_registry_a_right_goes_at_once_and_others_are_not_interrupted() {
     run(async {

@@ -157,7 +157,8 @@ fn full_disk_refuses_writes_and_recovers() {
         let mut device = fixture.connect(Role::D1).await;
         let mut backend = fixture.subscriber(Role::R, &events).await;
         device.publish(&state, b"before").await;
-        // The reserve is a twentieth of the disk: less than that is free, and more than the half that is kept for sessions.
+        // The reserve is a twentieth of the disk: less than that is free, and more than the half that is kept for
+        // sessions.
         disk.fill(9 << 20);
         let status = refused_write(&fixture).await;
         assert!(

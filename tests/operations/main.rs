@@ -1,7 +1,8 @@
-//! The pages of `docs/operations`: every command that they show is executed, and what they show of the output is compared.
+//! The pages of `docs/operations`: every command that they show is executed, and what they show of the output is
+//! compared.
 //!
-//! The work is done by `guide.py` beside this file. Each page gets machines of its own, on which the package is installed as
-//! install.md says; so the node runs as another user than the one who types.
+//! The work is done by `guide.py` beside this file. Each page gets machines of its own, on which the package is
+//! installed as install.md says; so the node runs as another user than the one who types.
 
 use std::env;
 use std::fs;

@@ -1,5 +1,5 @@
-//! The release after this one, as far as a cluster can tell: it has another version, writes one more format, and no longer
-//! the oldest.
+//! The release after this one, as far as a cluster can tell: it has another version, writes one more format, and no
+//! longer the oldest.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,5 @@
-//! The release before this one, as far as a cluster can tell: it has another version and cannot write the newest format.
+//! The release before this one, as far as a cluster can tell: it has another version and cannot write the newest
+//! format.
 
 use std::process::ExitCode;
 

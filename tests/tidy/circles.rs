@@ -1,7 +1,8 @@
 //! Modules that import each other in a circle cannot be read one after the other.
 //!
-//! Each module of a package, and each file or folder in it, is taken as a whole: what is below one may import what is below
-//! another, but not both ways, nor around through a third. Files further down share one job, and may share a type.
+//! Each module of a package, and each file or folder in it, is taken as a whole: what is below one may import what is
+//! below another, but not both ways, nor around through a third. Files further down share one job, and may share a
+//! type.
 
 use std::collections::{BTreeMap, BTreeSet};
 

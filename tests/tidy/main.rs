@@ -11,3 +11,4 @@ mod shape;
 mod specification;
 mod standard;
 mod tokens;
+mod wording;

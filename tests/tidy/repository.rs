@@ -106,7 +106,8 @@ pub fn sources() -> &'static [Source] {
 }
 
 impl Source {
-    /// The module path in the program or its engine, empty for the root of either; `None` for files of other packages and suites.
+    /// The module path in the program or its engine, empty for the root of either; `None` for files of other packages
+    /// and suites.
     pub fn module(&self) -> Option<Vec<String>> {
         let inner = self.path.strip_prefix("src/")?.strip_suffix(".rs")?;
         let inner = inner.strip_prefix("engine/").unwrap_or(inner);

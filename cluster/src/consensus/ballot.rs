@@ -3,7 +3,7 @@
 //! If no voter has lost data, a quorum decides, and the Raft library does the rest. A voter that has just started may
 //! have lost data ([`crate::consensus::history`]): a quorum that includes it could elect a node that lacks acknowledged
 //! entries. Then *all* voters must have answered, and the one with the longest log stands for election. A node that is
-//! destroyed while the others lose power never answers, so after [`PATIENCE`] a quorum is enough again.
+//! destroyed while the others lose power never answers, so after [`WAIT_MAX`] a quorum is enough again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::transport::{Channels, PeerRefusal, Purpose};
 
 /// How long unproven voters wait for a voter that does not answer. Machines that lost power or were restored together
 /// are up again within this time; if one is gone for good, writes are delayed by this long.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(15);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(15);
 /// Timeout for a voter's answer. Shorter than the timeout for a vote, which may have to wait for a probe.
 const PROBE: Duration = Duration::from_millis(500);
 
@@ -202,12 +202,12 @@ impl Poll {
         let is_voter = self.sets.iter().any(|set| set.contains(&self.own_id));
         // The one with the longest log may be unable to reach the others, although they reach it.
         let is_second = if self.is_certain() { self.is_outdone() } else { !self.is_first() };
-        let gives_way = is_second && leaderless < PATIENCE * 2;
+        let gives_way = is_second && leaderless < WAIT_MAX * 2;
         if !is_voter || !self.reaches_quorum() || gives_way {
             Candidacy::None
         } else if self.is_certain() {
             if self.is_first() { Candidacy::First } else { Candidacy::Ordinary }
-        } else if self.is_complete() || leaderless >= PATIENCE {
+        } else if self.is_complete() || leaderless >= WAIT_MAX {
             let terms = self.answers.values().map(|answer| answer.term);
             Candidacy::Exceptional { beyond: terms.max().unwrap_or(0) }
         } else {
@@ -243,12 +243,12 @@ mod tests {
 
     #[test]
     fn voters_that_have_forgotten_nothing_wait_for_nobody() {
-        assert_eq!(poll(&[(1, 7, true)]).candidacy(PATIENCE * 9), Candidacy::None, "no quorum");
+        assert_eq!(poll(&[(1, 7, true)]).candidacy(WAIT_MAX * 9), Candidacy::None, "no quorum");
         assert_eq!(poll(&[(1, 7, true), (2, 7, true)]).candidacy(SOON), Candidacy::Ordinary);
         assert_eq!(poll(&[(2, 7, true), (1, 7, true)]).candidacy(SOON), Candidacy::First);
         let shorter = poll(&[(1, 7, true), (2, 8, true)]);
         assert_eq!(shorter.candidacy(SOON), Candidacy::None, "the other one stands");
-        assert_eq!(shorter.candidacy(PATIENCE * 2), Candidacy::Ordinary, "it had its time");
+        assert_eq!(shorter.candidacy(WAIT_MAX * 2), Candidacy::Ordinary, "it had its time");
         let certain = poll(&[(1, 7, true), (2, 7, true), (3, 6, false)]);
         assert_eq!(certain.candidacy(SOON), Candidacy::Ordinary, "the third is not needed");
     }
@@ -258,7 +258,7 @@ mod tests {
         let two = poll(&[(2, 7, false), (1, 7, false)]);
         assert_eq!(two.candidacy(SOON), Candidacy::None);
         assert_eq!(
-            two.candidacy(PATIENCE),
+            two.candidacy(WAIT_MAX),
             Candidacy::Exceptional { beyond: 7 },
             "the third may be lost for good"
         );
@@ -268,7 +268,7 @@ mod tests {
         assert_eq!(longest.candidacy(SOON), Candidacy::Exceptional { beyond: 9 });
         let other = poll(&[(3, 8, false), (1, 9, false), (2, 7, false)]);
         assert_eq!(other.candidacy(SOON), Candidacy::None);
-        assert_eq!(other.candidacy(PATIENCE), Candidacy::None);
+        assert_eq!(other.candidacy(WAIT_MAX), Candidacy::None);
     }
 
     #[test]

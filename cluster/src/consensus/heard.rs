@@ -9,7 +9,7 @@ use crate::consensus::config::ELECTION_TIMEOUT_MAX_MS;
 use crate::entries::raft::{Metrics, Raft};
 use crate::interface::lease::now_ns;
 
-/// A leader that was silent for this long, five heartbeats, may be gone. Not shorter than the time in which voters
+/// A leader that was silent for this long may be gone. Not shorter than the time in which voters
 /// refuse to vote.
 pub(crate) const QUIET: Duration = Duration::from_millis(ELECTION_TIMEOUT_MAX_MS);
 /// A leader that was silent for this long is no longer shown in the status.

@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 
 use crate::entries::raft::Raft;
 use crate::machine::applied::Applied;
-use crate::storage::place::ClusterPlace;
+use crate::storage::local_member::LocalMember;
 use crate::transport::Channels;
 use ballot::Voters;
 use heard::LeaderContact;
@@ -26,7 +26,7 @@ use history::History;
 /// What a node knows for elections. It outlives the Raft cores; clones share their state.
 #[derive(Clone)]
 pub(crate) struct ElectionContext {
-    pub(crate) place: Arc<OnceLock<ClusterPlace>>,
+    pub(crate) local_member: Arc<OnceLock<LocalMember>>,
     pub(crate) channels: Channels,
     pub(crate) applied: Arc<Applied>,
     /// Whether this process can trust the Raft state that it found on disk.
@@ -40,7 +40,11 @@ impl ElectionContext {
     pub(crate) fn voters(&self, raft: &Raft) -> Voters {
         Voters {
             raft: raft.clone(),
-            node_id: self.place.get().expect("a Raft core runs only on a node that has its place").node_id,
+            node_id: self
+                .local_member
+                .get()
+                .expect("a Raft core runs only on a node that has its place")
+                .node_id,
             channels: self.channels.clone(),
             applied: Arc::clone(&self.applied),
             history: Arc::clone(&self.history),

@@ -117,8 +117,8 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, CallError> {
         let count = request.entries.len() as u64;
-        let patience = option.hard_ttl().mul_f64(0.9);
-        match timeout(patience, self.append(&request)).await {
+        let wait_max = option.hard_ttl().mul_f64(0.9);
+        match timeout(wait_max, self.append(&request)).await {
             Ok(Ok(answer)) => {
                 self.note_reached(None);
                 Ok(answer)

@@ -94,7 +94,7 @@ pub(crate) struct LinkContext {
 }
 
 /// What the links need from their node.
-pub(crate) struct Equipment {
+pub(crate) struct LinkDependencies {
     /// This node's Raft identifier.
     pub(crate) own_id: u64,
     /// The release that this node runs.
@@ -192,15 +192,15 @@ impl Links {
     /// when all registered ones and it reach each other.
     #[must_use]
     pub fn unreachable(&self) -> BTreeSet<u64> {
-        let patience_ns = u64::try_from(UNREACHABLE_AFTER.as_nanos()).unwrap_or(u64::MAX);
+        let timeout_ns = u64::try_from(UNREACHABLE_AFTER.as_nanos()).unwrap_or(u64::MAX);
         let now_ns = now_ns();
-        let is_unreachable = |peer: &&Arc<peer::LinkPeer>| peer.is_unreachable(now_ns, patience_ns);
+        let is_unreachable = |peer: &&Arc<peer::LinkPeer>| peer.is_unreachable(now_ns, timeout_ns);
         self.inner.peers.iter().filter(is_unreachable).map(|peer| peer.node_id).collect()
     }
 
     /// Begins to connect, on the runtime that this is called from. To be called once, when the node knows its identity.
-    pub(crate) fn start(&self, equipment: Equipment) {
-        let Equipment { own_id, release, format, channels, effects, barrier, service } = equipment;
+    pub(crate) fn start(&self, equipment: LinkDependencies) {
+        let LinkDependencies { own_id, release, format, channels, effects, barrier, service } = equipment;
         let runtime = Handle::current();
         let context = LinkContext { own_id, release, format, channels, effects, barrier, service, runtime };
         let mut changing = self.inner.changing.lock();

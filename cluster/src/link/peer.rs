@@ -205,13 +205,13 @@ impl LinkPeer {
         self.was_heard.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the node should be answering over a link but has been silent for longer than `patience_ns`.
-    pub(crate) fn is_unreachable(&self, now_ns: u64, patience_ns: u64) -> bool {
+    /// Whether the node should be answering over a link but has been silent for longer than `timeout_ns`.
+    pub(crate) fn is_unreachable(&self, now_ns: u64, timeout_ns: u64) -> bool {
         let silent_ns = now_ns.saturating_sub(self.heard_ns.load(Ordering::Relaxed));
         let is_connected = self.is_connected.load(Ordering::Relaxed);
         // While this node has no epoch there is no grace period: it may register only if the link is known to work.
         let is_unproven = !self.was_heard.load(Ordering::Relaxed);
-        let is_overdue = |target: EpochPair| silent_ns > patience_ns || target.sender == 0 && is_unproven;
+        let is_overdue = |target: EpochPair| silent_ns > timeout_ns || target.sender == 0 && is_unproven;
         !is_connected && self.target.borrow().is_some_and(is_overdue)
     }
 

@@ -25,13 +25,13 @@ impl Cliques {
         self.broken = broken;
     }
 
-    /// The nodes to evict so that no pair remains that was broken for `patience_ns`: never the leader; first the node
+    /// The nodes to evict so that no pair remains that was broken for `timeout_ns`: never the leader; first the node
     /// with most broken pairs, because it is the likely culprit; on a tie the one with the highest identifier.
-    pub(crate) fn victims(&self, leader_id: u64, patience_ns: u64, now: u64) -> BTreeSet<u64> {
+    pub(crate) fn victims(&self, leader_id: u64, timeout_ns: u64, now: u64) -> BTreeSet<u64> {
         let mut pairs: Vec<(u64, u64)> = self
             .broken
             .iter()
-            .filter(|(_, since)| now.saturating_sub(**since) >= patience_ns)
+            .filter(|(_, since)| now.saturating_sub(**since) >= timeout_ns)
             .map(|(pair, _)| *pair)
             .collect();
         let mut victims = BTreeSet::new();

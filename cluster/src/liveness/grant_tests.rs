@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::grants::{
-    Beginning, Eviction, GrantSettings, Grants, Ground, LeaseAnswer, LeaseRefusal, LeaseRequest,
+    AppliedState, Eviction, GrantSettings, Grants, LeadershipStart, LeaseAnswer, LeaseRefusal, LeaseRequest,
 };
 use crate::entries::command::{
     EvictionReason, RegisterNode, SetFormat, SetLease, SystemChange, SystemCommand,
@@ -30,15 +30,22 @@ impl Leader {
             nodes.apply(node_id, &SystemCommand { change: Some(SystemChange::Register(register)) });
         }
         let mut grants = Grants::new(GrantSettings::new(1, Duration::from_secs(5)));
-        grants
-            .lead(Beginning { term: 7, generation: 1, log_end, clock_base: 12345, is_elected: true }, START);
+        grants.lead(
+            LeadershipStart { term: 7, generation: 1, log_end, clock_base: 12345, is_elected: true },
+            START,
+        );
         Leader { grants, nodes, echoes: [0; 4] }
     }
 
     fn refresh(&mut self, applied_index: u64, is_own_entry: bool, now: u64) {
         let voters = [BTreeSet::from([1, 2, 3])];
-        let ground =
-            Ground { applied_index, is_own_entry, nodes: &self.nodes, voters: &voters, voters_since: 0 };
+        let ground = AppliedState {
+            applied_index,
+            is_own_entry,
+            nodes: &self.nodes,
+            voters: &voters,
+            voters_since: 0,
+        };
         self.grants.refresh(&ground, now);
     }
 

@@ -27,8 +27,8 @@ use std::time::Duration;
 
 use super::cliques::Cliques;
 use super::former::FormerLeaders;
-use super::known_node::{Condemned, KnownNode};
-use super::terms::{MARGIN_MIN_NS, Terms};
+use super::known_node::{EvictionDecision, KnownNode};
+use super::terms::{LeaseTerms, MARGIN_MIN_NS};
 use crate::entries::command::EvictionReason;
 use crate::entries::nodes::{LeaseTime, Nodes};
 use crate::interface::formats::{Formats, OtherFormat};
@@ -59,7 +59,7 @@ impl GrantSettings {
 
 /// How a leadership begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Beginning {
+pub(crate) struct LeadershipStart {
     pub(crate) term: u64,
     /// Distinguishes the Raft cores of this process: a restarted core continues in its term.
     pub(crate) generation: u64,
@@ -73,7 +73,7 @@ pub(crate) struct Beginning {
 
 /// What the leader's replica has applied, and the current voters.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Ground<'a> {
+pub(crate) struct AppliedState<'a> {
     pub(crate) applied_index: u64,
     /// Whether the last applied entry was written by this leadership.
     pub(crate) is_own_entry: bool,
@@ -159,7 +159,7 @@ pub(crate) struct Grants {
 
 #[derive(Debug)]
 struct Leadership {
-    beginning: Beginning,
+    beginning: LeadershipStart,
     /// When this node found itself the leader; not earlier than its election.
     elected_at: u64,
     former: FormerLeaders,
@@ -167,7 +167,7 @@ struct Leadership {
     patient_until: u64,
     /// Whether it was ready and had a quorum once.
     has_served: bool,
-    terms: Terms,
+    terms: LeaseTerms,
     /// When it last reported that all longer leases have expired.
     settled_at: Option<u64>,
     is_ready: bool,
@@ -204,7 +204,7 @@ impl Grants {
     }
 
     /// This node leads. Changes nothing when it is known already.
-    pub(crate) fn lead(&mut self, beginning: Beginning, now: u64) {
+    pub(crate) fn lead(&mut self, beginning: LeadershipStart, now: u64) {
         if self.is_leading(beginning.term, beginning.generation) {
             return;
         }
@@ -218,7 +218,12 @@ impl Grants {
             former: FormerLeaders::new(now, beginning.is_elected && !has_led),
             patient_until: now,
             has_served: false,
-            terms: Terms::of(LeaseTime::unrecorded(self.settings.lease), self.settings.margin_ns, None, now),
+            terms: LeaseTerms::of(
+                LeaseTime::unrecorded(self.settings.lease),
+                self.settings.margin_ns,
+                None,
+                now,
+            ),
             settled_at: None,
             is_ready: false,
             applied_index: 0,
@@ -242,7 +247,7 @@ impl Grants {
     }
 
     /// Records what is applied. Must be called before each query, with the same `now`.
-    pub(crate) fn refresh(&mut self, ground: &Ground<'_>, now: u64) {
+    pub(crate) fn refresh(&mut self, ground: &AppliedState<'_>, now: u64) {
         let own_id = self.settings.own_id;
         let Some(leadership) = &mut self.leadership else { return };
         self.led = Some((leadership.beginning.term, now));
@@ -252,7 +257,7 @@ impl Grants {
         leadership.former.refresh(ground.voters, ground.voters_since);
         leadership.format = ground.nodes.format();
         let lease = ground.nodes.lease(self.settings.lease);
-        let terms = Terms::of(lease, self.settings.margin_ns, Some(leadership.terms), now);
+        let terms = LeaseTerms::of(lease, self.settings.margin_ns, Some(leadership.terms), now);
         leadership.terms = terms;
         // A node registered before this leadership may hold a lease of an earlier leader, but none of this one yet.
         let log_end = leadership.beginning.log_end;
@@ -472,13 +477,13 @@ impl Leadership {
     }
 
     fn condemn_stalled(&mut self, settings: &GrantSettings, now: u64) {
-        let patience = STALLED_TIMES * self.terms.current.max(UNREACHABLE_MIN_NS);
+        let wait_max = STALLED_TIMES * self.terms.current.max(UNREACHABLE_MIN_NS);
         let stalled: Vec<u64> = self
             .live(now)
             .filter(|(node_id, known)| {
                 *node_id != settings.own_id
                     && known.effective_index < known.target_index
-                    && now.saturating_sub(known.progress_at) >= patience
+                    && now.saturating_sub(known.progress_at) >= wait_max
             })
             .map(|(node_id, _)| node_id)
             .collect();
@@ -491,8 +496,8 @@ impl Leadership {
         // Taken out because `live` borrows the rest.
         let mut cliques = self.cliques.clone();
         cliques.note(&live, now);
-        let patience = self.terms.current.max(UNREACHABLE_MIN_NS);
-        let victims = cliques.victims(settings.own_id, patience, now);
+        let wait_max = self.terms.current.max(UNREACHABLE_MIN_NS);
+        let victims = cliques.victims(settings.own_id, wait_max, now);
         self.cliques = cliques;
         for node_id in victims {
             self.condemn(node_id, EvictionReason::Unreachable, now);
@@ -503,7 +508,7 @@ impl Leadership {
         if let Some(known) = self.nodes.get_mut(&node_id)
             && known.epoch != 0
         {
-            known.condemned.get_or_insert(Condemned { reason, at: now, proposed_at: None });
+            known.condemned.get_or_insert(EvictionDecision { reason, at: now, proposed_at: None });
         }
     }
 
@@ -520,7 +525,7 @@ impl Leadership {
             if is_expected || now < over_at.saturating_add(self.terms.margin) {
                 continue;
             }
-            let silent = Condemned { reason: EvictionReason::Silent, at: now, proposed_at: None };
+            let silent = EvictionDecision { reason: EvictionReason::Silent, at: now, proposed_at: None };
             let condemned = known.condemned.get_or_insert(silent);
             let is_due = condemned.proposed_at.is_none_or(|at| now.saturating_sub(at) >= PROPOSE_AGAIN_NS);
             if is_due {

@@ -7,7 +7,7 @@ use crate::interface::formats::Formats;
 
 /// The decision to evict a node.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Condemned {
+pub(crate) struct EvictionDecision {
     pub(crate) reason: EvictionReason,
     pub(super) at: u64,
     pub(super) proposed_at: Option<u64>,
@@ -28,7 +28,7 @@ pub(crate) struct KnownNode {
     pub(super) lease_until: u64,
     /// Since when the node has certainly no lease although the last grant has not run out.
     pub(super) relinquished_at: Option<u64>,
-    pub(crate) condemned: Option<Condemned>,
+    pub(crate) condemned: Option<EvictionDecision>,
     pub(crate) applied_index: u64,
     pub(crate) effective_index: u64,
     /// The index that it has to reach, and since when it has made no progress towards it.

@@ -49,12 +49,12 @@ use crate::interface::peer::BoxFuture;
 use crate::machine::applied::Applied;
 use crate::storage::log_store::LogStore;
 use crate::transport::Channels;
-use grants::{Beginning, GrantSettings, Grants, Ground, LeaseAnswer, LeaseRefusal, LeaseRequest};
+use grants::{AppliedState, GrantSettings, Grants, LeadershipStart, LeaseAnswer, LeaseRefusal, LeaseRequest};
 use registration::Backoff;
 use renewal::RenewalState;
 
 /// The end of a lease is noticed within this time, and a node that serves alone renews its own lease this often.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a node that shuts down waits at most for the others to learn of it.
 const RETIRE_MAX: Duration = Duration::from_secs(2);
 /// More unreachable nodes than there can be; the rest of a longer list is ignored.
@@ -313,12 +313,12 @@ impl Inner {
             let clock_base = rand::rng().next_u64();
             let is_elected = running.resumed != Some(term);
             let generation = running.number;
-            grants.lead(Beginning { term, generation, log_end, clock_base, is_elected }, now);
+            grants.lead(LeadershipStart { term, generation, log_end, clock_base, is_elected }, now);
         }
         // The position first: the table is at least as new.
         let last = self.applied.last();
         let nodes = self.applied.nodes();
-        let ground = Ground {
+        let ground = AppliedState {
             applied_index: last.map_or(0, |id| id.index),
             is_own_entry: last.is_some_and(|id| (id.leader_id.term, id.leader_id.node_id) == (term, own_id)),
             nodes: &nodes,
@@ -410,7 +410,7 @@ async fn look(node: Weak<Inner>, mut state: watch::Receiver<LeaseState>) {
         let Some(inner) = node.upgrade() else { return };
         state.mark_unchanged();
         inner.look();
-        let wait = inner.applied.lease.remaining().map_or(LOOK_INTERVAL, |left| left.min(LOOK_INTERVAL));
+        let wait = inner.applied.lease.remaining().map_or(POLL_INTERVAL, |left| left.min(POLL_INTERVAL));
         drop(inner);
         tokio::select! {
             () = tokio::time::sleep(wait) => {}

@@ -17,7 +17,7 @@ const HEARD_MAX_NS: u64 = 2_000_000_000;
 /// How long to wait for a proposed change to be applied here before checking again.
 const APPLIED_MAX: Duration = Duration::from_secs(2);
 /// While waiting, the conditions are checked again after this time.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// An epoch that ended sooner counts as a failure.
 const EPOCH_MIN_NS: u64 = 60_000_000_000;
 /// The waiting time after the first such failure, and the longest.
@@ -94,14 +94,14 @@ pub(super) async fn run(inner: Arc<Inner>, propose: Propose) {
                 tokio::select! {
                     _ = nodes.changed() => {}
                     _ = heard.changed() => {}
-                    () = sleep(LOOK_AGAIN) => {}
+                    () = sleep(POLL_INTERVAL) => {}
                 }
             }
             Next::EndFormer(evicted) => {
                 let epoch = evicted.epoch;
                 if let Err(error) = propose(SystemChange::Evict(evicted)).await {
                     tracing::warn!(%error, "the others still wait for the process before this one");
-                    sleep(LOOK_AGAIN).await;
+                    sleep(POLL_INTERVAL).await;
                     continue;
                 }
                 let is_applied =
@@ -112,7 +112,7 @@ pub(super) async fn run(inner: Arc<Inner>, propose: Propose) {
                 inner.applied.lease.explain("the node is joining those that serve");
                 if let Err(error) = propose(SystemChange::Register(register)).await {
                     tracing::warn!(%error, "the node could not be registered yet");
-                    sleep(LOOK_AGAIN).await;
+                    sleep(POLL_INTERVAL).await;
                     continue;
                 }
                 let RegisterNode { node_id, incarnation, .. } = register;

@@ -9,7 +9,7 @@ pub(super) const MARGIN_MIN_NS: u64 = 500_000_000;
 
 /// The lease as the leader has applied it, in nanoseconds.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Terms {
+pub(super) struct LeaseTerms {
     /// The length of new leases.
     pub(super) current: u64,
     /// The longest lease that may still be running.
@@ -22,12 +22,12 @@ pub(super) struct Terms {
     pub(super) since: u64,
 }
 
-impl Terms {
+impl LeaseTerms {
     /// This lease is in the table now; `before` are the terms of this leadership until now.
-    pub(super) fn of(lease: LeaseTime, margin_min: u64, before: Option<Terms>, now: u64) -> Terms {
+    pub(super) fn of(lease: LeaseTime, margin_min: u64, before: Option<LeaseTerms>, now: u64) -> LeaseTerms {
         let known = before.filter(|terms| terms.changed_index == lease.changed_index);
         let longest = nanoseconds(lease.longest);
-        Terms {
+        LeaseTerms {
             current: nanoseconds(lease.current),
             longest,
             margin: longest / 10 + margin_min,

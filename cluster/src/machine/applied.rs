@@ -16,13 +16,13 @@ use crate::interface::formats::{Formats, WrittenFormat};
 use crate::interface::lease::{Lease, REMOVED};
 use crate::interface::replica::NodeChange;
 use crate::link::Links;
-use crate::storage::place::ClusterPlace;
+use crate::storage::local_member::LocalMember;
 use crate::transport::PeerAdmission;
 
 /// Everything outside the machine that tracks the log. Called without the machine's lock, because it runs callbacks.
 pub(crate) struct Applied {
     /// The identity of this process; empty until the node belongs to a cluster, and until then nothing is applied.
-    place: Arc<OnceLock<ClusterPlace>>,
+    local_member: Arc<OnceLock<LocalMember>>,
     last: watch::Sender<Option<LogId>>,
     nodes: watch::Sender<Arc<Nodes>>,
     /// Index of the entry that produced `nodes`. Locked while the table changes, so that it never goes back.
@@ -43,21 +43,21 @@ pub(crate) struct Applied {
 impl Applied {
     /// Nothing is applied. From now on this node's effects reach the barrier.
     pub(crate) fn new(
-        place: Arc<OnceLock<ClusterPlace>>,
+        local_member: Arc<OnceLock<LocalMember>>,
         formats: Formats,
         effects: Arc<Effects>,
         admission: Arc<PeerAdmission>,
         links: Links,
     ) -> Arc<Applied> {
         let barrier = Barrier::default();
-        let (reached, of_place) = (barrier.clone(), Arc::clone(&place));
+        let (reached, of_member) = (barrier.clone(), Arc::clone(&local_member));
         effects.notify(move |index| {
-            if let Some(place) = of_place.get() {
-                reached.report(place.node_id, index);
+            if let Some(local_member) = of_member.get() {
+                reached.report(local_member.node_id, index);
             }
         });
         Arc::new(Applied {
-            place,
+            local_member,
             last: watch::channel(None).0,
             nodes: watch::channel(Arc::default()).0,
             changed_at: Mutex::new(0),
@@ -75,7 +75,7 @@ impl Applied {
 
     /// The identity of this process.
     pub(crate) fn origin(&self) -> Option<ProcessId> {
-        self.place.get().map(ClusterPlace::origin)
+        self.local_member.get().map(LocalMember::origin)
     }
 
     /// Position of the last entry applied. What it changed in the table of nodes is already in [`Self::nodes`].

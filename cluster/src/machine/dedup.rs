@@ -63,8 +63,8 @@ impl DedupTable {
     }
 
     /// Decides about `count` commands and notes those that take effect as applied.
-    pub(crate) fn admit(&mut self, place: GroupPosition, count: usize) -> DedupVerdict {
-        let GroupPosition { node_id, incarnation, after_sequence, first_sequence } = place;
+    pub(crate) fn admit(&mut self, position: GroupPosition, count: usize) -> DedupVerdict {
+        let GroupPosition { node_id, incarnation, after_sequence, first_sequence } = position;
         let end = first_sequence.saturating_add(count as u64);
         let known = self.last.entry(node_id).or_insert(DedupRecord { node_id, incarnation, sequence: 0 });
         if incarnation < known.incarnation {
@@ -88,8 +88,8 @@ mod tests {
     use super::*;
 
     fn admit(table: &mut DedupTable, node_id: u64, incarnation: u64, first: u64, count: usize) -> usize {
-        let place = GroupPosition { node_id, incarnation, after_sequence: 0, first_sequence: first };
-        match table.admit(place, count) {
+        let position = GroupPosition { node_id, incarnation, after_sequence: 0, first_sequence: first };
+        match table.admit(position, count) {
             DedupVerdict::Except(repeated) => repeated,
             DedupVerdict::Gap => panic!("a gap"),
         }
@@ -119,20 +119,20 @@ mod tests {
     #[test]
     fn nothing_is_skipped_over() {
         let mut table = DedupTable::default();
-        let place = |after_sequence, first_sequence| GroupPosition {
+        let position = |after_sequence, first_sequence| GroupPosition {
             node_id: 1,
             incarnation: 1,
             after_sequence,
             first_sequence,
         };
-        assert_eq!(table.admit(place(2, 3), 2), DedupVerdict::Gap, "1 and 2 did not arrive");
-        assert_eq!(table.admit(place(0, 1), 2), DedupVerdict::Except(0));
-        assert_eq!(table.admit(place(4, 5), 2), DedupVerdict::Gap);
-        assert_eq!(table.admit(place(2, 3), 2), DedupVerdict::Except(0), "sent again");
-        assert_eq!(table.admit(place(4, 5), 2), DedupVerdict::Except(0), "sent again");
-        assert_eq!(table.admit(place(2, 3), 2), DedupVerdict::Except(2), "of the first stream, late");
-        assert_eq!(table.admit(place(6, 9), 1), DedupVerdict::Except(0), "7 and 8 were abandoned");
-        assert_eq!(table.admit(place(6, 7), 2), DedupVerdict::Except(2), "and cannot come back");
+        assert_eq!(table.admit(position(2, 3), 2), DedupVerdict::Gap, "1 and 2 did not arrive");
+        assert_eq!(table.admit(position(0, 1), 2), DedupVerdict::Except(0));
+        assert_eq!(table.admit(position(4, 5), 2), DedupVerdict::Gap);
+        assert_eq!(table.admit(position(2, 3), 2), DedupVerdict::Except(0), "sent again");
+        assert_eq!(table.admit(position(4, 5), 2), DedupVerdict::Except(0), "sent again");
+        assert_eq!(table.admit(position(2, 3), 2), DedupVerdict::Except(2), "of the first stream, late");
+        assert_eq!(table.admit(position(6, 9), 1), DedupVerdict::Except(0), "7 and 8 were abandoned");
+        assert_eq!(table.admit(position(6, 7), 2), DedupVerdict::Except(2), "and cannot come back");
     }
 
     #[test]

@@ -28,7 +28,7 @@ use crate::interface::replica::{AnyReplica, AnyResponse, NodeChange, RestoreErro
 use crate::machine::applied::Applied;
 use crate::machine::dedup::{self, DedupTable, DedupVerdict};
 use crate::proposer::pending::PendingCommands;
-use crate::storage::place::ClusterPlace;
+use crate::storage::local_member::LocalMember;
 use crate::storage::snapshot::format::Verified;
 #[cfg(test)]
 use crate::storage::snapshot::steps::SnapshotStep;
@@ -37,7 +37,7 @@ use crate::storage::snapshot::steps::SnapshotStep;
 pub(crate) struct Machine {
     replica: Box<AnyReplica>,
     pending: Arc<PendingCommands<AnyResponse>>,
-    place: Arc<OnceLock<ClusterPlace>>,
+    local_member: Arc<OnceLock<LocalMember>>,
     applied: Arc<Applied>,
     /// Held while commands are applied: this makes the applies of two Raft cores follow each other.
     state: Mutex<State>,
@@ -86,13 +86,13 @@ impl Machine {
     pub(crate) fn new(
         replica: Box<AnyReplica>,
         pending: Arc<PendingCommands<AnyResponse>>,
-        place: Arc<OnceLock<ClusterPlace>>,
+        local_member: Arc<OnceLock<LocalMember>>,
         applied: Arc<Applied>,
     ) -> Machine {
         Machine {
             replica,
             pending,
-            place,
+            local_member,
             applied,
             state: Mutex::default(),
             applied_next: AtomicU64::new(0),
@@ -106,8 +106,8 @@ impl Machine {
         self.applied_next.load(Ordering::Acquire).checked_sub(1)
     }
 
-    fn place(&self) -> &ClusterPlace {
-        self.place.get().expect("a Raft core runs only on a node that has a place in a cluster")
+    fn local_member(&self) -> &LocalMember {
+        self.local_member.get().expect("a Raft core runs only on a node that has a place in a cluster")
     }
 
     /// Why the replica can no longer be trusted, if so.
@@ -162,7 +162,7 @@ impl Machine {
         state.membership = membership;
         state.dedup = DedupTable::from_records(&header.dedup);
         state.nodes = nodes;
-        let ProcessId { node_id, incarnation } = self.place().origin();
+        let ProcessId { node_id, incarnation } = self.local_member().origin();
         let applied_unseen = state.dedup.last(node_id, incarnation);
         let (nodes, last) = (state.nodes.clone(), state.last_applied);
         drop(state);
@@ -228,9 +228,9 @@ impl Machine {
         let mut fresh: Vec<(&[Bytes], u64, bool)> = Vec::with_capacity(batch.groups.len());
         for group in &batch.groups {
             let CommandGroup { node_id, incarnation, first_sequence, after_sequence, .. } = *group;
-            let own = ProcessId { node_id, incarnation } == self.place().origin();
-            let place = dedup::GroupPosition { node_id, incarnation, after_sequence, first_sequence };
-            match state.dedup.admit(place, group.commands.len()) {
+            let own = ProcessId { node_id, incarnation } == self.local_member().origin();
+            let position = dedup::GroupPosition { node_id, incarnation, after_sequence, first_sequence };
+            match state.dedup.admit(position, group.commands.len()) {
                 DedupVerdict::Gap if own => self.pending.gap(),
                 DedupVerdict::Gap => {}
                 DedupVerdict::Except(repeated) => {
@@ -430,7 +430,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
-        Ok(self.machine.place().snapshots.current())
+        Ok(self.machine.local_member().snapshots.current())
     }
 }
 
@@ -438,7 +438,7 @@ impl Machine {
     /// Installs a snapshot of another node. It is on disk: either [`crate::storage::snapshot::arriving`] stored it
     /// before the Raft core was notified, or it is stored now.
     fn install(&self, generation: u64, meta: &SnapshotMeta, file: &SnapshotFile) -> Result<(), String> {
-        let snapshots = &self.place().snapshots;
+        let snapshots = &self.local_member().snapshots;
         #[cfg(test)]
         snapshots.steps.reach(SnapshotStep::Handed);
         let kept = snapshots.adopt(meta.clone(), file).map_err(|error| error.to_string())?;
@@ -453,7 +453,7 @@ impl Machine {
     /// Installs the newest snapshot if it is ahead of what is applied: the last Raft core may have ended between
     /// storing and installing it, and the log may begin after it. Blocks on disk.
     pub(crate) fn catch_up(&self) -> Result<(), ClusterStartError> {
-        let snapshots = &self.place().snapshots;
+        let snapshots = &self.local_member().snapshots;
         let Some(Snapshot { meta, snapshot }) = snapshots.current() else { return Ok(()) };
         if meta.last_log_id.map(|id| id.index) <= self.applied_index() {
             return Ok(());
@@ -484,11 +484,11 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let bytes = self.bytes;
         let built = tokio::task::spawn_blocking(move || {
             let (header, view) = frozen?;
-            let snapshot = machine.place().snapshots.build(header, view.as_ref()).ok()?;
+            let snapshot = machine.local_member().snapshots.build(header, view.as_ref()).ok()?;
             machine.snapshot_bytes.fetch_max(bytes, Ordering::Relaxed);
             Some(snapshot)
         });
-        let built = built.await.ok().flatten().or_else(|| self.machine.place().snapshots.current());
+        let built = built.await.ok().flatten().or_else(|| self.machine.local_member().snapshots.current());
         Ok(built.unwrap_or_else(|| Snapshot {
             meta: openraft::SnapshotMeta::<u64, RaftMember>::default(),
             snapshot: Box::new(SnapshotFile { path: std::path::PathBuf::new() }),

@@ -36,7 +36,7 @@ impl std::fmt::Display for Label {
 
 /// What this node was started with.
 #[derive(Debug, Clone)]
-pub(crate) struct Myself {
+pub(crate) struct OwnSettings {
     pub(crate) label: Label,
     /// Random, for the life of the process.
     pub(crate) instance: Vec<u8>,
@@ -83,8 +83,8 @@ pub(crate) enum FoundingDecision {
 }
 
 /// Everything that was seen so far.
-pub(crate) struct Board {
-    me: Myself,
+pub(crate) struct Sightings {
+    me: OwnSettings,
     addresses: BTreeSet<String>,
     /// By address.
     seen: BTreeMap<String, (Sighting, Instant)>,
@@ -93,10 +93,16 @@ pub(crate) struct Board {
     answered: BTreeSet<String>,
 }
 
-impl Board {
-    pub(crate) fn new(me: Myself) -> Board {
+impl Sightings {
+    pub(crate) fn new(me: OwnSettings) -> Sightings {
         let addresses = me.join.iter().take(ADDRESSES_MAX).cloned().collect();
-        Board { me, addresses, seen: BTreeMap::new(), clusters: BTreeMap::new(), answered: BTreeSet::new() }
+        Sightings {
+            me,
+            addresses,
+            seen: BTreeMap::new(),
+            clusters: BTreeMap::new(),
+            answered: BTreeSet::new(),
+        }
     }
 
     /// The addresses to ask.
@@ -297,8 +303,8 @@ mod tests {
         Label { name: name.to_owned(), address: format!("{name}:8550") }
     }
 
-    fn board(name: &str, expect_voters: Option<u8>, join: &[&str]) -> Board {
-        Board::new(Myself {
+    fn board(name: &str, expect_voters: Option<u8>, join: &[&str]) -> Sightings {
+        Sightings::new(OwnSettings {
             label: label(name),
             instance: name.as_bytes().to_vec(),
             expect_voters,
@@ -320,7 +326,7 @@ mod tests {
         HelloAnswer::Member { cluster_id: cluster_id.to_owned(), addresses: vec!["m:8550".to_owned()] }
     }
 
-    fn waits_for(board: &Board, now: Instant, part: &str) {
+    fn waits_for(board: &Sightings, now: Instant, part: &str) {
         match board.decide(now) {
             FoundingDecision::Wait(reason) => assert!(reason.contains(part), "{reason}"),
             other => panic!("{other:?}"),

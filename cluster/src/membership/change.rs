@@ -29,7 +29,7 @@ use crate::interface::formats::{FORMAT_OF_LEASES, Formats};
 use crate::interface::options::LEASE_RANGE;
 use crate::pki::{PeerCredentials, PeerIdentity};
 use crate::proposer::pause::Pause;
-use crate::storage::place::ClusterPlace;
+use crate::storage::local_member::LocalMember;
 use crate::transport::Channels;
 
 /// A change that takes longer times out; the next leader or attempt finishes it.
@@ -65,7 +65,7 @@ impl From<RaftError<u64, ClientWriteError<u64, RaftMember>>> for ChangeError {
 
 /// Makes changes while this node leads.
 pub(crate) struct Changer {
-    pub(super) place: Arc<OnceLock<ClusterPlace>>,
+    pub(super) local_member: Arc<OnceLock<LocalMember>>,
     pub(super) raft: watch::Receiver<Option<Raft>>,
     /// The replicated table of nodes, as far as this node has applied the log.
     pub(super) nodes: watch::Receiver<Arc<Nodes>>,
@@ -87,19 +87,26 @@ pub(super) struct Leading {
 impl Changer {
     /// Makes no change before the node belongs to a cluster.
     pub(crate) fn new(context: MembershipContext) -> Changer {
-        let MembershipContext { place, raft, nodes, channels, proposals, unrecorded_lease, release: _ } =
-            context;
-        Changer { place, raft, nodes, channels, proposals, unrecorded_lease, serial: Mutex::new(()) }
+        let MembershipContext {
+            local_member,
+            raft,
+            nodes,
+            channels,
+            proposals,
+            unrecorded_lease,
+            release: _,
+        } = context;
+        Changer { local_member, raft, nodes, channels, proposals, unrecorded_lease, serial: Mutex::new(()) }
     }
 
     /// This node's identifier; 0 while it belongs to no cluster.
     pub(crate) fn node_id(&self) -> u64 {
-        self.place.get().map_or(0, |place| place.node_id)
+        self.local_member.get().map_or(0, |local_member| local_member.node_id)
     }
 
     /// What this node needs to certify others.
     fn credentials(&self) -> Result<&PeerCredentials, ChangeError> {
-        let credentials = self.place.get().and_then(|place| place.credentials.as_ref());
+        let credentials = self.local_member.get().and_then(|local_member| local_member.credentials.as_ref());
         credentials
             .ok_or_else(|| ChangeError::Unavailable("this node has no certificate of a cluster".to_owned()))
     }

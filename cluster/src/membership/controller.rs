@@ -42,7 +42,7 @@ pub(crate) async fn run(router: Router, mut me: RaftMember, keeps_name: bool, wa
             me.name.clone_from(&known.name);
         }
         if known.is_some_and(|known| known != me)
-            && let Err(error) = router.ask_anybody(announcement(changer.node_id(), &me)).await
+            && let Err(error) = router.ask_any_member(announcement(changer.node_id(), &me)).await
         {
             problems.note("the cluster did not take this node's new name or address", &error);
         }

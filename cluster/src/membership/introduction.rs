@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status};
 
-use super::bootstrap::{Board, LABEL_BYTES_MAX, Myself};
+use super::bootstrap::{LABEL_BYTES_MAX, OwnSettings, Sightings};
 use super::dial::MESSAGE_BYTES_MAX;
 use super::proof::{JoinSecret, SecretDiffers};
 use crate::interface::peer::BoxFuture;
@@ -52,8 +52,8 @@ pub(crate) struct Introducer {
 
 struct Inner {
     secret: JoinSecret,
-    me: Myself,
-    board: Mutex<Board>,
+    me: OwnSettings,
+    board: Mutex<Sightings>,
     host: Mutex<Option<Arc<dyn Host>>>,
     joins: Semaphore,
     penalties: Semaphore,
@@ -62,11 +62,11 @@ struct Inner {
 
 impl Introducer {
     /// A node that says that it belongs to no cluster.
-    pub(crate) fn new(secret: JoinSecret, me: Myself) -> Introducer {
+    pub(crate) fn new(secret: JoinSecret, me: OwnSettings) -> Introducer {
         Introducer {
             inner: Arc::new(Inner {
                 secret,
-                board: Mutex::new(Board::new(me.clone())),
+                board: Mutex::new(Sightings::new(me.clone())),
                 me,
                 host: Mutex::new(None),
                 joins: Semaphore::new(JOINS_MAX),
@@ -89,12 +89,12 @@ impl Introducer {
     }
 
     /// What this node was started with.
-    pub(crate) fn me(&self) -> &Myself {
+    pub(crate) fn me(&self) -> &OwnSettings {
         &self.inner.me
     }
 
     /// Reads or changes what was seen so far.
-    pub(crate) fn board<T>(&self, with: impl FnOnce(&mut Board) -> T) -> T {
+    pub(crate) fn board<T>(&self, with: impl FnOnce(&mut Sightings) -> T) -> T {
         with(&mut self.inner.board.lock())
     }
 

@@ -36,12 +36,12 @@ use crate::interface::formats::Release;
 use crate::interface::options::{NodeOptions, PeerSettings};
 use crate::pki::PeerCredentials;
 use crate::proposer::pause::Pause;
-use crate::storage::place::ClusterPlace;
+use crate::storage::local_member::LocalMember;
 use crate::transport::Channels;
-pub(crate) use strangers::Lookout;
+pub(crate) use strangers::StrangerWatch;
 pub(crate) use whereabouts::Search;
 
-use bootstrap::{Label, Myself};
+use bootstrap::{Label, OwnSettings};
 use change::Changer;
 use dial::Dialer;
 use introduction::Introducer;
@@ -67,7 +67,7 @@ pub(crate) struct MembershipModule {
 
 /// What this module shares with the others.
 pub(crate) struct MembershipContext {
-    pub(crate) place: Arc<OnceLock<ClusterPlace>>,
+    pub(crate) local_member: Arc<OnceLock<LocalMember>>,
     pub(crate) raft: watch::Receiver<Option<Raft>>,
     pub(crate) nodes: watch::Receiver<Arc<Nodes>>,
     pub(crate) channels: Channels,
@@ -89,7 +89,7 @@ impl MembershipModule {
         let dialer = Dialer::new(context.channels.source(), secret.clone());
         let introducer = Introducer::new(
             secret,
-            Myself {
+            OwnSettings {
                 label: me.clone(),
                 instance: proof::random(INSTANCE_BYTES),
                 expect_voters: settings.expect_voters,

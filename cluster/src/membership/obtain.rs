@@ -55,7 +55,7 @@ pub(crate) async fn obtain_credentials(
         }
         sleep(if report.rounds == 0 { Duration::ZERO } else { ROUND }).await;
         report.rounds += 1;
-        ask_everybody(introducer, dialer, &mut report).await;
+        ask_all(introducer, dialer, &mut report).await;
     }
 }
 
@@ -71,7 +71,7 @@ fn no_credentials(data_dir: &Path) -> impl Fn(PeerPkiError) -> ClusterStartError
 }
 
 /// One round: asks all known addresses at the same time and notes the answers.
-async fn ask_everybody(introducer: &Introducer, dialer: &Dialer, report: &mut Report) {
+async fn ask_all(introducer: &Introducer, dialer: &Dialer, report: &mut Report) {
     let addresses = introducer.board(|board| board.addresses());
     let me = introducer.me();
     let hello = HelloRequest {

@@ -106,7 +106,7 @@ impl Router {
     }
 
     /// Asks every member in turn, for a node that hears no leader: its address may be what has changed.
-    pub(crate) async fn ask_anybody(&self, change: Change) -> Result<ChangeReport, MembershipError> {
+    pub(crate) async fn ask_any_member(&self, change: Change) -> Result<ChangeReport, MembershipError> {
         let mut answer = self.ask(change.clone()).await;
         for node_id in self.changer.peers().into_keys() {
             if !matches!(answer, Err(MembershipError::Unavailable { .. })) {
@@ -154,7 +154,7 @@ impl Membership for Router {
 
 impl Host for Router {
     fn cluster_id(&self) -> Option<String> {
-        self.changer.place.get().map(|place| place.cluster_id.clone())
+        self.changer.local_member.get().map(|local_member| local_member.cluster_id.clone())
     }
 
     fn member_addresses(&self) -> Vec<String> {

@@ -26,15 +26,15 @@ use crate::transport::Channels;
 use crate::transport::dial::who_answers;
 
 /// The delay before the second check; it doubles with each check.
-const LOOK_MIN: Duration = Duration::from_millis(500);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(500);
 /// The longest time between two checks.
-const LOOK_MAX: Duration = Duration::from_secs(10);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 /// The addresses to join that belong to another cluster, with its identifier.
 pub type Strangers = BTreeMap<String, String>;
 
 /// Runs the checks for one Raft core.
-pub(crate) struct Lookout {
+pub(crate) struct StrangerWatch {
     pub(crate) raft: Raft,
     pub(crate) heard: Arc<LeaderContact>,
     pub(crate) channels: Channels,
@@ -45,13 +45,13 @@ pub(crate) struct Lookout {
     pub(crate) found: watch::Sender<Arc<Strangers>>,
 }
 
-impl Lookout {
+impl StrangerWatch {
     /// Runs as long as the Raft core.
     pub(crate) async fn run(self) {
         if self.join.is_empty() {
             return;
         }
-        let mut pause = LOOK_MIN;
+        let mut pause = POLL_INTERVAL_MIN;
         loop {
             let strangers = if self.may_be_astray() { self.look().await } else { Strangers::new() };
             self.found.send_if_modified(|known| {
@@ -60,7 +60,7 @@ impl Lookout {
                 is_new
             });
             sleep(pause).await;
-            pause = (pause * 2).min(LOOK_MAX);
+            pause = (pause * 2).min(POLL_INTERVAL_MAX);
         }
     }
 
@@ -106,7 +106,7 @@ pub fn strangers_of<'a>(
     join: &'a [String],
 ) -> BoxFuture<'a, Result<Option<(String, Strangers)>, ClusterStartError>> {
     Box::pin(async move {
-        let Some(own) = identity::place_of(data_dir)? else { return Ok(None) };
+        let Some(own) = identity::membership_of(data_dir)? else { return Ok(None) };
         let strangers = look(&own, join, &Channels::new(None)).await;
         Ok(Some((own.cluster_id, strangers)))
     })

@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tonic::Code;
 use zeroize::Zeroizing;
 
-use super::bootstrap::{FoundingDecision, Label, Myself};
+use super::bootstrap::{FoundingDecision, Label, OwnSettings};
 use super::dial::{DialError, Dialer};
 use super::introduction::{Host, Introducer};
 use super::obtain::obtain_credentials;
@@ -52,7 +52,7 @@ impl Peer {
         expect: Option<u8>,
     ) -> Peer {
         let address = listener.local_addr().unwrap();
-        let me = Myself {
+        let me = OwnSettings {
             label: Label { name: name.to_owned(), address: address.to_string() },
             instance: random(16),
             expect_voters: expect,

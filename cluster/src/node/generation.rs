@@ -77,7 +77,7 @@ impl Generation {
 fn open_storage(shared: &SharedNode) -> Result<(LogStore, StateMachine), ClusterStartError> {
     let machine = shared.machine.next_generation();
     shared.machine.catch_up()?;
-    let snapshots = Arc::clone(&shared.place().snapshots);
+    let snapshots = Arc::clone(&shared.local_member().snapshots);
     let (covered, syncs) = (snapshots.covered(), Arc::clone(&shared.options.sync_observer));
     let covers = Arc::new(move |index| snapshots.current_index() >= Some(index));
     let log = LogStore::open(&shared.log_path(), covered.as_ref(), covers, syncs)?;
@@ -90,8 +90,8 @@ async fn start_raft(
     machine: StateMachine,
 ) -> Result<Raft, ClusterStartError> {
     check_history(shared, log)?;
-    let config = config(&shared.place().cluster_id, shared.options.kept_entries)?;
-    let node_id = shared.place().node_id;
+    let config = config(&shared.local_member().cluster_id, shared.options.kept_entries)?;
+    let node_id = shared.local_member().node_id;
     shared.elections.history.begin(log, node_id).await.map_err(raft_error)?;
     let clients = RaftClients { channels: shared.channels.clone() };
     let raft = Raft::new(node_id, Arc::new(config), clients, log.clone(), machine).await;
@@ -122,7 +122,7 @@ async fn begin(
     });
     let voters = voters.await.map_err(raft_error)?;
     shared.attach(raft, number);
-    let is_only_voter = voters == BTreeSet::from([shared.place().node_id]);
+    let is_only_voter = voters == BTreeSet::from([shared.local_member().node_id]);
     if is_only_voter {
         if raft.metrics().borrow().state != ServerState::Leader {
             // The only voter can elect itself at once. But learners may know terms that it has forgotten.
@@ -146,7 +146,7 @@ async fn begin(
 
 /// Refuses to go on with a log that does not continue what this directory has held before.
 fn check_history(shared: &SharedNode, log: &LogStore) -> Result<(), ClusterStartError> {
-    if shared.place().identity.is_initialized() && !log.has_vote() {
+    if shared.local_member().identity.is_initialized() && !log.has_vote() {
         return Err(ClusterStartError::LogMissing { path: shared.log_path() });
     }
     match log.purged() {

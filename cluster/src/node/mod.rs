@@ -47,7 +47,7 @@ use crate::reader::StateReader;
 use crate::transport::ask;
 use crate::transport::server::PeerServer;
 use generation::Generation;
-use shared::{Home, SharedNode};
+use shared::{ProcessResources, SharedNode};
 use starting::{Prepared, serve_peers};
 use supervisor::SupervisorRequest;
 
@@ -177,7 +177,7 @@ impl<R: Replica> ClusterNode<R> {
     /// the log nor in backups. `None` while the node belongs to no cluster, and on one that runs alone.
     #[must_use]
     pub fn derived_key(&self, purpose: &str) -> Option<Zeroizing<[u8; 32]>> {
-        let credentials = self.shared.place.get()?.credentials.as_ref()?;
+        let credentials = self.shared.local_member.get()?.credentials.as_ref()?;
         Some(credentials.authority().derived_key(purpose))
     }
 
@@ -187,9 +187,9 @@ impl<R: Replica> ClusterNode<R> {
     /// # Errors
     /// See [`AskError`]; after 5 s at the latest.
     pub async fn ask(&self, node_id: u64, question: Bytes) -> Result<Bytes, AskError> {
-        match self.shared.place.get() {
+        match self.shared.local_member.get() {
             None => Err(AskError::UnknownNode { node_id }),
-            Some(place) if place.node_id == node_id => {
+            Some(local_member) if local_member.node_id == node_id => {
                 ask::ask_self(&self.shared.service, node_id, question).await
             }
             Some(_) => ask::ask(&self.shared.channels, node_id, question).await,
@@ -247,7 +247,8 @@ impl<R: Replica> ClusterNode<R> {
     pub async fn backup(&self) -> Result<(u64, std::fs::File), NodeSnapshotError> {
         loop {
             let index = self.snapshot_now().await?;
-            let snapshots = self.shared.place.get().map(|place| Arc::clone(&place.snapshots));
+            let snapshots =
+                self.shared.local_member.get().map(|local_member| Arc::clone(&local_member.snapshots));
             let path = snapshots.and_then(|snapshots| snapshots.current_path());
             match path.map(std::fs::File::open) {
                 Some(Ok(file)) => return Ok((index, file)),
@@ -268,12 +269,12 @@ impl<R: Replica> ClusterNode<R> {
         let shared = &self.shared;
         let wanted = shared.machine.applied_index();
         let mut status = self.status();
-        let Some(place) = shared.place.get() else {
+        let Some(local_member) = shared.local_member.get() else {
             return Err(NodeSnapshotError::Unavailable { state: status.borrow().state });
         };
-        let mut attempts = place.snapshots.attempts();
+        let mut attempts = local_member.snapshots.attempts();
         loop {
-            match place.snapshots.current_index() {
+            match local_member.snapshots.current_index() {
                 Some(index) if Some(index) >= wanted => return Ok(index),
                 _ => {}
             }
@@ -350,7 +351,7 @@ fn launch(
         let Prepared { shared, mut home, listener } = prepared?;
         home.server = listener.map(|listener| serve_peers(&shared, listener)).transpose()?;
         let peer_address = home.server.as_ref().map(PeerServer::address);
-        let generation = match shared.place.get() {
+        let generation = match shared.local_member.get() {
             Some(_) => Some(open(&shared, &mut home).await?),
             None => None,
         };
@@ -364,14 +365,17 @@ fn launch(
 }
 
 /// Opens the first generation of a node that belongs to a cluster.
-async fn open(shared: &Arc<SharedNode>, home: &mut Home) -> Result<Generation, ClusterStartError> {
+async fn open(
+    shared: &Arc<SharedNode>,
+    home: &mut ProcessResources,
+) -> Result<Generation, ClusterStartError> {
     let generation = Generation::open(shared).await?;
     if let Err(error) = supervisor::note_vote(shared, &generation) {
         shared.detach();
         generation.close().await;
         return Err(error);
     }
-    home.driver = Some(shared.commands.start(&shared.place, &shared.channels));
+    home.driver = Some(shared.commands.start(&shared.local_member, &shared.channels));
     shared.commands.queue.set_gate(Gate::Open);
     Ok(generation)
 }

@@ -12,7 +12,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::consensus::ballot::PATIENCE;
+use crate::consensus::ballot::WAIT_MAX;
 use crate::consensus::snapshot_intake::{Receiver, SnapshotIntake};
 use crate::consensus::{ElectionContext, history};
 use crate::entries::convert;
@@ -62,7 +62,7 @@ impl RaftService {
     async fn supports(&self, raft: &Raft, candidate: Option<LogId>) -> bool {
         let history = &self.elections.history;
         history.is_proven()
-            || history.leaderless_for() >= PATIENCE
+            || history.leaderless_for() >= WAIT_MAX
             || self.elections.voters(raft).ask().await.supports(candidate)
     }
 
@@ -146,10 +146,10 @@ impl raft_server::Raft for RaftService {
     ) -> Result<Response<proto::InstallSnapshotResponse>, Status> {
         let from = authenticated(&request)?;
         let raft = self.raft()?;
-        let place = self.elections.place.get();
+        let local_member = self.elections.local_member.get();
         let receiver = Receiver {
             raft,
-            snapshots: Arc::clone(&place.expect("only a node that has a place replicates").snapshots),
+            snapshots: Arc::clone(&local_member.expect("only a node that has a place replicates").snapshots),
             guard: Arc::clone(&self.guard),
             heard: Arc::clone(&self.elections.heard),
             applied: Arc::clone(&self.elections.applied),

@@ -26,7 +26,7 @@ use crate::proposer::system::SystemProposer;
 use crate::reader::{ReadIndex, StateReader};
 use crate::storage::disk::DiskGuard;
 use crate::storage::identity::DataDir;
-use crate::storage::place::ClusterPlace;
+use crate::storage::local_member::LocalMember;
 use crate::transport::server::PeerServer;
 use crate::transport::{Channels, PeerAdmission};
 
@@ -40,7 +40,7 @@ pub(crate) struct SharedNode {
     /// The owner of the node, for other nodes.
     pub(crate) service: Arc<dyn PeerService>,
     /// Empty until the node belongs to a cluster.
-    pub(crate) place: Arc<OnceLock<ClusterPlace>>,
+    pub(crate) local_member: Arc<OnceLock<LocalMember>>,
     pub(crate) guard: Arc<DiskGuard>,
     pub(crate) admission: Arc<PeerAdmission>,
     pub(crate) channels: Channels,
@@ -63,8 +63,8 @@ impl SharedNode {
     }
 
     /// The node's identity in its cluster. May only be called once the node belongs to one.
-    pub(crate) fn place(&self) -> &ClusterPlace {
-        self.place.get().expect("only a node that has a place replicates")
+    pub(crate) fn local_member(&self) -> &LocalMember {
+        self.local_member.get().expect("only a node that has a place replicates")
     }
 
     /// Proposes changes of the table of nodes.
@@ -74,9 +74,11 @@ impl SharedNode {
 
     /// Gives this process its incarnation, as soon as it has applied what the cluster has on record of this node.
     pub(crate) fn number_process(&self) -> Result<(), ClusterStartError> {
-        let place = self.place();
-        if place.origin().incarnation == 0 && self.elections.history.covers(self.machine.applied_index()) {
-            place.number(self.machine.last_incarnation(place.node_id))?;
+        let local_member = self.local_member();
+        if local_member.origin().incarnation == 0
+            && self.elections.history.covers(self.machine.applied_index())
+        {
+            local_member.number(self.machine.last_incarnation(local_member.node_id))?;
         }
         Ok(())
     }
@@ -97,7 +99,7 @@ impl SharedNode {
     /// Updates the published state from the Raft core's metrics.
     pub(crate) fn publish(&self, raft: &Raft, number: u64, metrics: &Metrics) {
         self.publish_reach(raft, number, metrics);
-        self.view.show_core(metrics, self.elections.heard.is_recent(), self.place());
+        self.view.show_core(metrics, self.elections.heard.is_recent(), self.local_member());
     }
 
     /// Updates the list of members and the route to the leader.
@@ -113,7 +115,7 @@ impl SharedNode {
 }
 
 /// What belongs to the process as long as the node runs: the locked directory, the listener, the task that proposes.
-pub(crate) struct Home {
+pub(crate) struct ProcessResources {
     pub(crate) data_dir: DataDir,
     pub(crate) server: Option<PeerServer>,
     pub(crate) driver: Option<JoinHandle<()>>,

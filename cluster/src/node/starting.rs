@@ -12,12 +12,12 @@ use crate::interface::error::ClusterStartError;
 use crate::interface::options::{LEASE_UNRECORDED, NodeOptions, PeerOptions, PeerSettings};
 use crate::interface::peer::PeerService;
 use crate::interface::replica::AnyReplica;
-use crate::link::{Equipment, Links};
+use crate::link::{LinkDependencies, Links};
 use crate::liveness::LivenessControl;
 use crate::machine::applied::Applied;
 use crate::machine::state_machine::Machine;
 use crate::membership;
-use crate::node::shared::{Home, SharedNode};
+use crate::node::shared::{ProcessResources, SharedNode};
 use crate::node::tasks;
 use crate::node::view::NodeView;
 use crate::pki::{self, PeerCredentials, PeerIdentity, PeerPkiError};
@@ -26,7 +26,7 @@ use crate::reader::{Leader, ReadIndex, StateReader};
 use crate::storage::disk::DiskGuard;
 use crate::storage::files::io_error;
 use crate::storage::identity::{DataDir, IdentityFile, NodeIdentity};
-use crate::storage::place::ClusterPlace;
+use crate::storage::local_member::LocalMember;
 use crate::storage::snapshot::format::Verified;
 use crate::storage::snapshot::store::SnapshotStore;
 use crate::storage::{credentials, join_request};
@@ -37,7 +37,7 @@ pub(crate) fn serve_peers(
     shared: &Arc<SharedNode>,
     listener: std::net::TcpListener,
 ) -> Result<PeerServer, ClusterStartError> {
-    let credentials = shared.place.get().and_then(|place| place.credentials.as_ref());
+    let credentials = shared.local_member.get().and_then(|local_member| local_member.credentials.as_ref());
     let tls = credentials.map_or_else(pki::tls::unknown_server, pki::tls::member_server);
     let tls = tls.map_err(unusable(shared))?;
     let routes = tasks::services(shared);
@@ -48,7 +48,7 @@ pub(crate) fn serve_peers(
 /// A node whose files are open except for the log.
 pub(crate) struct Prepared {
     pub(crate) shared: Arc<SharedNode>,
-    pub(crate) home: Home,
+    pub(crate) home: ProcessResources,
     pub(crate) listener: Option<std::net::TcpListener>,
 }
 
@@ -61,7 +61,7 @@ impl Prepared {
     ) -> Result<Prepared, ClusterStartError> {
         let (listener, peer_settings) = split(options.peers.take())?;
         let data_dir = DataDir::lock(&options.data_dir)?;
-        let own = Own::open(&data_dir, peer_settings.as_ref())?;
+        let own = StoredIdentity::open(&data_dir, peer_settings.as_ref())?;
         let guard = DiskGuard::new(Arc::clone(&options.disk_probe), &options.data_dir, options.reserve_bytes)
             .map(Arc::new)
             .map_err(io_error("measure free space of", &options.data_dir))?;
@@ -70,7 +70,7 @@ impl Prepared {
         if let Some(identity) = &own.identity {
             take(&shared, identity, own.credentials)?;
         }
-        let home = Home { data_dir, server: None, driver: None };
+        let home = ProcessResources { data_dir, server: None, driver: None };
         Ok(Prepared { shared: Arc::new(shared), home, listener })
     }
 }
@@ -83,19 +83,20 @@ fn assemble(
     channels: Channels,
     (replica, effects, service): (Box<AnyReplica>, Arc<Effects>, Arc<dyn PeerService>),
 ) -> SharedNode {
-    let (place, commands) = (Arc::new(OnceLock::new()), Commands::new(&options, &guard));
+    let (local_member, commands) = (Arc::new(OnceLock::new()), Commands::new(&options, &guard));
     let (admission, links) = (Arc::new(PeerAdmission::default()), Links::default());
     let formats = options.release.formats;
-    let applied = Applied::new(Arc::clone(&place), formats, effects, Arc::clone(&admission), links.clone());
+    let applied =
+        Applied::new(Arc::clone(&local_member), formats, effects, Arc::clone(&admission), links.clone());
     let pending = Arc::clone(&commands.pending);
-    let machine = Machine::new(replica, pending, Arc::clone(&place), Arc::clone(&applied));
+    let machine = Machine::new(replica, pending, Arc::clone(&local_member), Arc::clone(&applied));
     let lease = peer_settings.as_ref().and_then(|settings| settings.lease).unwrap_or(LEASE_UNRECORDED);
     let (raft, view) = (watch::channel(None).0, NodeView::new(Arc::clone(&guard)));
     let read_index = ReadIndex::new(channels.clone());
-    let leader = Leader::new(&place, &commands.routes, &channels, &read_index);
+    let leader = Leader::new(&local_member, &commands.routes, &channels, &read_index);
     let membership = peer_settings.as_ref().map(|settings| {
         let context = membership::MembershipContext {
-            place: Arc::clone(&place),
+            local_member: Arc::clone(&local_member),
             raft: raft.subscribe(),
             nodes: machine.watch_nodes(),
             channels: channels.clone(),
@@ -118,7 +119,7 @@ fn assemble(
         read_index,
         raft,
         elections: ElectionContext {
-            place: Arc::clone(&place),
+            local_member: Arc::clone(&local_member),
             channels: channels.clone(),
             applied: Arc::clone(&applied),
             history: Arc::default(),
@@ -126,22 +127,22 @@ fn assemble(
         },
         liveness: LivenessControl::new(applied, lease, options.release.clone()),
         view,
-        place,
+        local_member,
         channels,
         options,
     }
 }
 
 /// What the data directory says about the node.
-struct Own {
+struct StoredIdentity {
     /// `None` if the node has still to find a cluster.
     identity: Option<NodeIdentity>,
     credentials: Option<PeerCredentials>,
 }
 
-impl Own {
+impl StoredIdentity {
     /// Reads it, or founds a cluster in an empty directory if no other node needs to be asked.
-    fn open(data_dir: &DataDir, peers: Option<&PeerSettings>) -> Result<Own, ClusterStartError> {
+    fn open(data_dir: &DataDir, peers: Option<&PeerSettings>) -> Result<StoredIdentity, ClusterStartError> {
         let mut identity = data_dir.open_identity()?;
         if identity.is_none() && peers.is_none_or(PeerSettings::founds_alone) {
             let founded = NodeIdentity::found();
@@ -156,7 +157,7 @@ impl Own {
             (Some(identity), Some(_)) => Some(open_credentials(data_dir, identity)?),
             _ => None,
         };
-        Ok(Own { identity, credentials })
+        Ok(StoredIdentity { identity, credentials })
     }
 }
 
@@ -203,7 +204,7 @@ pub(crate) fn take(
         shared.channels.set_identity(tls);
     }
     shared.admission.set_cluster(cluster_id);
-    let place = ClusterPlace {
+    let local_member = LocalMember {
         cluster_id: cluster_id.clone(),
         node_id: *node_id,
         incarnation: AtomicU64::new(0),
@@ -211,18 +212,18 @@ pub(crate) fn take(
         snapshots: Arc::new(snapshots),
         credentials,
     };
-    if shared.place.set(place).is_err() {
+    if shared.local_member.set(local_member).is_err() {
         return Err(ClusterStartError::Raft {
             reason: "the node has a place in a cluster already".to_owned(),
         });
     }
-    shared.view.show_place(shared.place());
+    shared.view.show_membership(shared.local_member());
     start_links(shared, *node_id);
     restore(shared, newest)
 }
 
 fn start_links(shared: &SharedNode, node_id: u64) {
-    shared.links.start(Equipment {
+    shared.links.start(LinkDependencies {
         own_id: node_id,
         release: shared.options.release.clone(),
         format: shared.machine.format(),
@@ -234,7 +235,9 @@ fn start_links(shared: &SharedNode, node_id: u64) {
 }
 
 fn restore(shared: &SharedNode, newest: Option<Verified>) -> Result<(), ClusterStartError> {
-    let (Some(newest), Some(path)) = (newest, shared.place().snapshots.current_path()) else { return Ok(()) };
+    let (Some(newest), Some(path)) = (newest, shared.local_member().snapshots.current_path()) else {
+        return Ok(());
+    };
     shared.machine.restore(&newest, None).map_err(|source| ClusterStartError::Restore { path, source })
 }
 

@@ -9,7 +9,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use crate::interface::error::{ClusterStartError, ProposeError, UnavailableReason};
 use crate::interface::status::NodeState;
 use crate::node::generation::Generation;
-use crate::node::shared::{Home, SharedNode};
+use crate::node::shared::{ProcessResources, SharedNode};
 use crate::node::starting;
 use crate::pki::{self, PeerCredentials};
 use crate::proposer::queue::Gate;
@@ -44,7 +44,7 @@ pub(crate) async fn run(
     shared: Arc<SharedNode>,
     generation: Option<Generation>,
     mut requests: mpsc::Receiver<SupervisorRequest>,
-    mut home: Home,
+    mut home: ProcessResources,
 ) {
     let mut present = match generation {
         Some(generation) => Some(generation),
@@ -80,9 +80,9 @@ pub(crate) async fn run(
         driver.abort();
     }
     shared.links.close();
-    if let Some(place) = shared.place.get() {
+    if let Some(local_member) = shared.local_member.get() {
         // A Raft core that ends leaves a snapshot that is being written alone; the data directory is about to be free.
-        let snapshots = Arc::clone(&place.snapshots);
+        let snapshots = Arc::clone(&local_member.snapshots);
         if let Err(error) = tokio::task::spawn_blocking(move || snapshots.close()).await {
             tracing::error!(%error, "writing of snapshots did not end in order");
         }
@@ -111,7 +111,7 @@ fn fail(shared: &SharedNode, fault: Option<&str>, reason: String) -> Unavailable
 /// shutdown.
 async fn join(
     shared: &Arc<SharedNode>,
-    home: &mut Home,
+    home: &mut ProcessResources,
     requests: &mut mpsc::Receiver<SupervisorRequest>,
 ) -> Option<Generation> {
     shared.publish_down(NodeState::Joining, None);
@@ -119,7 +119,7 @@ async fn join(
     loop {
         let settled = async {
             let credentials = obtain_credentials(shared).await?;
-            take_place(shared, home, credentials).await
+            become_member(shared, home, credentials).await
         };
         let settled = tokio::select! {
             settled = settled => settled,
@@ -147,7 +147,7 @@ async fn join(
             reopen(shared, requests).await?
         }
     };
-    home.driver = Some(shared.commands.start(&shared.place, &shared.channels));
+    home.driver = Some(shared.commands.start(&shared.local_member, &shared.channels));
     shared.commands.queue.set_gate(Gate::Open);
     Some(generation)
 }
@@ -162,9 +162,9 @@ async fn obtain_credentials(shared: &SharedNode) -> Result<PeerCredentials, Clus
 }
 
 /// Writes the new identity to disk and lets it take effect.
-async fn take_place(
+async fn become_member(
     shared: &Arc<SharedNode>,
-    home: &mut Home,
+    home: &mut ProcessResources,
     credentials: PeerCredentials,
 ) -> Result<(), ClusterStartError> {
     let tls = pki::tls::member_server(&credentials).map_err(starting::unusable(shared))?;
@@ -180,8 +180,8 @@ async fn take_place(
 
 /// Notes on disk that the log has held a vote.
 pub(crate) fn note_vote(shared: &SharedNode, generation: &Generation) -> Result<(), ClusterStartError> {
-    if !shared.place().identity.is_initialized() && generation.log.has_vote() {
-        shared.place().identity.change(|identity| identity.initialized = true)?;
+    if !shared.local_member().identity.is_initialized() && generation.log.has_vote() {
+        shared.local_member().identity.change(|identity| identity.initialized = true)?;
     }
     Ok(())
 }
@@ -197,7 +197,7 @@ async fn watch_generation(
     let mut log_failure = generation.log.failure();
     let mut contradiction = shared.elections.history.watch_contradiction();
     let mut proven = shared.elections.history.watch_proven();
-    let mut attempts = shared.place().snapshots.attempts();
+    let mut attempts = shared.local_member().snapshots.attempts();
     let mut snapshot_not_before = Instant::now();
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -251,7 +251,7 @@ async fn watch_generation(
 /// Whether the log after the newest snapshot has grown enough for the next one.
 fn snapshot_is_due(shared: &SharedNode) -> bool {
     let applied = shared.machine.applied_index().map_or(0, |index| index + 1);
-    let covered = shared.place().snapshots.current_index().map_or(0, |index| index + 1);
+    let covered = shared.local_member().snapshots.current_index().map_or(0, |index| index + 1);
     applied.saturating_sub(covered) >= shared.options.snapshot_entries
         || shared.machine.bytes_since_snapshot() >= shared.options.snapshot_log_bytes
 }
@@ -314,7 +314,7 @@ async fn until_shutdown(requests: &mut mpsc::Receiver<SupervisorRequest>) {
 }
 
 /// Commits what is queued and closes everything.
-async fn end(shared: &SharedNode, home: &mut Home, mut generation: Generation) {
+async fn end(shared: &SharedNode, home: &mut ProcessResources, mut generation: Generation) {
     generation.end_tasks().await;
     shared.commands.queue.set_gate(Gate::Closing);
     if let Some(driver) = &mut home.driver {

@@ -20,7 +20,7 @@ use crate::interface::lease::LeaseState;
 use crate::interface::peer::MemberRole;
 use crate::link::Links;
 use crate::liveness::{LivenessControl, LivenessTasks, Propose};
-use crate::membership::{Lookout, Search};
+use crate::membership::{Search, StrangerWatch};
 use crate::node::raft_service::RaftService;
 use crate::node::shared::SharedNode;
 use crate::node::upgrade;
@@ -70,11 +70,11 @@ pub(crate) async fn start(
     is_only_voter: bool,
 ) -> Result<NodeTasks, ClusterStartError> {
     let mut tasks = JoinSet::new();
-    shared.read_index.begin(raft, log, shared.place().node_id);
+    shared.read_index.begin(raft, log, shared.local_member().node_id);
     let ElectionContext { applied, heard, channels, .. } = &shared.elections;
     let guard = ElectionGuard { voters: shared.elections.voters(raft), heard: Arc::clone(heard) };
     tasks.spawn(guard.run().boxed());
-    if let (Some(settings), Some(credentials)) = (&shared.peer_settings, &shared.place().credentials) {
+    if let (Some(settings), Some(credentials)) = (&shared.peer_settings, &shared.local_member().credentials) {
         let search = Search {
             raft: raft.clone(),
             heard: Arc::clone(heard),
@@ -84,7 +84,7 @@ pub(crate) async fn start(
             join: settings.join.clone(),
         };
         tasks.spawn(search.run().boxed());
-        let lookout = Lookout {
+        let lookout = StrangerWatch {
             raft: raft.clone(),
             heard: Arc::clone(heard),
             channels: channels.clone(),
@@ -133,7 +133,7 @@ async fn step_aside(shared: Arc<SharedNode>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let own_id = shared.place().node_id;
+        let own_id = shared.local_member().node_id;
         if shared.guard.check().is_ok() || !shared.view.shows_leader(own_id) {
             continue;
         }
@@ -160,9 +160,9 @@ async fn step_aside(shared: Arc<SharedNode>) {
 /// this node from serving, and the owner must be able to ask why.
 async fn until_serving(shared: &SharedNode, raft: &Raft) -> Result<(), ClusterStartError> {
     let (mut state, mut metrics) = (shared.machine.applied().lease.state(), raft.metrics());
-    let patience = if shared.peer_settings.is_some() { SERVE_MAX } else { Duration::MAX };
+    let wait_max = if shared.peer_settings.is_some() { SERVE_MAX } else { Duration::MAX };
     tokio::select! {
-        () = tokio::time::sleep(patience) => Ok(()),
+        () = tokio::time::sleep(wait_max) => Ok(()),
         // The sender lives in `shared`, so this cannot fail.
         _serving = state.wait_for(|state| matches!(state, LeaseState::Serving { .. })) => Ok(()),
         _ended = metrics.wait_for(|metrics| metrics.running_state.is_err()) => {

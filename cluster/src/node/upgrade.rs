@@ -55,7 +55,7 @@ fn first_lease(shared: &SharedNode, format: u32) -> Option<SetLease> {
 
 /// The formats that each member can write, if it has reported them to this leader; empty on other nodes.
 fn members(shared: &SharedNode) -> BTreeMap<u64, Option<Formats>> {
-    let own_id = shared.place().node_id;
+    let own_id = shared.local_member().node_id;
     if !shared.view.shows_leader(own_id) {
         return BTreeMap::new();
     }

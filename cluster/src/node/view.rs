@@ -13,7 +13,7 @@ use crate::interface::peer::{ClusterMember, MemberRole};
 use crate::interface::status::{NodeState, NodeStatus};
 use crate::membership::strangers::Strangers;
 use crate::storage::disk::DiskGuard;
-use crate::storage::place::ClusterPlace;
+use crate::storage::local_member::LocalMember;
 use crate::transport::Channels;
 
 /// What the owner sees, now and whenever it changes.
@@ -46,23 +46,23 @@ impl NodeView {
     }
 
     /// Shows the cluster and the identifier that the node got.
-    pub(crate) fn show_place(&self, place: &ClusterPlace) {
+    pub(crate) fn show_membership(&self, local_member: &LocalMember) {
         self.update(|status| {
-            status.cluster_id.clone_from(&place.cluster_id);
-            status.node_id = place.node_id;
-            status.snapshot_index = place.snapshots.current_index();
+            status.cluster_id.clone_from(&local_member.cluster_id);
+            status.node_id = local_member.node_id;
+            status.snapshot_index = local_member.snapshots.current_index();
         });
     }
 
     /// Shows the state of a Raft core.
-    pub(crate) fn show_core(&self, metrics: &Metrics, hears_leader: bool, place: &ClusterPlace) {
+    pub(crate) fn show_core(&self, metrics: &Metrics, hears_leader: bool, local_member: &LocalMember) {
         let is_full = self.guard.check().is_err();
         self.update(|status| {
             renew(status, metrics, is_full);
             if status.leader_id != Some(metrics.id) && !hears_leader {
                 status.leader_id = None;
             }
-            status.snapshot_index = place.snapshots.current_index();
+            status.snapshot_index = local_member.snapshots.current_index();
         });
     }
 

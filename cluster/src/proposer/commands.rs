@@ -15,7 +15,7 @@ use super::system::SystemProposer;
 use crate::interface::error::{CommandOutcome, ProposeError, UnavailableReason};
 use crate::interface::options::NodeOptions;
 use crate::storage::disk::DiskGuard;
-use crate::storage::place::ClusterPlace;
+use crate::storage::local_member::LocalMember;
 use crate::transport::Channels;
 
 /// Everything that a command passes through on this node. It outlives the Raft cores.
@@ -40,11 +40,15 @@ impl<T: Send + 'static> Commands<T> {
     }
 
     /// Starts the task that proposes. Called once, when the node belongs to a cluster.
-    pub(crate) fn start(&self, place: &Arc<OnceLock<ClusterPlace>>, channels: &Channels) -> JoinHandle<()> {
+    pub(crate) fn start(
+        &self,
+        local_member: &Arc<OnceLock<LocalMember>>,
+        channels: &Channels,
+    ) -> JoinHandle<()> {
         let driver = Driver::new(
             Arc::clone(&self.queue),
             Arc::clone(&self.pending),
-            Arc::clone(place),
+            Arc::clone(local_member),
             self.routes.subscribe(),
             channels.clone(),
             self.pause.clone(),

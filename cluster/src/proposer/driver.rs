@@ -12,7 +12,7 @@ use super::queue::{CommandQueue, Taken};
 use super::window::{AbandonedBatch, COMMAND_MAX, ProposalWindow};
 use crate::interface::error::{CommandOutcome, ProposeError, UnavailableReason};
 use crate::proposer::pause::Pause;
-use crate::storage::place::ClusterPlace;
+use crate::storage::local_member::LocalMember;
 use crate::transport::Channels;
 
 /// Without a leader for longer than this, commands are refused at once: no election is about to succeed. Until then
@@ -32,7 +32,7 @@ pub(crate) struct Driver<T> {
     queue: Arc<CommandQueue<T>>,
     pending: Arc<PendingCommands<T>>,
     /// The identity of this process.
-    place: Arc<OnceLock<ClusterPlace>>,
+    local_member: Arc<OnceLock<LocalMember>>,
     routes: watch::Receiver<LeaderRoute>,
     channels: Channels,
     proposals: Pause,
@@ -50,7 +50,7 @@ impl<T: Send + 'static> Driver<T> {
     pub(crate) fn new(
         queue: Arc<CommandQueue<T>>,
         pending: Arc<PendingCommands<T>>,
-        place: Arc<OnceLock<ClusterPlace>>,
+        local_member: Arc<OnceLock<LocalMember>>,
         routes: watch::Receiver<LeaderRoute>,
         channels: Channels,
         proposals: Pause,
@@ -59,7 +59,7 @@ impl<T: Send + 'static> Driver<T> {
         Driver {
             queue,
             pending,
-            place,
+            local_member,
             routes,
             channels,
             proposals,
@@ -77,7 +77,7 @@ impl<T: Send + 'static> Driver<T> {
         let mut tick = interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            self.look_at_progress();
+            self.check_progress();
             if self.window.is_empty() && self.queue.is_drained() {
                 return;
             }
@@ -93,14 +93,14 @@ impl<T: Send + 'static> Driver<T> {
                 () = self.queue.changed(), if self.is_open && self.window.has_room(false) => {}
                 () = self.pending.changed() => {}
                 () = sleep_until(self.retry_at), if wants_link => {}
-                _ = tick.tick() => self.look_at_deadlines(),
+                _ = tick.tick() => self.check_deadlines(),
             }
         }
     }
 
     /// Drops from the window what was applied here, and sends everything again if some arrived without their
     /// predecessors.
-    fn look_at_progress(&mut self) {
+    fn check_progress(&mut self) {
         let progress = self.pending.take_progress();
         self.window.forget(progress.settled, progress.abandoned);
         if progress.gap && !self.window.is_empty() {
@@ -108,7 +108,7 @@ impl<T: Send + 'static> Driver<T> {
         }
     }
 
-    fn look_at_deadlines(&mut self) {
+    fn check_deadlines(&mut self) {
         let now = Instant::now();
         if self.is_open {
             self.last_open = now;
@@ -136,7 +136,8 @@ impl<T: Send + 'static> Driver<T> {
         if self.link.is_some() || Instant::now() < self.retry_at {
             return;
         }
-        let origin = self.place.get().map(ClusterPlace::origin).filter(|origin| origin.incarnation != 0);
+        let origin =
+            self.local_member.get().map(LocalMember::origin).filter(|origin| origin.incarnation != 0);
         let Some(origin) = origin else {
             // Retry soon: the node is catching up, and would not see its commands applied earlier anyway.
             self.retry_at = Instant::now() + RETRY_MIN;

@@ -44,7 +44,7 @@ impl SystemProposer {
     }
 
     /// Gets a change committed, by the current leader, and returns its index. It may not be applied here yet. On a node
-    /// that does not lead, only `Register` and `Eviction` of this node are allowed.
+    /// that does not lead, only `Register` and `Evict` of this node are allowed.
     ///
     /// # Errors
     /// `Unavailable` after 10 s.

@@ -17,7 +17,7 @@ use rookery_proto::rookery::cluster::v1::raft_client::RaftClient;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::joint::Joint;
+use super::shared_call::SharedCall;
 use crate::entries::convert;
 use crate::entries::raft::{LogId, Raft, Vote};
 use crate::storage::log_store::LogStore;
@@ -40,7 +40,7 @@ pub(crate) enum NoIndex {
 #[derive(Clone)]
 pub(crate) struct ReadIndex {
     core: Arc<Mutex<Option<Core>>>,
-    proofs: Joint<Result<u64, NoIndex>>,
+    proofs: SharedCall<Result<u64, NoIndex>>,
 }
 
 /// The Raft core of this node.
@@ -58,7 +58,7 @@ impl ReadIndex {
     pub(crate) fn new(channels: Channels) -> ReadIndex {
         let core: Arc<Mutex<Option<Core>>> = Arc::default();
         let (of_proofs, silent) = (Arc::clone(&core), Arc::default());
-        let proofs = Joint::new(move || {
+        let proofs = SharedCall::new(move || {
             let core = of_proofs.lock().clone();
             let voters = ConfirmingVoters { channels: channels.clone(), silent: Arc::clone(&silent) };
             Box::pin(async move { core.ok_or(NoIndex::NotLeader)?.prove(&voters).await })

@@ -1,11 +1,11 @@
 //! Lets a read see everything that was acknowledged before it, by whichever node.
 //!
 //! The leader is asked up to where the log must be applied for that ([`index`]), and the read waits until this node has
-//! applied it. One question serves all reads that wait for it ([`joint`]). While a leader is being replaced the next
-//! one is asked, as long as the read may wait. The only node of a cluster need not ask.
+//! applied it. One question serves all reads that wait for it ([`shared_call`]). While a leader is being replaced the
+//! next one is asked, as long as the read may wait. The only node of a cluster need not ask.
 
 mod index;
-mod joint;
+mod shared_call;
 
 pub(crate) use index::{NoIndex, ReadIndex};
 
@@ -25,14 +25,14 @@ use crate::interface::peer::ClusterMember;
 use crate::machine::applied::Applied;
 use crate::proposer::leader_link::LeaderRoute;
 use crate::proposer::system::SystemProposer;
-use crate::storage::place::ClusterPlace;
+use crate::storage::local_member::LocalMember;
 use crate::transport::{Channels, Purpose};
-use joint::Joint;
+use shared_call::SharedCall;
 
 /// A read without a deadline of its own waits this long for a leader, and for this node to catch up.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The same on a node that has been without its cluster for longer than that.
-const PATIENCE_WHEN_LOST: Duration = Duration::from_secs(1);
+const WAIT_MAX_WHEN_LOST: Duration = Duration::from_secs(1);
 /// An answer of the leader that takes longer is not waited for: it may be gone.
 const ANSWER_MAX: Duration = Duration::from_millis(1500);
 /// The delay after a failed request, unless another leader is known sooner.
@@ -57,11 +57,11 @@ pub enum ReadError {
 /// Lets a read wait until this node has caught up with its cluster; clones share their state.
 #[derive(Clone)]
 pub struct StateReader {
-    place: Arc<OnceLock<ClusterPlace>>,
+    local_member: Arc<OnceLock<LocalMember>>,
     members: watch::Receiver<Arc<Vec<ClusterMember>>>,
     applied: watch::Receiver<Option<LogId>>,
     lease: Lease,
-    questions: Joint<Option<u64>>,
+    questions: SharedCall<Option<u64>>,
 }
 
 impl StateReader {
@@ -71,22 +71,22 @@ impl StateReader {
         applied: &Applied,
         leader: Leader,
     ) -> StateReader {
-        let place = Arc::clone(&leader.place);
+        let local_member = Arc::clone(&leader.local_member);
         let leader = Arc::new(leader);
-        let questions = Joint::new(move || {
+        let questions = SharedCall::new(move || {
             let leader = Arc::clone(&leader);
             Box::pin(async move { leader.ask().await })
         });
         let (applied, lease) = (applied.watch_last(), applied.lease.clone());
-        StateReader { place, members, applied, lease, questions }
+        StateReader { local_member, members, applied, lease, questions }
     }
 
     /// Waits until the replica of this node holds everything that any node had acknowledged when this was called: at
-    /// most for `patience`, or 5 s if the caller has no deadline.
+    /// most for `wait_max`, or 5 s if the caller has no deadline.
     ///
     /// # Errors
     /// [`ReadError`]; then the replica may be older.
-    pub async fn catch_up(&self, patience: Option<Duration>) -> Result<(), ReadError> {
+    pub async fn catch_up(&self, wait_max: Option<Duration>) -> Result<(), ReadError> {
         if self.is_alone() {
             return Ok(());
         }
@@ -103,31 +103,31 @@ impl StateReader {
                 }
             }
         };
-        let in_time = timeout(patience.unwrap_or_else(|| self.patience()), caught_up).await;
+        let in_time = timeout(wait_max.unwrap_or_else(|| self.wait_max()), caught_up).await;
         in_time.unwrap_or(Err(late))
     }
 
     /// Whether this node is its whole cluster: then no other node can have acknowledged anything.
     fn is_alone(&self) -> bool {
-        let own_id = self.place.get().map(|place| place.node_id);
+        let own_id = self.local_member.get().map(|local_member| local_member.node_id);
         matches!(self.members.borrow().as_slice(), [only] if Some(only.node_id) == own_id)
     }
 
-    fn patience(&self) -> Duration {
+    fn wait_max(&self) -> Duration {
         match &*self.lease.state().borrow() {
             LeaseState::Fenced { since_ns, .. }
-                if Duration::from_nanos(now_ns().saturating_sub(*since_ns)) > PATIENCE =>
+                if Duration::from_nanos(now_ns().saturating_sub(*since_ns)) > WAIT_MAX =>
             {
-                PATIENCE_WHEN_LOST
+                WAIT_MAX_WHEN_LOST
             }
-            _ => PATIENCE,
+            _ => WAIT_MAX,
         }
     }
 }
 
 /// How this node asks the leader.
 pub(crate) struct Leader {
-    place: Arc<OnceLock<ClusterPlace>>,
+    local_member: Arc<OnceLock<LocalMember>>,
     routes: watch::Receiver<LeaderRoute>,
     channels: Channels,
     /// For the time in which this node leads.
@@ -138,13 +138,13 @@ pub(crate) struct Leader {
 impl Leader {
     /// `own` answers while this node leads itself.
     pub(crate) fn new(
-        place: &Arc<OnceLock<ClusterPlace>>,
+        local_member: &Arc<OnceLock<LocalMember>>,
         routes: &watch::Sender<LeaderRoute>,
         channels: &Channels,
         own: &ReadIndex,
     ) -> Leader {
         Leader {
-            place: Arc::clone(place),
+            local_member: Arc::clone(local_member),
             routes: routes.subscribe(),
             channels: channels.clone(),
             own: own.clone(),
@@ -184,7 +184,7 @@ impl Leader {
     /// entry that is written now. The entry is an eviction decided by a leader that never existed, which every release
     /// ignores.
     pub(crate) async fn append_entry(&self) -> Option<u64> {
-        let own_id = self.place.get()?.node_id;
+        let own_id = self.local_member.get()?.node_id;
         let void = EvictNode {
             node_id: own_id,
             decided_in_term: u64::MAX,

@@ -170,7 +170,7 @@ impl DataDir {
 }
 
 /// Which node of which cluster a directory holds, which may be in use. `None` if it belongs to none yet.
-pub(crate) fn place_of(data_dir: &Path) -> Result<Option<PeerIdentity>, ClusterStartError> {
+pub(crate) fn membership_of(data_dir: &Path) -> Result<Option<PeerIdentity>, ClusterStartError> {
     let identity = read(data_dir)?;
     Ok(identity.map(|NodeIdentity { cluster_id, node_id, .. }| PeerIdentity { cluster_id, node_id }))
 }

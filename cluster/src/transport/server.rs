@@ -32,7 +32,7 @@ use crate::pki::{PeerIdentity, session_binding};
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Handshakes under way at the same time; further connections are closed at once.
 const HANDSHAKES_MAX: usize = 256;
-/// Connections of members; further ones are closed at once. A member needs two.
+/// Connections of members; further ones are closed at once. A member needs three.
 const MEMBER_CONNECTIONS_MAX: usize = 256;
 /// Connections without a certificate; further ones are closed at once, so they never take the place of a member.
 const UNKNOWN_CONNECTIONS_MAX: usize = 64;

@@ -25,10 +25,10 @@ async fn victim() {
     small.kept_entries = 10;
     let (node, _) = start(small).await;
     let mut proposers = Vec::new();
-    for lane in 0..PROPOSERS {
+    for offset in 0..PROPOSERS {
         let proposer = node.proposer();
         proposers.push(tokio::spawn(async move {
-            for number in (first + lane..).step_by(PROPOSERS as usize) {
+            for number in (first + offset..).step_by(PROPOSERS as usize) {
                 proposer.propose(command(number, 8 + (number % 4_000) as usize)).await.unwrap();
                 let line = format!("acknowledged {number}\n");
                 std::io::stdout().lock().write_all(line.as_bytes()).unwrap();

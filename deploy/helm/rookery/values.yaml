@@ -88,7 +88,7 @@ tls:
   # Not needed: the pods know their own certificate. Accepted because earlier values name them.
   caKey: ca.crt
   serverName: ""
-  # Without secretName the chart makes a CA and a certificate, valid for so many days, for these names besides those of
+  # Without secretName the chart makes a CA and a certificate, valid for this many days, for these names besides those of
   # its services. They stay the same when the chart is upgraded.
   days: 3650
   names: []

@@ -1,8 +1,8 @@
 //! Writes the server of each service: its trait, and a table from paths to methods for `proto/src/server.rs`.
 //!
 //! They have the names that tonic would give them, but do without `async_trait`. Its bounds on lifetimes defeat the
-//! compiler's cache: it would prove for each service anew that the whole node is `Send`, which takes as long as all other
-//! checks of the program together.
+//! compiler's cache: it would prove for each service anew that the whole node is `Send`, which takes as long as all
+//! other checks of the program together.
 
 use heck::ToSnakeCase as _;
 use prost_build::{Method, Service, ServiceGenerator};

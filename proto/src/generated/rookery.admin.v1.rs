@@ -1596,7 +1596,7 @@ impl ::prost::Name for PromoteMemberResponse {
 /// Names the next leader.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferLeadershipRequest {
-    /// Name or identifier; empty: the voter that is furthest.
+    /// Name or identifier; empty: another voter that serves.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
 }
@@ -2167,7 +2167,7 @@ pub struct ListConnectionLogRequest {
     /// Of these levels; empty: of all.
     #[prost(enumeration = "connection_log_record::Level", repeated, tag = "4")]
     pub levels: ::prost::alloc::vec::Vec<i32>,
-    /// The newest so many; 0 means 100.
+    /// How many of the newest records; 0 means 100.
     #[prost(int64, tag = "5")]
     pub limit: i64,
 }

@@ -60,7 +60,7 @@ pub fn before_reading(token: &ApiToken, method: &Method) -> Result<Verdict, Acce
         FolderScope::Handler if token.grants.iter().any(|grant| grant.role.allows(action)) => {
             Ok(Verdict::Allowed)
         }
-        FolderScope::Named | FolderScope::Filtered if has_grants || method.is_eased() => {
+        FolderScope::Named | FolderScope::Filtered if has_grants || method.is_relaxed() => {
             Ok(Verdict::Depends(action))
         }
         _ => Err(AccessRefusal::Denied(denied(token, action, None))),

@@ -51,7 +51,7 @@ pub enum FolderScope {
 
 /// Why a call may need fewer rights than its method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Easing {
+enum Relaxation {
     Nothing,
     /// It does not ask for monitoring data.
     View,
@@ -72,7 +72,7 @@ pub struct Method {
     pub event_type: String,
     /// Its request; `None` for services that are not ours.
     pub request: Option<MessageDescriptor>,
-    easing: Easing,
+    relaxation: Relaxation,
 }
 
 /// All methods that the embedded definitions have, by their paths.
@@ -110,13 +110,13 @@ impl Method {
             is_audited: false,
             event_type: format!("rookery.audit.{name}"),
             request: None,
-            easing: Easing::Nothing,
+            relaxation: Relaxation::Nothing,
         }
     }
 
     fn new(method: &MethodDescriptor) -> Self {
         let (service, name) = (method.parent_service().full_name().to_owned(), method.name());
-        let (needed, easing) = needed(&service, name, &method.input());
+        let (needed, relaxation) = needed(&service, name, &method.input());
         let scope = match (service.as_str(), name) {
             ("rookery.fleet.v1.FleetService", "Apply") => FolderScope::Handler,
             ("rookery.admin.v1.SessionService", "List")
@@ -131,22 +131,22 @@ impl Method {
             is_audited: is_change && !method.is_client_streaming(),
             event_type: event_type(&service, name),
             request: Some(method.input()),
-            easing,
+            relaxation,
         }
     }
 
     /// Whether what a call does depends on its request.
-    pub fn is_eased(&self) -> bool {
-        self.easing != Easing::Nothing
+    pub fn is_relaxed(&self) -> bool {
+        self.relaxation != Relaxation::Nothing
     }
 
     /// The action of this call. `action` is the most that its method may do.
     pub fn action_of(&self, action: ApiAction, request: &DynamicMessage, catalog: &Catalog) -> ApiAction {
-        match self.easing {
-            Easing::Nothing => action,
-            Easing::View if asks_for_monitoring(request) => action,
-            Easing::View => ApiAction::Inspect,
-            Easing::Publisher => {
+        match self.relaxation {
+            Relaxation::Nothing => action,
+            Relaxation::View if asks_for_monitoring(request) => action,
+            Relaxation::View => ApiAction::Inspect,
+            Relaxation::Publisher => {
                 let entity = request.get_field_by_name("entity_id");
                 let entity = entity.as_deref().and_then(|id| catalog.principal(id.as_str()?));
                 match entity {
@@ -170,7 +170,7 @@ fn asks_for_monitoring(request: &DynamicMessage) -> bool {
     value.as_enum_number().is_none_or(|number| full.is_none_or(|full| number >= full.number()))
 }
 
-fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, Easing) {
+fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, Relaxation) {
     let needed = match (service, method) {
         ("yandex.cloud.endpoint.ApiEndpointService", _)
         | ("yandex.cloud.iam.v1.IamTokenService", "Create") => Needed::Nothing,
@@ -183,11 +183,11 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
             Needed::Action(ApiAction::PublishAsRegistry)
         }
         ("rookery.messages.v1.MessageService", "Publish") => {
-            return (Needed::Action(ApiAction::Change), Easing::Publisher);
+            return (Needed::Action(ApiAction::Change), Relaxation::Publisher);
         }
         _ if service.starts_with("yandex.") && INSPECTIONS.contains(&method) => {
             if request.get_field_by_name(VIEW.0).is_some() {
-                return (Needed::Action(ApiAction::Read), Easing::View);
+                return (Needed::Action(ApiAction::Read), Relaxation::View);
             }
             Needed::Action(ApiAction::Inspect)
         }
@@ -195,7 +195,7 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
         _ if service.starts_with(ADMINISTRATION_PREFIX) => Needed::Action(ApiAction::Administer),
         _ => Needed::Action(ApiAction::Change),
     };
-    (needed, Easing::Nothing)
+    (needed, Relaxation::Nothing)
 }
 
 /// The name that the original's audit log has for a method, or one of ours.

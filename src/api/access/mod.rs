@@ -37,7 +37,7 @@ use tower::{Layer, Service};
 use self::decision::{AccessRefusal, Verdict};
 use self::method::{Method, Needed};
 use self::named::{names_of, resource_of};
-use super::audit::{AuditedCall, Auditor, Concerned};
+use super::audit::{AffectedResource, AuditedCall, Auditor};
 use super::connection::Peer;
 use super::consistency::Consistency;
 use super::error::ApiError;
@@ -81,11 +81,11 @@ pub trait Tokens: Send + Sync + 'static {
     fn catalog(&self) -> Catalog;
 
     /// Waits until this node knows everything that was acknowledged before this call, by whichever node: at most for
-    /// `patience`, or for a default time.
+    /// `wait_max`, or for a default time.
     ///
     /// # Errors
     /// Why that is not known.
-    fn catch_up(&self, patience: Option<Duration>) -> BoxFuture<'_, Result<(), ApiError>>;
+    fn catch_up(&self, wait_max: Option<Duration>) -> BoxFuture<'_, Result<(), ApiError>>;
 }
 
 /// What a token is looked up by.
@@ -163,9 +163,9 @@ impl AccessGate {
         let consistency = Consistency::of_call(path, headers).map_err(ApiError::from)?;
         if self.tokens.find(secret).is_none() {
             // The token may just have been created on another node.
-            self.tokens.catch_up(Consistency::Linearizable.patience(headers)).await?;
+            self.tokens.catch_up(Consistency::Linearizable.wait_max(headers)).await?;
         } else if consistency != Consistency::Local {
-            let caught_up = self.tokens.catch_up(consistency.patience(headers)).await;
+            let caught_up = self.tokens.catch_up(consistency.wait_max(headers)).await;
             if consistency == Consistency::Linearizable {
                 caught_up?;
             }
@@ -214,7 +214,7 @@ impl AccessGate {
         match decide() {
             Err(AccessRefusal::Unknown { .. }) => {
                 // The resource may just have been created on another node.
-                self.tokens.catch_up(Consistency::Linearizable.patience(headers)).await?;
+                self.tokens.catch_up(Consistency::Linearizable.wait_max(headers)).await?;
                 Ok(decide()?)
             }
             decided => Ok(decided?),
@@ -235,14 +235,14 @@ fn bearer_secret(headers: &HeaderMap) -> Option<&[u8]> {
 
 /// A call that is audited once its outcome is known. If the caller does not wait for the answer, the call may still
 /// have changed something.
-struct Noted<'a> {
+struct PendingAudit<'a> {
     auditor: &'a Auditor,
     method: &'static Method,
     call: AuditedCall,
     has_ended: bool,
 }
 
-impl Noted<'_> {
+impl PendingAudit<'_> {
     fn end(&mut self, outcome: Result<(), &Status>) {
         self.has_ended = true;
         let is_refused =
@@ -253,7 +253,7 @@ impl Noted<'_> {
     }
 }
 
-impl Drop for Noted<'_> {
+impl Drop for PendingAudit<'_> {
     fn drop(&mut self) {
         if !self.has_ended && self.call.token.is_some() {
             self.end(Err(&Status::cancelled("the caller did not wait for the answer")));
@@ -285,12 +285,12 @@ where
             let method = Method::of(request.uri().path());
             let address = request.extensions().get::<Peer>().map(|peer| peer.0.ip());
             let call = AuditedCall { event_type: &method.event_type, address, ..AuditedCall::default() };
-            let mut noted = Noted { auditor: &gate.auditor, method, call, has_ended: false };
+            let mut noted = PendingAudit { auditor: &gate.auditor, method, call, has_ended: false };
             let response = match gate.admit(method, &mut noted.call, request).await {
                 Ok(request) => inner.call(request).await?,
                 Err(status) => status.into_http(),
             };
-            if let Some(Concerned(id)) = response.extensions().get() {
+            if let Some(AffectedResource(id)) = response.extensions().get() {
                 noted.call.resource_id = id.to_string();
             }
             let failed = Status::from_header_map(response.headers()).filter(|it| it.code() != Code::Ok);
@@ -341,7 +341,7 @@ mod tests {
             fleet()
         }
 
-        fn catch_up(&self, _patience: Option<Duration>) -> BoxFuture<'_, Result<(), ApiError>> {
+        fn catch_up(&self, _wait_max: Option<Duration>) -> BoxFuture<'_, Result<(), ApiError>> {
             Box::pin(async {
                 let newest = self.elsewhere.clone().ok_or(StoreError::from(ReadError::NoLeader))?;
                 *self.here.lock() = newest;

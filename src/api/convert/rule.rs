@@ -30,6 +30,6 @@ pub fn rules_of_request(rules: &[pb::Rule]) -> Vec<Rule> {
 
 /// What a rule with this note gives a device.
 pub fn right(right: &Right<'_>, note: &str) -> pb::Right {
-    let number = u32::try_from(right.place + 1).unwrap_or(u32::MAX);
+    let number = u32::try_from(right.position + 1).unwrap_or(u32::MAX);
     pb::Right { pattern: right.pattern.to_string(), rule: number, note: note.to_owned() }
 }

@@ -14,7 +14,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use crate::api::access::{CalledMethod, Caller};
-use crate::api::audit::{Auditor, Concerned};
+use crate::api::audit::{AffectedResource, Auditor};
 use crate::api::consistency::deadline;
 use crate::api::convert;
 use crate::api::error::ApiError;
@@ -103,7 +103,7 @@ impl Backend {
         let operation = catalog.mutate(change, context).await.map_err(ApiError::from)?;
         let resource = operation.metadata.listed_under();
         let mut response = Response::new(convert::operation::operation(&operation));
-        response.extensions_mut().insert(Concerned(resource.id().into()));
+        response.extensions_mut().insert(AffectedResource(resource.id().into()));
         Ok(response)
     }
 

@@ -50,7 +50,7 @@ impl RuleService for RuleApi {
         let rules = rules_of_request(&request.rules);
         let mistakes = check_rules(&rules).into_iter();
         let violations: Vec<_> =
-            mistakes.map(|found| FieldViolation::new(found.place, found.error)).collect();
+            mistakes.map(|found| FieldViolation::new(found.position, found.error)).collect();
         if !violations.is_empty() {
             return Err(ApiError::from(violations).into());
         }
@@ -104,7 +104,7 @@ impl<'a> Asked<'a> {
 
     fn right(&self, found: &Right<'_>) -> pb::Right {
         let rules = self.catalog.rules(&self.device.registry_id);
-        let note = rules.and_then(|known| known.rules.list().get(found.place)).map(|rule| &rule.note);
+        let note = rules.and_then(|known| known.rules.list().get(found.position)).map(|rule| &rule.note);
         right(found, note.map_or("", |note| note))
     }
 
@@ -137,7 +137,7 @@ impl<'a> Asked<'a> {
         let principal = self.principal();
         let granted = match resolve::filter(&principal, filter, self.catalog, self.topics) {
             Err(refusal) if refusal.is_malformed() => return Err(FieldViolation::new("subscribe", refusal)),
-            granted => granted.ok().filter(|interest| !self.catalog.is_in_vain(&principal, interest)),
+            granted => granted.ok().filter(|interest| !self.catalog.cannot_match(&principal, interest)),
         };
         let Some(interest) = granted else {
             let right = self.because(Action::Subscribe, filter, |_| false);

@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
 use crate::api::access::hash_secret;
-use crate::api::audit::Concerned;
+use crate::api::audit::AffectedResource;
 use crate::api::convert::token::{roles, token};
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
@@ -43,7 +43,7 @@ impl TokenApi {
 /// An answer about a new token, whose id the request did not have.
 fn about<T>(token: &ApiToken, answer: T) -> Response<T> {
     let mut response = Response::new(answer);
-    response.extensions_mut().insert(Concerned(token.id.as_str().into()));
+    response.extensions_mut().insert(AffectedResource(token.id.as_str().into()));
     response
 }
 

@@ -56,7 +56,7 @@ impl Tokens for Bearers {
         self.catalog.view()
     }
 
-    fn catch_up(&self, patience: Option<Duration>) -> BoxFuture<'_, Result<(), ApiError>> {
-        Box::pin(async move { Ok(self.catalog.catch_up(patience).await?) })
+    fn catch_up(&self, wait_max: Option<Duration>) -> BoxFuture<'_, Result<(), ApiError>> {
+        Box::pin(async move { Ok(self.catalog.catch_up(wait_max).await?) })
     }
 }

@@ -43,7 +43,7 @@ const REPLY_MAX: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_secs(10);
 
 /// After this time a node that does not answer no longer keeps others from serving with a CA of their own.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// Time until members whose answers were incomplete are asked again; it doubles with each round.
 const SOON: Duration = Duration::from_secs(3);
@@ -170,7 +170,7 @@ impl SharedTrust {
             let situation = TrustSituation {
                 own_id,
                 is_listed: members.iter().any(|member| member.node_id == own_id),
-                is_patient: clock::monotonic().duration_since(begun) < PATIENCE,
+                is_patient: clock::monotonic().duration_since(begun) < WAIT_MAX,
                 trusted: joint::trusted(directory),
                 has_clients: joint::has_clients(directory),
             };

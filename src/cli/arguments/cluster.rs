@@ -26,7 +26,7 @@ pub enum ClusterCommand {
     Promote(NodeName),
     /// Make another voter the leader
     TransferLeader {
-        /// Name or identifier of the next leader [default: the voter that is furthest]
+        /// Name or identifier of the next leader [default: another voter that serves]
         node: Option<String>,
     },
     /// Change how long a node may serve without hearing from a majority, for the whole cluster

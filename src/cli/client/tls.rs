@@ -24,7 +24,7 @@ pub const PORTS: &[u16] = &[8443, 443];
 pub const PORTS_OF_URL: &[u16] = &[443];
 
 /// If a port does not answer within this time, the next one is tried.
-const PATIENCE: Duration = Duration::from_secs(2);
+const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// How to reach a server over TLS; clones share the configuration.
 #[derive(Clone)]
@@ -85,7 +85,7 @@ async fn first_open(host: &str, ports: &[u16]) -> io::Result<TcpStream> {
         let connecting = TcpStream::connect((host, *port));
         let connected = match place + 1 == ports.len() {
             true => connecting.await,
-            false => tokio::time::timeout(PATIENCE, connecting).await.unwrap_or_else(|late| Err(late.into())),
+            false => tokio::time::timeout(WAIT_MAX, connecting).await.unwrap_or_else(|late| Err(late.into())),
         };
         match connected {
             Ok(stream) => return Ok(stream),

@@ -17,14 +17,17 @@ use rustls::{ClientConfig, ConfigBuilder, DigitallySignedStruct, RootCertStore, 
 use crate::cli::error::CliError;
 
 /// The first half of a client's TLS configuration: which servers are trusted.
-pub type Recognizing = ConfigBuilder<ClientConfig, rustls::client::WantsClientCert>;
+pub type TrustingBuilder = ConfigBuilder<ClientConfig, rustls::client::WantsClientCert>;
 
 /// Trusts the server if it presents a certificate that is itself in `ca_file`, or one that a CA in that file has signed
 /// for the name. Without a file, the system's CAs are used.
 ///
 /// # Errors
 /// When the file cannot be used, or there is no certificate to trust.
-pub fn recognizing(ca_file: Option<&Path>, provider: Arc<CryptoProvider>) -> Result<Recognizing, CliError> {
+pub fn recognizing(
+    ca_file: Option<&Path>,
+    provider: Arc<CryptoProvider>,
+) -> Result<TrustingBuilder, CliError> {
     let mut roots = RootCertStore::empty();
     let mut itself = Vec::new();
     match ca_file {

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::CommandContext;
-use super::list::tell_more;
+use super::list::note_more;
 use crate::cli::arguments::Format;
 use crate::cli::arguments::admin::{
     GrantArgument, OperationCommand, RolesArguments, TokenCommand, TokenRole,
@@ -63,7 +63,7 @@ impl CommandContext {
                 let rows = tokens.iter().map(|token| Ok(row(Value::from_message(token, Spelling::Snake)?)));
                 write(&table::shown(TOKEN_COLUMNS, &rows.collect::<Result<Vec<_>, CliError>>()?))?;
                 if more {
-                    tell_more(limit.limit);
+                    note_more(limit.limit);
                 }
                 Ok(())
             }

@@ -12,7 +12,7 @@ use serde_json::json;
 use super::CommandContext;
 use crate::cli::arguments::cluster::Confirmed;
 use crate::cli::error::CliError;
-use crate::cli::kubernetes::{self, Fate};
+use crate::cli::kubernetes::{self, PodFate};
 use crate::cli::output::note;
 use crate::cli::output::value::Value;
 
@@ -41,12 +41,12 @@ impl CommandContext {
     pub(super) async fn leave(&mut self, leave: &Leave<'_>, if_scaled_down: bool) -> Result<(), CliError> {
         let begun = clock::monotonic();
         let fate = match if_scaled_down {
-            false => Fate::Surplus,
+            false => PodFate::Surplus,
             true => kubernetes::fate().await.unwrap_or_else(|error| {
                 // One member too many does less harm than one too few. Deleting the whole deployment also removes the
                 // permission to ask Kubernetes.
                 note(&format!("{error}; the node stays a member"));
-                Fate::Stopped
+                PodFate::Stopped
             }),
         };
         let details = self.client.call(NODE, "GetStatus", json!({})).await?;
@@ -59,10 +59,10 @@ impl CommandContext {
             leave.confirmed.ask(&question)?;
         }
         let drained = self.drain(&node, leave.rate, Some(leave.limit)).await;
-        if fate == Fate::Returns {
+        if fate == PodFate::Returns {
             self.wait_for_others(&node, leave.limit.saturating_sub(begun.elapsed())).await;
         }
-        if fate != Fate::Surplus {
+        if fate != PodFate::Surplus {
             return drained.map(|_| note(&format!("{node} is drained and stays a member")));
         }
         if let Err(error) = drained {

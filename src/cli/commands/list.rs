@@ -9,7 +9,7 @@ use crate::cli::output::{note, print_list};
 use crate::cli::resource::{Pages, ResourceKind, entries};
 
 /// Says that a limit has cut a list.
-pub(super) fn tell_more(limit: u32) {
+pub(super) fn note_more(limit: u32) {
     note(&format!("note: there are more than {limit}; list them with a higher --limit"));
 }
 
@@ -25,7 +25,7 @@ impl CommandContext {
         let (messages, more) = pages.take(&mut self.client, limit, page_size_max).await?;
         print_list(self.format, columns, &messages)?;
         if more {
-            tell_more(limit);
+            note_more(limit);
         }
         Ok(())
     }

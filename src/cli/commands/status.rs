@@ -16,7 +16,7 @@ use crate::cli::output::value::{Spelling, Value};
 use crate::cli::output::{print_object, terminal, write};
 
 /// How long messages are counted to get their rate.
-const MOMENT: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Warn when a certificate expires within this time; a node renews its own earlier.
 const CERTIFICATE_SOON_NS: u64 = 30 * 24 * 3600 * 1_000_000_000;
@@ -88,7 +88,7 @@ impl CommandContext {
             Err(CliError::Refused { code: "UNIMPLEMENTED", .. }) => None,
             Err(error) => return Err(error),
         };
-        tokio::time::sleep(MOMENT).await;
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
         let status = self.status_of_all().await?;
         let flow =
             MessageRates::between(nodes(&before), nodes(&status).iter(), begun.elapsed().as_secs_f64());

@@ -25,7 +25,7 @@ const PAGE_SIZE: u64 = 1000;
 const PAGES_MAX: usize = 20;
 
 /// How long messages are counted for the first sample.
-const MOMENT: Duration = Duration::from_millis(500);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Lines of a terminal that are not for registries and brokers: the head, frames of tables, and the line of the cursor.
 const OTHER_LINES: usize = 14;
@@ -48,19 +48,19 @@ impl CommandContext {
     /// Shows the cluster until interrupted, or for the given number of updates.
     pub async fn top(&mut self, arguments: &TopArguments) -> Result<(), CliError> {
         let clears = self.format == Format::Text && stdout().is_terminal();
-        let mut before = self.look().await?;
-        tokio::time::sleep(MOMENT).await;
+        let mut before = self.sample().await?;
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
         let mut shown = 0;
         loop {
-            let text = match self.look().await {
-                Ok(look) if self.format == Format::Text => {
-                    let text = look.page(&before);
-                    before = look;
+            let text = match self.sample().await {
+                Ok(sample) if self.format == Format::Text => {
+                    let text = sample.page(&before);
+                    before = sample;
                     text
                 }
-                Ok(look) => {
-                    print_object(self.format, &look.object(&before, self.format.spelling()))?;
-                    before = look;
+                Ok(sample) => {
+                    print_object(self.format, &sample.object(&before, self.format.spelling()))?;
+                    before = sample;
                     String::new()
                 }
                 // The node may be restarting; the user wants to see it come back.
@@ -83,7 +83,7 @@ impl CommandContext {
         }
     }
 
-    async fn look(&mut self) -> Result<Look, CliError> {
+    async fn sample(&mut self) -> Result<ClusterSample, CliError> {
         let spelling = self.format.spelling();
         let status = self.status_of_all().await?;
         let mut spaces = Vec::new();
@@ -101,18 +101,18 @@ impl CommandContext {
         }
         spaces.sort_by_key(|space| std::cmp::Reverse(space.number("sessions")));
         spaces.truncate(SPACES_SHOWN);
-        Ok(Look { at: clock::monotonic(), status, spaces })
+        Ok(ClusterSample { at: clock::monotonic(), status, spaces })
     }
 }
 
 /// One sample of the cluster.
-struct Look {
+struct ClusterSample {
     at: Instant,
     status: Value,
     spaces: Vec<Value>,
 }
 
-impl Look {
+impl ClusterSample {
     fn object(&self, before: &Self, spelling: Spelling) -> Value {
         let spaces = Value::List(self.spaces.clone());
         let mut fields = vec![("cluster".to_owned(), self.status.clone()), ("spaces".to_owned(), spaces)];

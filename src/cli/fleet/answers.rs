@@ -172,7 +172,7 @@ fn note_refusals(
             match created.get(word) {
                 Some(other) => {
                     let (_kind, name) = other.title.split_once(' ').unwrap_or_default();
-                    named.push_str(&format!("{name} ({})", fleet.mistakes.show(other.place)));
+                    named.push_str(&format!("{name} ({})", fleet.mistakes.show(other.location)));
                     named.push_str(&part[word.len()..]);
                 }
                 None => named.push_str(part),
@@ -182,6 +182,6 @@ fn note_refusals(
         let rule = named.strip_prefix(&format!("{field}: ")).unwrap_or(&named).to_owned();
         let path = Path::Key(&Path::Root, &field);
         let path = if field.is_empty() { &Path::Root } else { &path };
-        fleet.mistakes.add(object.place_of(&field), path, rule);
+        fleet.mistakes.add(object.location_of(&field), path, rule);
     }
 }

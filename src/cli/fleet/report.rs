@@ -69,7 +69,7 @@ pub(super) fn mistakes(format: Format, answers: &ApplyResults, mistakes: &Mistak
     }
     let told = mistakes.sorted();
     for mistake in &told {
-        note(&one_line(&format!("{}: {}", mistakes.show(mistake.place), mistake.message)));
+        note(&one_line(&format!("{}: {}", mistakes.show(mistake.location), mistake.message)));
     }
     let untold = mistakes.count() - told.len();
     if untold > 0 {
@@ -102,8 +102,8 @@ fn numbers(
     let number = |count: usize| Value::Number((count as u64).into());
     let [created, changed, deleted] = counts(answers);
     let told = mistakes.sorted().into_iter().map(|mistake| {
-        let mut fields = vec![("file".to_owned(), Value::Text(mistakes.file(mistake.place).to_owned()))];
-        for (name, at) in [("line", mistake.place.line), ("column", mistake.place.column)] {
+        let mut fields = vec![("file".to_owned(), Value::Text(mistakes.file(mistake.location).to_owned()))];
+        for (name, at) in [("line", mistake.location.line), ("column", mistake.location.column)] {
             if at > 0 {
                 fields.push((name.to_owned(), Value::Number(at.into())));
             }

@@ -74,7 +74,7 @@ pub(super) fn note_unused(
 
 fn blame(fleet: &mut FleetFile, password: &PasswordReference, rule: impl std::fmt::Display) {
     let path = Path::Key(&Path::Root, "passwords");
-    fleet.mistakes.add(password.place, &Path::Key(&path, &password.id), rule);
+    fleet.mistakes.add(password.location, &Path::Key(&path, &password.id), rule);
 }
 
 /// Hashes on all cores. It takes about 20 ms for each password, on purpose.

@@ -10,7 +10,7 @@ use zeroize::Zeroizing;
 use super::folder;
 use super::mistakes::{FileLine, ImportMistakes};
 use crate::cli::error::CliError;
-use crate::cli::tree::look;
+use crate::cli::tree::lenient;
 use crate::cli::tree::node::Node;
 
 /// How deep folders are searched; this also ends a loop of links.
@@ -22,7 +22,7 @@ pub const FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;
 /// What a file of an export holds.
 pub struct ExportFile {
     /// The file, as the position for mistakes.
-    pub place: FileLine,
+    pub location: FileLine,
     /// Its name below the folder that was given, without its last extension.
     pub stem: String,
     /// Its content.
@@ -54,10 +54,10 @@ pub fn read(root: &Path, mistakes: &mut ImportMistakes) -> Result<Vec<ExportFile
     let base = if root.is_dir() { root.as_path() } else { root.parent().unwrap_or(Path::new("")) };
     let mut sources = Vec::with_capacity(paths.len());
     for path in &paths {
-        let place = FileLine { file: Arc::from(path.display().to_string()), line: 0 };
+        let location = FileLine { file: Arc::from(path.display().to_string()), line: 0 };
         let stem = path.strip_prefix(base).unwrap_or(path).with_extension("").display().to_string();
-        if let Some(content) = content(path, &place, mistakes) {
-            sources.push(ExportFile { place, stem, content });
+        if let Some(content) = content(path, &location, mistakes) {
+            sources.push(ExportFile { location, stem, content });
         }
     }
     Ok(sources)
@@ -78,7 +78,7 @@ fn collect(parent: &Path, depth: usize, paths: &mut Vec<PathBuf>) -> Result<(), 
 }
 
 /// `None` if there is a mistake.
-fn content(path: &Path, place: &FileLine, mistakes: &mut ImportMistakes) -> Option<SourceContent> {
+fn content(path: &Path, location: &FileLine, mistakes: &mut ImportMistakes) -> Option<SourceContent> {
     let extension = path.extension().map(|extension| extension.to_string_lossy().to_lowercase());
     let text = match extension.as_deref() {
         Some("json" | "jsonl" | "ndjson" | "yaml" | "yml") => file::long_text(path, FILE_BYTES_MAX),
@@ -88,39 +88,39 @@ fn content(path: &Path, place: &FileLine, mistakes: &mut ImportMistakes) -> Opti
     let text = match text {
         Ok(text) => text,
         Err(error) => {
-            mistakes.add(place, error);
+            mistakes.add(location, error);
             return None;
         }
     };
     match extension.as_deref() {
         Some("pem" | "crt" | "cer") => Some(SourceContent::Pem(text)),
-        Some("jsonl" | "ndjson") => lines(&text, place, mistakes),
-        _ => values(&text, place, mistakes),
+        Some("jsonl" | "ndjson") => lines(&text, location, mistakes),
+        _ => values(&text, location, mistakes),
     }
 }
 
-fn values(text: &str, place: &FileLine, mistakes: &mut ImportMistakes) -> Option<SourceContent> {
+fn values(text: &str, location: &FileLine, mistakes: &mut ImportMistakes) -> Option<SourceContent> {
     if text.trim().is_empty() {
         mistakes.add(
-            place,
+            location,
             "is empty: the command that should have written it has failed; remove it or repeat the command",
         );
         return None;
     }
-    match look::parse(text) {
+    match lenient::parse(text) {
         Ok(nodes) => Some(SourceContent::Values(nodes)),
         Err(error) => {
-            mistakes.add(&place.at(error.line), error.message);
+            mistakes.add(&location.at(error.line), error.message);
             None
         }
     }
 }
 
 /// An object in each line.
-fn lines(text: &str, place: &FileLine, mistakes: &mut ImportMistakes) -> Option<SourceContent> {
-    let found = look::parse_lines(text);
+fn lines(text: &str, location: &FileLine, mistakes: &mut ImportMistakes) -> Option<SourceContent> {
+    let found = lenient::parse_lines(text);
     let found = found.map_err(|errors| {
-        errors.into_iter().for_each(|error| mistakes.add(&place.at(error.line), error.message));
+        errors.into_iter().for_each(|error| mistakes.add(&location.at(error.line), error.message));
     });
     found.ok().map(SourceContent::Values)
 }

@@ -45,8 +45,8 @@ pub struct ImportMistakes(Vec<(FileLine, String)>);
 
 impl ImportMistakes {
     /// Notes one. Reading goes on, so that the next is found too.
-    pub fn add(&mut self, place: &FileLine, message: impl fmt::Display) {
-        self.0.push((place.clone(), message.to_string()));
+    pub fn add(&mut self, location: &FileLine, message: impl fmt::Display) {
+        self.0.push((location.clone(), message.to_string()));
     }
 
     /// Ends the command if there are any. Nothing is written before this.
@@ -60,8 +60,8 @@ impl ImportMistakes {
         self.0.sort();
         self.0.dedup();
         let mut text = format!("{}; nothing was written", counted(self.0.len() as u64, "mistake"));
-        for (place, message) in self.0.iter().take(SHOWN_MAX) {
-            text.push_str(&format!("\n{place}: {message}"));
+        for (location, message) in self.0.iter().take(SHOWN_MAX) {
+            text.push_str(&format!("\n{location}: {message}"));
         }
         if self.0.len() > SHOWN_MAX {
             text.push_str(&format!("\nand {} more", self.0.len() - SHOWN_MAX));
@@ -76,9 +76,9 @@ mod tests {
 
     #[test]
     fn all_mistakes_are_named_in_the_order_of_their_lines() {
-        let (place, mut mistakes) = (FileLine::file("a.json"), ImportMistakes::default());
+        let (location, mut mistakes) = (FileLine::file("a.json"), ImportMistakes::default());
         for line in (1..=102).rev() {
-            mistakes.add(&place.at(line), "is wrong");
+            mistakes.add(&location.at(line), "is wrong");
         }
         let text = mistakes.check().unwrap_err().to_string();
         assert!(

@@ -5,8 +5,8 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
+use super::location::{Location, Mistakes, Path};
 use super::node::{Content, Key, Node};
-use super::place::{Mistakes, Path, Place};
 
 /// The value of a text. What cannot be read is noted as a mistake.
 pub fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Option<Node> {
@@ -43,26 +43,26 @@ impl<'a> Text<'a> {
         match parsed {
             Ok(node) => Some(node),
             Err(error) => {
-                let place = self.place(error.line().max(1) - 1, error.column().max(1) - 1);
+                let location = self.location(error.line().max(1) - 1, error.column().max(1) - 1);
                 // The rest of the message only repeats the position.
                 let reason = error.to_string();
                 let reason = reason.split(" at line ").next().unwrap_or_default().to_owned();
-                mistakes.add(place, &Path::Root, format!("is no JSON: {reason}"));
+                mistakes.add(location, &Path::Root, format!("is no JSON: {reason}"));
                 None
             }
         }
     }
 
     /// The position of a raw value in the text.
-    fn place_of(self, raw: &RawValue) -> Place {
+    fn location_of(self, raw: &RawValue) -> Location {
         let offset = raw.get().as_ptr().addr() - self.text.as_ptr().addr();
         let line = self.lines.partition_point(|start| *start <= offset) - 1;
-        self.place(line, offset - self.lines[line])
+        self.location(line, offset - self.lines[line])
     }
 
-    fn place(self, line: usize, column: usize) -> Place {
+    fn location(self, line: usize, column: usize) -> Location {
         let number = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        Place { file: self.file, line: number(line + self.first_line), column: number(column + 1) }
+        Location { file: self.file, line: number(line + self.first_line), column: number(column + 1) }
     }
 
     /// The parser has gone through the whole text before, so nothing is nested deeper than it allows.
@@ -72,7 +72,7 @@ impl<'a> Text<'a> {
             Some(b'{') => {
                 let JsonEntries(entries) = serde_json::from_str(text)?;
                 let entries = entries.into_iter().map(|(key, value)| {
-                    let key = Key { text: serde_json::from_str(key.get())?, place: self.place_of(key) };
+                    let key = Key { text: serde_json::from_str(key.get())?, location: self.location_of(key) };
                     Ok((key, self.node(value)?))
                 });
                 Content::Map(entries.collect::<Result<_, serde_json::Error>>()?)
@@ -85,7 +85,7 @@ impl<'a> Text<'a> {
             _ if text == "null" => Content::Nothing,
             _ => Content::Word(text.to_owned()),
         };
-        Ok(Node { place: self.place_of(raw), content })
+        Ok(Node { location: self.location_of(raw), content })
     }
 }
 
@@ -148,9 +148,12 @@ mod tests {
         assert_eq!(values[0].content, Content::Word("1".to_owned()));
         assert_eq!(
             values[1],
-            Node { place: Place { file, line: 2, column: 12 }, content: Content::Text("😀".into()) }
+            Node { location: Location { file, line: 2, column: 12 }, content: Content::Text("😀".into()) }
         );
-        assert_eq!(entries[1].0, Key { text: "b\n".to_owned(), place: Place { file, line: 3, column: 3 } });
+        assert_eq!(
+            entries[1].0,
+            Key { text: "b\n".to_owned(), location: Location { file, line: 3, column: 3 } }
+        );
         assert_eq!(entries[1].1.content, Content::Nothing);
     }
 
@@ -159,9 +162,9 @@ mod tests {
         let mut mistakes = Mistakes::default();
         let file = mistakes.open("d.jsonl".to_owned());
         let nodes = read_lines("{\"a\":1}\r\n\r\n{\"a\":}\n{\"a\":2}\n", file, &mut mistakes);
-        assert_eq!(nodes.iter().map(|node| node.place.line).collect::<Vec<_>>(), [1, 4]);
+        assert_eq!(nodes.iter().map(|node| node.location.line).collect::<Vec<_>>(), [1, 4]);
         let mistake = mistakes.sorted()[0];
-        assert_eq!(mistakes.show(mistake.place), "d.jsonl:3:6");
+        assert_eq!(mistakes.show(mistake.location), "d.jsonl:3:6");
         assert_eq!(mistake.message, "is no JSON: expected value");
         assert!(read(&"[".repeat(100_000), file, &mut mistakes).is_none(), "too deep for any stack");
     }

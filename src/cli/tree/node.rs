@@ -1,6 +1,6 @@
 //! What a file holds, whatever its form: a tree in which every value knows its position.
 
-use super::place::{Mistakes, Path, Place};
+use super::location::{Location, Mistakes, Path};
 
 /// Least similarity at which a known key is suggested for an unknown one.
 const LIKENESS_MIN: f64 = 0.8;
@@ -9,7 +9,7 @@ const LIKENESS_MIN: f64 = 0.8;
 #[derive(Debug, Clone, PartialEq)]
 pub struct Node {
     /// Where it begins.
-    pub place: Place,
+    pub location: Location,
     /// What it is.
     pub content: Content,
 }
@@ -35,14 +35,14 @@ pub struct Key {
     /// The name.
     pub text: String,
     /// Where it is.
-    pub place: Place,
+    pub location: Location,
 }
 
 /// A map that is taken apart.
 #[derive(Debug)]
 pub struct Fields {
     /// Where it begins.
-    pub place: Place,
+    pub location: Location,
     entries: Vec<(Key, Node)>,
 }
 
@@ -55,11 +55,14 @@ impl Fields {
     }
 
     /// Where the keys are, of those that are still there.
-    pub fn places(&self, keys: &'static [&'static str]) -> Vec<(&'static str, Place)> {
-        let place = |key: &&'static str| {
-            self.entries.iter().find(|(known, _)| known.text == **key).map(|(known, _)| (*key, known.place))
+    pub fn locations(&self, keys: &'static [&'static str]) -> Vec<(&'static str, Location)> {
+        let location = |key: &&'static str| {
+            self.entries
+                .iter()
+                .find(|(known, _)| known.text == **key)
+                .map(|(known, _)| (*key, known.location))
         };
-        keys.iter().filter_map(place).collect()
+        keys.iter().filter_map(location).collect()
     }
 }
 
@@ -70,21 +73,21 @@ impl Node {
             Content::Map(entries) => entries,
             Content::Nothing => return Vec::new(),
             _ => {
-                mistakes.add(self.place, path, "must be a map: key, colon, value");
+                mistakes.add(self.location, path, "must be a map: key, colon, value");
                 return Vec::new();
             }
         };
         let mut known = std::collections::HashSet::new();
         let twice: Vec<_> = entries.iter().filter(|(key, _)| !known.insert(key.text.as_str())).collect();
         for (key, _) in twice {
-            mistakes.add(key.place, &Path::Key(path, &key.text), "is there twice");
+            mistakes.add(key.location, &Path::Key(path, &key.text), "is there twice");
         }
         entries
     }
 
     /// The fields of a map that has certain keys only.
     pub fn into_fields(self, known: &[&str], path: &Path<'_>, mistakes: &mut Mistakes) -> Fields {
-        let place = self.place;
+        let location = self.location;
         let entries = self.into_entries(path, mistakes);
         for (key, _) in entries.iter().filter(|(key, _)| !known.contains(&key.text.as_str())) {
             let likeness = |word: &&str| strsim::jaro_winkler(word, &key.text);
@@ -93,9 +96,9 @@ impl Node {
                 Some(word) => format!("unknown key; is it {word}?"),
                 None => format!("unknown key; known are {}", known.join(", ")),
             };
-            mistakes.add(key.place, &Path::Key(path, &key.text), rule);
+            mistakes.add(key.location, &Path::Key(path, &key.text), rule);
         }
-        Fields { place, entries }
+        Fields { location, entries }
     }
 
     /// The values of a list.
@@ -104,7 +107,7 @@ impl Node {
             Content::List(nodes) => nodes,
             Content::Nothing => Vec::new(),
             _ => {
-                mistakes.add(self.place, path, "must be a list");
+                mistakes.add(self.location, path, "must be a list");
                 Vec::new()
             }
         }
@@ -115,7 +118,7 @@ impl Node {
         match self.content {
             Content::Word(text) | Content::Text(text) => Some(text),
             _ => {
-                mistakes.add(self.place, path, "must be a text");
+                mistakes.add(self.location, path, "must be a text");
                 None
             }
         }
@@ -131,7 +134,7 @@ impl Node {
             "true" => Some(true),
             "false" => Some(false),
             _ => {
-                mistakes.add(self.place, path, "must be true or false");
+                mistakes.add(self.location, path, "must be true or false");
                 None
             }
         }

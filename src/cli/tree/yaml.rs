@@ -7,8 +7,8 @@ use std::collections::HashMap;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 
+use super::location::{Location, Mistakes, Path};
 use super::node::{Content, Key, Node};
-use super::place::{Mistakes, Path, Place};
 
 /// Deepest nesting of maps and lists. A fleet needs seven levels.
 const DEPTH_MAX: usize = 64;
@@ -19,7 +19,7 @@ const REFERRED_MAX: usize = 100_000;
 /// A map or list whose end is still to come.
 struct Open {
     anchor: usize,
-    place: Place,
+    location: Location,
     content: Content,
     /// Of a map: the key whose value comes next.
     key: Option<Key>,
@@ -45,29 +45,29 @@ pub fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
             Err(error) => {
                 let marker = error.marker();
                 // An error at the end of the text is reported after the last line; move it back to that line.
-                let place = place(file, marker.line().min(text.lines().count()), marker.col());
+                let location = location(file, marker.line().min(text.lines().count()), marker.col());
                 // A no-break space looks like a space, and often comes with text copied from a web page.
                 let line = text.lines().nth(marker.line().saturating_sub(1)).unwrap_or_default();
                 let hint = if line.contains('\u{a0}') { " (the line has a no-break space)" } else { "" };
-                Err((place, format!("is no YAML: {}{hint}", error.info())))
+                Err((location, format!("is no YAML: {}{hint}", error.info())))
             }
         };
-        if let Err((place, rule)) = result {
-            mistakes.add(place, &Path::Root, rule);
+        if let Err((location, rule)) = result {
+            mistakes.add(location, &Path::Root, rule);
             return Vec::new();
         }
     }
     builder.documents
 }
 
-fn place(file: u32, line: usize, column: usize) -> Place {
+fn location(file: u32, line: usize, column: usize) -> Location {
     let number = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-    Place { file, line: number(line), column: number(column.saturating_add(1)) }
+    Location { file, line: number(line), column: number(column.saturating_add(1)) }
 }
 
 impl Builder {
-    fn take(&mut self, event: Event<'_>, span: Span) -> Result<(), (Place, String)> {
-        let place = place(self.file, span.start.line(), span.start.col());
+    fn take(&mut self, event: Event<'_>, span: Span) -> Result<(), (Location, String)> {
+        let location = location(self.file, span.start.line(), span.start.col());
         let tag = match &event {
             Event::Scalar(_, _, _, tag) | Event::SequenceStart(_, tag) | Event::MappingStart(_, tag) => {
                 tag.as_ref()
@@ -75,7 +75,7 @@ impl Builder {
             _ => None,
         };
         if tag.is_some_and(|tag| !tag.is_yaml_core_schema()) {
-            return Err((place, "tags such as !this mean nothing here".to_owned()));
+            return Err((location, "tags such as !this mean nothing here".to_owned()));
         }
         match event {
             Event::Scalar(text, style, anchor, _) => {
@@ -86,21 +86,21 @@ impl Builder {
                     ScalarStyle::Plain => Content::Word(text.into_owned()),
                     _ => Content::Text(text.into_owned()),
                 };
-                self.put(Node { place, content }, anchor, 1)
+                self.put(Node { location, content }, anchor, 1)
             }
-            Event::SequenceStart(anchor, _) => self.begin(place, anchor, Content::List(Vec::new())),
-            Event::MappingStart(anchor, _) => self.begin(place, anchor, Content::Map(Vec::new())),
+            Event::SequenceStart(anchor, _) => self.begin(location, anchor, Content::List(Vec::new())),
+            Event::MappingStart(anchor, _) => self.begin(location, anchor, Content::Map(Vec::new())),
             Event::SequenceEnd | Event::MappingEnd => {
                 let Some(done) = self.open.pop() else { return Ok(()) };
-                self.put(Node { place: done.place, content: done.content }, done.anchor, done.size)
+                self.put(Node { location: done.location, content: done.content }, done.anchor, done.size)
             }
             Event::Alias(anchor) => {
-                let missing = || (place, "refers to what is not whole yet".to_owned());
+                let missing = || (location, "refers to what is not whole yet".to_owned());
                 let (node, size) = self.anchors.get(&anchor).ok_or_else(missing)?;
                 self.referred = self.referred.saturating_add(*size);
                 if self.referred > REFERRED_MAX {
                     return Err((
-                        place,
+                        location,
                         format!("references (*name) stand for more than {REFERRED_MAX} values"),
                     ));
                 }
@@ -111,15 +111,20 @@ impl Builder {
         }
     }
 
-    fn begin(&mut self, place: Place, anchor: usize, content: Content) -> Result<(), (Place, String)> {
+    fn begin(
+        &mut self,
+        location: Location,
+        anchor: usize,
+        content: Content,
+    ) -> Result<(), (Location, String)> {
         if self.open.len() >= DEPTH_MAX {
-            return Err((place, format!("more than {DEPTH_MAX} maps and lists are within each other")));
+            return Err((location, format!("more than {DEPTH_MAX} maps and lists are within each other")));
         }
-        self.open.push(Open { anchor, place, content, key: None, size: 1 });
+        self.open.push(Open { anchor, location, content, key: None, size: 1 });
         Ok(())
     }
 
-    fn put(&mut self, node: Node, anchor: usize, size: usize) -> Result<(), (Place, String)> {
+    fn put(&mut self, node: Node, anchor: usize, size: usize) -> Result<(), (Location, String)> {
         if anchor > 0 {
             self.anchors.insert(anchor, (node.clone(), size));
         }
@@ -132,14 +137,14 @@ impl Builder {
             (Content::List(nodes), _) => nodes.push(node),
             (Content::Map(entries), Some(key)) => entries.push((key, node)),
             (_, _) => {
-                let place = node.place;
+                let location = node.location;
                 let text = match node.content {
                     Content::Word(text) | Content::Text(text) => text,
                     // A key that is spelled `null` or `~`.
                     Content::Nothing => "null".to_owned(),
-                    _ => return Err((place, "a key must be a text".to_owned())),
+                    _ => return Err((location, "a key must be a text".to_owned())),
                 };
-                open.key = Some(Key { text, place });
+                open.key = Some(Key { text, location });
             }
         }
         Ok(())
@@ -154,7 +159,7 @@ mod tests {
         let mut mistakes = Mistakes::default();
         let file = mistakes.open("f.yaml".to_owned());
         read(text, file, &mut mistakes);
-        mistakes.sorted().iter().map(|it| format!("{}: {}", mistakes.show(it.place), it.message)).collect()
+        mistakes.sorted().iter().map(|it| format!("{}: {}", mistakes.show(it.location), it.message)).collect()
     }
 
     #[test]
@@ -168,7 +173,7 @@ mod tests {
         let expected =
             [word("0012"), word("no"), Content::Text("x".to_owned()), Content::Nothing, word("1e3")];
         assert_eq!(contents, expected);
-        assert_eq!(entries[4].1.place, Place { file, line: 5, column: 4 });
+        assert_eq!(entries[4].1.location, Location { file, line: 5, column: 4 });
     }
 
     #[test]

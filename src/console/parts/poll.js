@@ -28,7 +28,7 @@ export async function visible(signal) {
 }
 
 /**
- * Calls `read` every so many seconds until the signal ends. One call at a time; one that fails is tried again: the page
+ * Calls `read` at an interval in seconds until the signal ends. One call at a time; one that fails is tried again: the page
  * shows elsewhere that the server does not answer.
  */
 export async function poll(seconds, signal, read) {

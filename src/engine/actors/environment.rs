@@ -11,9 +11,9 @@ use actix_rt::ArbiterHandle;
 
 use super::authenticator::Authenticator;
 use super::dispatcher::Dispatcher;
-use super::entrance::Entrance;
 use super::event_log::EventLog;
 use super::forward::Forwarding;
+use super::gate::ConnectGate;
 use super::observer::Observer;
 use super::own_node::OwnNode;
 use super::session_lease::SessionLeases;
@@ -122,7 +122,7 @@ pub struct Environment {
     /// What happens to connections, for the owners of their entities.
     pub event_log: EventLog,
     /// Whether clients are let in.
-    pub entrance: Arc<Entrance>,
+    pub gate: Arc<ConnectGate>,
 }
 
 impl Environment {
@@ -157,7 +157,7 @@ impl Environment {
             settings: subscriptions,
         });
         Self {
-            entrance: Arc::new(Entrance::new(own_node.clone(), lease.clone())),
+            gate: Arc::new(ConnectGate::new(own_node.clone(), lease.clone())),
             own_node,
             shards,
             forwarding,

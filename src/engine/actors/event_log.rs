@@ -48,7 +48,7 @@ impl From<String> for EventRecord {
 
 /// What a refused client has presented; missing fields are empty.
 #[derive(Debug, Clone, Copy)]
-pub struct Shown<'a> {
+pub struct Presented<'a> {
     /// The user name.
     pub login: &'a str,
     /// The client identifier.
@@ -142,7 +142,12 @@ impl EventLog {
 
     /// Filters were granted that no message can match: the client waits for ever and looks healthy. Clients repeat them
     /// on each connection, so the node's log has a line as rarely as for refused filters.
-    pub fn subscriptions_in_vain(&self, principal: &Principal, address: Option<IpAddr>, filters: &[&str]) {
+    pub fn unmatchable_subscriptions(
+        &self,
+        principal: &Principal,
+        address: Option<IpAddr>,
+        filters: &[&str],
+    ) {
         let remedy = match principal.device() {
             Some(_) => "a device reads $me/device/commands/#, $me/device/config/# and its aliases",
             None => "a registry reads $devices/+/events/#, $devices/+/state/# and aliases of its devices",
@@ -163,7 +168,7 @@ impl EventLog {
     }
 
     /// The will of a new session has a topic that is not allowed now. It is decided again when it is due.
-    pub fn will_in_vain(&self, identity: &ClientIdentity, topic: &str) {
+    pub fn will_not_allowed(&self, identity: &ClientIdentity, topic: &str) {
         let message = format!(
             "the will cannot be published as things stand: publish to topic \"{}\" not allowed",
             one_line(topic)
@@ -189,7 +194,7 @@ impl EventLog {
     }
 
     /// CONNECT was refused. The password, of course, is not shown, and neither is an id that does not exist.
-    pub fn refused(&self, refusal: &LoginRefusal, peer: SocketAddr, shown: &Shown<'_>) {
+    pub fn refused(&self, refusal: &LoginRefusal, peer: SocketAddr, shown: &Presented<'_>) {
         let message = format!("authentication failed: {}, address: \"{peer}\"", refusal.reason);
         let (now, remedy) = (clock::monotonic(), remedy(refusal.code));
         let attempt = Attempt {
@@ -217,7 +222,7 @@ impl EventLog {
                     (Some(ConnectionEvent::Refused(refusal.why)), attempt.address.to_string());
                 self.note(Level::Warn, entity, EventRecord { message, event, subject });
             }
-            None if remedy.is_some() => refusals::tell_of_client(now, peer, &attempt),
+            None if remedy.is_some() => refusals::log_for_client(now, peer, &attempt),
             None => tracing::debug!(target: TARGET, "{message}"),
         }
     }

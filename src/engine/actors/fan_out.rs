@@ -144,8 +144,8 @@ fn deliver_plain(
 /// The targets before and after the one that is left out, if it is among them.
 #[inline]
 fn without(targets: &[LocalSlot], left_out: Option<LocalSlot>) -> [&[LocalSlot]; 2] {
-    let place = left_out.and_then(|left_out| targets.iter().position(|target| *target == left_out));
-    place.map_or([targets, &[]], |place| [&targets[..place], &targets[place + 1..]])
+    let index = left_out.and_then(|left_out| targets.iter().position(|target| *target == left_out));
+    index.map_or([targets, &[]], |index| [&targets[..index], &targets[index + 1..]])
 }
 
 fn deliver_acknowledged(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::close::CloseReason;
-use super::entrance::Entrance;
+use super::gate::ConnectGate;
 use super::shard::{Control, Shards};
 use crate::clock;
 use crate::store::{Lease, LeaseState};
@@ -16,7 +16,7 @@ const LOG_TARGET: &str = "rookery::actors::fence";
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Drops all clients when the node has not served for `drop_after`; runs as long as the node.
-pub async fn watch(lease: Lease, shards: Shards, entrance: Arc<Entrance>, drop_after: Duration) {
+pub async fn watch(lease: Lease, shards: Shards, gate: Arc<ConnectGate>, drop_after: Duration) {
     let mut fence = Fence::default();
     let mut interval = tokio::time::interval(INTERVAL);
     loop {
@@ -39,7 +39,7 @@ pub async fn watch(lease: Lease, shards: Shards, entrance: Arc<Entrance>, drop_a
                 }
             }
         }
-        entrance.set_cut_off(fence.has_dropped);
+        gate.set_cut_off(fence.has_dropped);
     }
 }
 

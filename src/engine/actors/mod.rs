@@ -6,7 +6,7 @@
 //! messages [`peer`] receives. What does not come from a connection, or has to be stored first, goes through the
 //! [`dispatcher`].
 //!
-//! Beside it: [`authenticator`] and [`entrance`] decide on a CONNECT, [`space_actor`] opens sessions and changes
+//! Beside it: [`authenticator`] and [`gate`] decide on a CONNECT, [`space_actor`] opens sessions and changes
 //! subscriptions of one topic [`space`], [`session_lease`] opens and closes sessions in the log, [`observer`] follows
 //! the catalog, and [`fence`] drops the clients of a node that has lost its cluster. [`environment`] puts all of it
 //! together.
@@ -41,7 +41,7 @@ pub mod peer;
 
 // Sessions and subscriptions.
 pub mod authenticator;
-pub mod entrance;
+pub mod gate;
 pub mod takeovers;
 
 pub mod event_log;

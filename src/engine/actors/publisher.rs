@@ -105,7 +105,7 @@ pub async fn publish(
 /// The epoch in which the node serves. While a leader is being replaced it waits for the next one.
 async fn epoch(environment: &Environment) -> Option<u64> {
     // After the timeout the result is that there is no epoch.
-    let _ = tokio::time::timeout(LEADER_WAIT, environment.entrance.until_decided()).await;
+    let _ = tokio::time::timeout(LEADER_WAIT, environment.gate.until_decided()).await;
     environment.lease.epoch()
 }
 

@@ -139,11 +139,11 @@ fn by_options(
         } else {
             &mut common[usize::from(granted.has_properties())]
         };
-        let place = shards.iter().position(|(shard, _)| *shard == session.shard).unwrap_or_else(|| {
+        let index = shards.iter().position(|(shard, _)| *shard == session.shard).unwrap_or_else(|| {
             shards.push((session.shard, Default::default()));
             shards.len() - 1
         });
-        let by_qos = &mut shards[place].1;
+        let by_qos = &mut shards[index].1;
         by_qos[usize::from(granted.qos().bits())].push(LocalSlot::from(OutboxSlot::from(session)));
     }
     let mut add = |options, shards: &ByShard| {

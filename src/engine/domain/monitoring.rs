@@ -42,21 +42,21 @@ pub enum Access {
 impl MonitoringRecord {
     /// Notes an access at the time `now`.
     pub fn note(&mut self, access: Access, now: Timestamp) {
-        let mut news = Self::default();
+        let mut update = Self::default();
         match access {
             Access::Connect(address) => {
-                news.last_auth_time = Some(now);
-                news.last_auth_ip = Some(address.to_canonical());
+                update.last_auth_time = Some(now);
+                update.last_auth_ip = Some(address.to_canonical());
             }
-            Access::Publish => news.last_pub_activity_time = Some(now),
-            Access::Subscribe => news.last_sub_activity_time = Some(now),
+            Access::Publish => update.last_pub_activity_time = Some(now),
+            Access::Subscribe => update.last_sub_activity_time = Some(now),
             Access::Ping => {}
-            Access::Disconnect => news.last_disconnect_time = Some(now),
+            Access::Disconnect => update.last_disconnect_time = Some(now),
         }
         if access != Access::Disconnect {
-            news.last_online_time = Some(now);
+            update.last_online_time = Some(now);
         }
-        self.merge(&news);
+        self.merge(&update);
     }
 
     /// Takes over what is later in `other`, field by field; the address goes with the authentication. Reports of

@@ -29,13 +29,13 @@ impl Rules {
     /// Of rules that [`super::rule::check_rules`] has found to be in order.
     pub fn new(list: Vec<Rule>) -> Self {
         let mut rules = Self::default();
-        for (place, rule) in list.iter().enumerate() {
-            let places = match rule.asked_for() {
+        for (position, rule) in list.iter().enumerate() {
+            let positions = match rule.asked_for() {
                 (Some(id), _) => rules.by_id.entry(id.clone()).or_default(),
                 (None, Some(name)) => rules.by_name.entry(name.clone()).or_default(),
                 (None, None) => &mut rules.general,
             };
-            places.push(place);
+            positions.push(position);
             for pattern in rule.publish.iter().chain(&rule.subscribe) {
                 rules.beginnings.insert(SmolStr::new(literal_beginning(pattern)), pattern.clone());
             }
@@ -57,10 +57,10 @@ impl Rules {
     /// The rules that concern a device, in order, with their positions.
     fn concerning(&self, device: &Traits<'_>) -> impl Iterator<Item = (usize, &Rule)> {
         let named = [self.by_id.get(device.id), self.by_name.get(device.name)];
-        let mut places: Vec<usize> =
+        let mut positions: Vec<usize> =
             named.into_iter().flatten().chain([&self.general]).flatten().copied().collect();
-        places.sort_unstable();
-        let rules = places.into_iter().map(|place| (place, &self.list[place]));
+        positions.sort_unstable();
+        let rules = positions.into_iter().map(|position| (position, &self.list[position]));
         rules.filter(|(_, rule)| rule.concerns(device))
     }
 
@@ -112,7 +112,7 @@ pub struct Right<'a> {
     /// With the device's own values in it: a topic filter.
     pub pattern: Cow<'a, str>,
     /// The position of the rule in the list, from 0.
-    pub place: usize,
+    pub position: usize,
 }
 
 impl Rights<'_> {
@@ -130,16 +130,16 @@ impl<'a> DeviceRights<'a> {
     /// The patterns of all rules that concern the device, in the order of the rules, as they were written.
     fn patterns(&self, action: Action) -> impl Iterator<Item = (usize, &'a SmolStr)> {
         let rules = self.rules.concerning(&self.device);
-        rules.flat_map(move |(place, rule)| {
+        rules.flat_map(move |(position, rule)| {
             let patterns = if action == Action::Publish { &rule.publish } else { &rule.subscribe };
-            patterns.iter().map(move |pattern| (place, pattern))
+            patterns.iter().map(move |pattern| (position, pattern))
         })
     }
 
     /// What the device is given, in the order of the rules.
     pub fn list(&self, action: Action) -> impl Iterator<Item = Right<'a>> {
         let patterns = self.patterns(action);
-        patterns.filter_map(|(place, text)| Some(Right { pattern: expand(text, &self.device)?, place }))
+        patterns.filter_map(|(position, text)| Some(Right { pattern: expand(text, &self.device)?, position }))
     }
 
     fn allow(&self, action: Action, topic: &str) -> bool {

@@ -204,7 +204,7 @@ pub enum RuleError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuleMistake {
     /// Where it is.
-    pub place: String,
+    pub position: String,
     /// What is wrong there.
     pub error: RuleError,
 }
@@ -212,11 +212,11 @@ pub struct RuleMistake {
 /// All mistakes of form in the rules of one registry; none if they may be stored.
 pub fn check_rules(rules: &[Rule]) -> Vec<RuleMistake> {
     let mut mistakes = Vec::new();
-    let mut add = |place: String, error| mistakes.push(RuleMistake { place, error });
+    let mut add = |position: String, error| mistakes.push(RuleMistake { position, error });
     if rules.len() > RULES_MAX {
         // With thousands of rules, their number is the first mistake to report.
         return vec![RuleMistake {
-            place: "rules".to_owned(),
+            position: "rules".to_owned(),
             error: RuleError::TooMany { rules: rules.len() },
         }];
     }
@@ -241,9 +241,9 @@ pub fn check_rules(rules: &[Rule]) -> Vec<RuleMistake> {
             }
         }
         for (field, patterns) in [("publish", &rule.publish), ("subscribe", &rule.subscribe)] {
-            for (place, pattern) in patterns.iter().enumerate() {
+            for (position, pattern) in patterns.iter().enumerate() {
                 if let Err(error) = check_pattern(pattern) {
-                    add(format!("rules[{number}].{field}[{place}]"), error);
+                    add(format!("rules[{number}].{field}[{position}]"), error);
                 }
             }
         }
@@ -310,7 +310,7 @@ mod tests {
     }
 
     fn mistakes(rules: &[Rule]) -> Vec<String> {
-        check_rules(rules).iter().map(|mistake| format!("{}: {}", mistake.place, mistake.error)).collect()
+        check_rules(rules).iter().map(|mistake| format!("{}: {}", mistake.position, mistake.error)).collect()
     }
 
     #[test]

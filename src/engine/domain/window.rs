@@ -141,7 +141,7 @@ impl<F: WindowMessage> Window<F> {
     /// # Errors
     /// [`Unexpected`]; nothing has changed then.
     pub fn answered(&mut self, packet_identifier: u16, answer: Answer) -> Result<(), Unexpected> {
-        let Some((place, entry)) = self.entry(packet_identifier) else { return Ok(()) };
+        let Some((position, entry)) = self.entry(packet_identifier) else { return Ok(()) };
         let next = match (&entry.stage, answer) {
             (Stage::Over, _) | (Stage::Released, Answer::Received) => return Ok(()),
             (Stage::Sent(frame, _), Answer::Acknowledged) if !frame.is_exactly_once() => Stage::Over,
@@ -152,7 +152,7 @@ impl<F: WindowMessage> Window<F> {
         };
         // Most answers are to the first message and end it.
         let before = match next {
-            Stage::Over if place == 0 => self.in_flight.pop_front().map(|entry| entry.stage),
+            Stage::Over if position == 0 => self.in_flight.pop_front().map(|entry| entry.stage),
             next => Some(std::mem::replace(&mut entry.stage, next)),
         };
         if let Some(Stage::Sent(_, bytes)) = before {
@@ -169,13 +169,13 @@ impl<F: WindowMessage> Window<F> {
         let first = self.in_flight.front()?;
         // Identifiers in flight follow one another without gaps, so the position is the distance from the first.
         let first = first.packet_identifier;
-        let place = if packet_identifier >= first {
+        let position = if packet_identifier >= first {
             packet_identifier - first
         } else {
             packet_identifier.wrapping_add(PACKET_IDENTIFIER_MAX - first)
         };
-        let entry = self.in_flight.get_mut(usize::from(place))?;
-        (entry.packet_identifier == packet_identifier).then_some((place, entry))
+        let entry = self.in_flight.get_mut(usize::from(position))?;
+        (entry.packet_identifier == packet_identifier).then_some((position, entry))
     }
 
     /// The next waiting message that the window has room for now, if any: its identifier and itself. Expired ones are

@@ -100,7 +100,7 @@ pub struct ListenerSettings {
     /// [`super::pending`].
     pub pending_handshakes_max: usize,
     /// Age from which a pending handshake may be closed for a new connection. Default 3 s.
-    pub pending_patience: Duration,
+    pub pending_timeout: Duration,
     /// Load balancers that send a PROXY header with the client's address. Default none.
     pub proxies: Arc<Proxies>,
     /// Whether an IPv6 address serves IPv6 alone: another listener has the port for IPv4. Default false.
@@ -115,7 +115,7 @@ impl ListenerSettings {
             socket: SocketSettings::default(),
             connections,
             pending_handshakes_max: 8192,
-            pending_patience: Duration::from_secs(3),
+            pending_timeout: Duration::from_secs(3),
             proxies: Arc::default(),
             is_only_v6: false,
         }
@@ -166,7 +166,7 @@ impl Listener {
     ) -> io::Result<Self> {
         let socket = socket::listen(address, settings.is_only_v6, &settings.socket)?;
         let local = socket.local_addr()?;
-        let pending = PendingHandshakes::new(settings.pending_handshakes_max, settings.pending_patience);
+        let pending = PendingHandshakes::new(settings.pending_handshakes_max, settings.pending_timeout);
         Ok(Self { socket, local, settings, tls, pending, counters: Arc::default() })
     }
 

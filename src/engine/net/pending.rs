@@ -1,7 +1,7 @@
 //! Bounds the connections still in their handshake, so that clients that never finish (half-open handshakes, one byte
 //! every few seconds) cost other clients nothing.
 //!
-//! Policy at the limit: the oldest pending connection is closed for the new one once it is older than the patience;
+//! Policy at the limit: the oldest pending connection is closed for the new one once it is older than the timeout;
 //! while all are younger, the node is merely busy (a reconnect storm), so the accept loop waits and the kernel's
 //! backlog holds the new connections. Handshakes are served in order of arrival, and a storm never throws away
 //! handshakes that are about to finish.
@@ -19,7 +19,7 @@ use crate::clock;
 #[derive(Debug)]
 pub struct PendingHandshakes {
     pending_max: usize,
-    patience: Duration,
+    wait_max: Duration,
     table: Mutex<HandshakeTable>,
     freed: Notify,
 }
@@ -47,11 +47,11 @@ pub struct HandshakeSlot {
 }
 
 impl PendingHandshakes {
-    /// `pending_max` connections at most (at least 1); one older than `patience` may be evicted.
-    pub fn new(pending_max: usize, patience: Duration) -> Arc<Self> {
+    /// `pending_max` connections at most (at least 1); one older than `wait_max` may be evicted.
+    pub fn new(pending_max: usize, wait_max: Duration) -> Arc<Self> {
         Arc::new(Self {
             pending_max: pending_max.max(1),
-            patience,
+            wait_max,
             table: Mutex::default(),
             freed: Notify::new(),
         })
@@ -83,7 +83,7 @@ impl PendingHandshakes {
         if table.pending.len() >= self.pending_max
             && let Some(oldest) = table.pending.first_entry()
         {
-            let evictable_at = oldest.get().since + self.patience;
+            let evictable_at = oldest.get().since + self.wait_max;
             if evictable_at > now {
                 return Err(evictable_at);
             }
@@ -135,19 +135,19 @@ impl Drop for HandshakeSlot {
 mod tests {
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(3);
+    const TIMEOUT: Duration = Duration::from_secs(3);
 
     #[test]
     fn a4_the_oldest_is_evicted_only_when_it_is_slow() {
-        let pending = PendingHandshakes::new(2, PATIENCE);
+        let pending = PendingHandshakes::new(2, TIMEOUT);
         let start = Instant::now();
         let mut first = pending.try_enter(start).unwrap();
         let mut second = pending.try_enter(start + Duration::from_secs(1)).unwrap();
 
         let busy = pending.try_enter(start + Duration::from_secs(2));
-        assert_eq!(busy.unwrap_err(), start + PATIENCE, "young handshakes are never thrown away");
+        assert_eq!(busy.unwrap_err(), start + TIMEOUT, "young handshakes are never thrown away");
 
-        let _third = pending.try_enter(start + PATIENCE).unwrap();
+        let _third = pending.try_enter(start + TIMEOUT).unwrap();
         assert_eq!(pending.count(), 2);
         assert!(first.evicted.try_recv().is_err_and(|error| error == oneshot::error::TryRecvError::Closed));
         assert!(second.evicted.try_recv().is_err_and(|error| error == oneshot::error::TryRecvError::Empty));
@@ -157,7 +157,7 @@ mod tests {
     fn a4_waiting_for_a_connection_does_not_count_as_a_slow_handshake() {
         // The accept loop takes a slot before it accepts. Its age was counted from there: on a quiet listener that was
         // then flooded, the legitimate client that came first was closed before the clients that never finish.
-        let pending = PendingHandshakes::new(2, PATIENCE);
+        let pending = PendingHandshakes::new(2, TIMEOUT);
         let start = Instant::now();
         let ready = pending.try_enter(start).unwrap();
         let mut slow = pending.try_enter(start + Duration::from_secs(1)).unwrap();
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn a_finished_handshake_frees_its_slot() {
-        let pending = PendingHandshakes::new(1, PATIENCE);
+        let pending = PendingHandshakes::new(1, TIMEOUT);
         let now = Instant::now();
         let slot = pending.try_enter(now).unwrap();
         assert!(pending.try_enter(now).is_err());

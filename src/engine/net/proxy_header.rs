@@ -24,7 +24,7 @@ const BEGINNING_BYTES: usize = 12;
 const FIXED_BYTES: usize = 16;
 
 /// This many bytes distinguish a header from anything else that clients send first.
-const LOOKED_AT_BYTES: usize = 5;
+const PEEKED_BYTES: usize = 5;
 
 /// How a header of version 1 begins.
 const TEXT_BEGINNING: &[u8] = b"PROXY ";
@@ -100,7 +100,7 @@ impl HeaderError {
 /// Whether the first bytes of a connection look like a header.
 pub fn begins(bytes: &[u8]) -> bool {
     [v2::PROTOCOL_PREFIX, TEXT_BEGINNING].iter().any(|beginning| {
-        let length = beginning.len().min(LOOKED_AT_BYTES);
+        let length = beginning.len().min(PEEKED_BYTES);
         bytes.starts_with(&beginning[..length])
     })
 }

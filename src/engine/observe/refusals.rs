@@ -57,11 +57,11 @@ pub fn is_due(now: Instant, address: IpAddr, cause: Cause) -> Option<u64> {
 
 /// Logs that the client at `peer` was refused, unless that was logged recently, and remembers the client.
 pub fn tell(now: Instant, peer: SocketAddr, cause: Cause) {
-    tell_of_client(now, peer, &Attempt::new(peer.ip(), cause));
+    log_for_client(now, peer, &Attempt::new(peer.ip(), cause));
 }
 
 /// As [`tell`], with what the client has presented.
-pub fn tell_of_client(now: Instant, peer: SocketAddr, attempt: &Attempt<'_>) {
+pub fn log_for_client(now: Instant, peer: SocketAddr, attempt: &Attempt<'_>) {
     refused_clients::remember(now, attempt);
     let cause = attempt.cause;
     let left_out = is_due(now, peer.ip(), cause);

@@ -112,12 +112,12 @@ impl CatalogHandle {
     }
 
     /// Waits until what is read here afterwards holds everything that was acknowledged before this call, by whichever
-    /// node: at most for `patience`, or 5 s.
+    /// node: at most for `wait_max`, or 5 s.
     ///
     /// # Errors
     /// [`StoreError::NotCurrent`]; then it may be older.
-    pub async fn catch_up(&self, patience: Option<Duration>) -> Result<(), StoreError> {
-        Ok(self.reader.catch_up(patience).await?)
+    pub async fn catch_up(&self, wait_max: Option<Duration>) -> Result<(), StoreError> {
+        Ok(self.reader.catch_up(wait_max).await?)
     }
 
     /// Reads under the catalog's lock: short, without blocking, and never from within an observer. Long work takes

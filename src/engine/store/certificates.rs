@@ -20,7 +20,7 @@ use super::catalog::CatalogHandle;
 use super::duty::Background;
 use super::error::StoreError;
 use crate::domain::catalog::{
-    Catalog, CertificatePlace, CleanCertificates, Command, OperationResponse, Record,
+    Catalog, CertificateLocation, CleanCertificates, Command, OperationResponse, Record,
 };
 use crate::domain::credential::Certificate;
 use crate::input::pem;
@@ -38,7 +38,10 @@ const TICK: Duration = Duration::from_secs(1);
 const TEXT_BYTES_MAX: usize = 256 * 1024;
 
 /// Starts the cleaning of the texts unless they are known to be clean.
-pub(super) fn see_to_it(catalog: &CatalogHandle, status: watch::Receiver<NodeStatus>) -> Option<Background> {
+pub(super) fn start_cleaning(
+    catalog: &CatalogHandle,
+    status: watch::Receiver<NodeStatus>,
+) -> Option<Background> {
     if catalog.read(Catalog::certificates_are_clean) {
         return None;
     }
@@ -87,14 +90,14 @@ async fn clean(catalog: &CatalogHandle) -> Result<(), StoreError> {
 fn find(catalog: &Catalog, mut hand_over: impl FnMut(CleanCertificates) -> bool) {
     let (mut texts, mut bytes) = (Vec::new(), 0);
     for record in catalog.records() {
-        let (place, text) = match record {
+        let (location, text) = match record {
             Record::Certificate { certificate, .. } => {
                 let (digest, created_at) = (certificate.digest, certificate.created_at);
-                (CertificatePlace::Credential { digest, created_at }, cleaned(&certificate))
+                (CertificateLocation::Credential { digest, created_at }, cleaned(&certificate))
             }
             Record::Operation(operation) => match &operation.response {
                 OperationResponse::Certificate { certificate, .. } => {
-                    (CertificatePlace::Operation(operation.id.clone()), cleaned(certificate))
+                    (CertificateLocation::Operation(operation.id.clone()), cleaned(certificate))
                 }
                 _ => continue,
             },
@@ -108,7 +111,7 @@ fn find(catalog: &Catalog, mut hand_over: impl FnMut(CleanCertificates) -> bool)
             }
         }
         bytes += text.len();
-        texts.push((place, text));
+        texts.push((location, text));
     }
     hand_over(CleanCertificates { texts, is_last: true });
 }

@@ -11,7 +11,7 @@ const FLEET_FORMAT: u32 = 2;
 
 /// A new cluster, or one whose last member was just replaced, goes to its newest format within a second or two.
 const FORMAT_WAIT: Duration = Duration::from_secs(5);
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl CatalogHandle {
     /// Waits briefly until the log can have [`Command::Put`].
@@ -22,7 +22,7 @@ impl CatalogHandle {
         let format = || self.proposer().format();
         let reached = async {
             while format() < FLEET_FORMAT {
-                tokio::time::sleep(LOOK_AGAIN).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         tokio::time::timeout(FORMAT_WAIT, reached).await.map_err(|_elapsed| format())

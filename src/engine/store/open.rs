@@ -75,7 +75,7 @@ pub async fn open(
     let node = ClusterNode::start(options.node, Arc::clone(&replica), Arc::clone(&effects), peers).await?;
     let catalog = CatalogHandle::new(replica, node.proposer(), node.reader(), node.lease());
     let limits = put_limits(&catalog, node.lease(), options.limits).await;
-    let certificates = certificates::see_to_it(&catalog, node.status());
+    let certificates = certificates::start_cleaning(&catalog, node.status());
     let sync_times = options.sync_times;
     Ok(Store { node, catalog, effects, sync_times, _limits: limits, _certificates: certificates })
 }

@@ -191,7 +191,8 @@ impl Breaker<'_> {
                 cluster.kill(node);
                 cluster.put_volume_back(node);
                 cluster.restart(node);
-                // The others must have told it what it has forgotten before one of them is lost: see docs/guarantees.md.
+                // The others must have told it what it has forgotten before one of them is lost: see
+                // docs/guarantees.md.
                 cluster.wait_until_ready(node);
             }
             _ => cluster.network().heal_all(),
@@ -199,7 +200,8 @@ impl Breaker<'_> {
     }
 }
 
-/// Passes time between two deeds of the nemesis, which is all that the schedule is: nothing waits by it for a condition.
+/// Passes time between two deeds of the nemesis, which is all that the schedule is: nothing waits by it for a
+/// condition.
 fn wait(time: Duration) {
     let (_open, never) = channel::<()>();
     // Always ends by the time: the sender lives until then and sends nothing.

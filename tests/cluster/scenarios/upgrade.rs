@@ -1,5 +1,5 @@
-//! Two releases in one cluster: the one under test with the one before it, which writes one format less, and with the one
-//! after it, which writes one more.
+//! Two releases in one cluster: the one under test with the one before it, which writes one format less, and with the
+//! one after it, which writes one more.
 
 use std::{env, path::Path, process::Command};
 

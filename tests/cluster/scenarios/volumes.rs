@@ -41,8 +41,8 @@ fn nodes_with_volumes_of_different_age_agree_on_the_newest() {
     });
 }
 
-/// Two nodes go on, one of which has forgotten what it had confirmed to the third. The third says so, and comes back by the
-/// documented command.
+/// Two nodes go on, one of which has forgotten what it had confirmed to the third. The third says so, and comes back by
+/// the documented command.
 #[test]
 fn a_node_with_changes_that_the_others_lack_is_named_and_can_rejoin() {
     on_own_nodes(Options::three(Way::of_choice()), |cluster| {

@@ -135,8 +135,8 @@ impl Workload {
         until("the fleet is at work", || count() >= enough).await;
     }
 
-    /// Ends publishing on a healed cluster, waits until what is pending has arrived, reads the catalog on every node, ends
-    /// all clients, and returns the history with all that is wrong with it.
+    /// Ends publishing on a healed cluster, waits until what is pending has arrived, reads the catalog on every node,
+    /// ends all clients, and returns the history with all that is wrong with it.
     pub async fn finish(mut self) -> (History, Vec<Violation>) {
         self.phase.send_replace(Phase::Quiet);
         ended(&mut self.writers).await;

@@ -1,6 +1,6 @@
 //! Any bytes, as a stream from a client and from a server: nothing panics, limits hold, and every packet that
-//! is accepted is written again, before MQTT 5 byte for byte unless its length was not in the shortest form. Version 5 has
-//! longer forms for one meaning, so there what is written is read again, alike.
+//! is accepted is written again, before MQTT 5 byte for byte unless its length was not in the shortest form. Version 5
+//! has longer forms for one meaning, so there what is written is read again, alike.
 
 #![no_main]
 

@@ -112,8 +112,8 @@ impl Api {
         BrokerServiceClient::with_interceptor(self.channel.clone(), self.bearer.clone())
     }
 
-    /// Whether `grpc.health.v1` says that the node serves. The messages are written as what they are on the wire: nothing,
-    /// and one number in field 1.
+    /// Whether `grpc.health.v1` says that the node serves. The messages are written as what they are on the wire:
+    /// nothing, and one number in field 1.
     pub async fn is_healthy(&self) -> Result<bool, Status> {
         const SERVING: i32 = 1;
         let mut client = tonic::client::Grpc::new(self.channel.clone());

@@ -2,8 +2,9 @@
 //! and know nothing of its inside.
 //!
 //! Reading order: [`node`] (the process), [`api`] (its management) with [`rules`], [`fixture`] (entities for one test),
-//! [`client`] with [`packet`], [`packet_5`] and [`tls`] (raw MQTT on [`wire`]), [`websocket`], [`certificates`] (made by `openssl`), [`cluster`]
-//! (several nodes and faults between them), [`script`] (programs in other languages), [`runtime`], [`log`] and [`janitor`].
+//! [`client`] with [`packet`], [`packet_5`] and [`tls`] (raw MQTT on [`wire`]), [`websocket`], [`certificates`] (made
+//! by `openssl`), [`cluster`] (several nodes and faults between them), [`script`] (programs in other languages),
+//! [`runtime`], [`log`] and [`janitor`].
 //!
 //! Everything here panics with a message when an expectation fails: the callers are tests.
 

@@ -63,7 +63,7 @@ impl Client {
         Ok(self.stream.write_all(bytes).await?)
     }
 
-    /// Receives so many bytes.
+    /// Receives this many bytes.
     pub async fn receive(&mut self, bytes: usize) -> anyhow::Result<&[u8]> {
         let part = &mut self.buffer[..bytes];
         self.stream.read_exact(part).await?;
@@ -121,7 +121,7 @@ impl Client {
     }
 }
 
-/// So many PUBLISH packets, one after the other, with packet identifiers from 1.
+/// This many PUBLISH packets, one after the other, with packet identifiers from 1.
 pub fn publish(version: Version, topic: &str, qos: QoS, count: u16) -> anyhow::Result<Vec<u8>> {
     let mut packets = Vec::new();
     for number in 1..=count {

@@ -104,9 +104,9 @@ struct Exchange {
     qos: QoS,
     publisher: Client,
     subscribers: Vec<Client>,
-    /// So many times in a round …
+    /// Bursts in a round.
     repeats: usize,
-    /// … so many messages at once.
+    /// Messages in a burst.
     at_once: u16,
     packets: Vec<u8>,
     /// Their size as a subscriber gets them.

@@ -181,7 +181,7 @@ impl Growth {
     }
 }
 
-/// What a node costs that knows so many devices, each with a certificate.
+/// What a node costs that knows this many devices, each with a certificate.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct State {
     /// Devices.
@@ -198,7 +198,7 @@ pub struct State {
     pub restart_s: f64,
 }
 
-/// Fills a node with so many devices, and starts it again. Curves over the number of devices.
+/// Fills a node with this many devices, and starts it again. Curves over the number of devices.
 pub fn state(program: &Path, sizes: &[u32]) -> anyhow::Result<Vec<Curve>> {
     let measure = |devices: &u32| {
         eprintln!("[growth] state: {devices} devices");

@@ -23,7 +23,8 @@ use crate::suite::median;
 
 /// A scenario of three nodes with free topics.
 const SCENARIO: &str = "cluster-apart";
-/// After this time a new cluster has made all nodes voters, and no lease from before its first settings is out any more.
+/// After this time a new cluster has made all nodes voters, and no lease from before its first settings is out any
+/// more.
 const SETTLING: Duration = Duration::from_secs(12);
 /// Who waits so long in vain will not get in any more.
 const WAIT_MAX: Duration = Duration::from_secs(60);

@@ -2,8 +2,8 @@
 //!
 //! One thread that finds packet borders, looks up the topic once for each run of adjacent packets and copies the
 //! run to the subscribers' sockets. It has no sessions, no packet identifiers of its own, no retries, no checks of
-//! logins; QoS 1 and 2 are acknowledged at once. All clients must speak the same version. Filters are exact topics, or a prefix with `/#`.
-//! With a TLS listener it is also the floor of a handshake: see [`crate::tls::server`].
+//! logins; QoS 1 and 2 are acknowledged at once. All clients must speak the same version. Filters are exact topics, or
+//! a prefix with `/#`. With a TLS listener it is also the floor of a handshake: see [`crate::tls::server`].
 
 use std::collections::HashMap;
 use std::io;

@@ -11,7 +11,8 @@
 //! | `b quiet` | everything sent to `b` before has been mentioned |
 //! | `b closed` | the server closes the connection |
 //!
-//! Packets are hexadecimal digits, `'strings'` with their length, `"characters"` without, and `{properties}` with theirs.
+//! Packets are hexadecimal digits, `'strings'` with their length, `"characters"` without, and `{properties}` with
+//! theirs.
 //! `LOGIN` is user name and password, `{D1}` and the like the ids of the fixture.
 
 use std::collections::{BTreeMap, btree_map::Entry};

@@ -249,7 +249,7 @@ pub struct PublishTemplate {
     pub payload_at: usize,
 }
 
-/// So many user properties, each of some 20 bytes.
+/// This many user properties, each of some 20 bytes.
 pub fn user_properties(count: u32) -> Vec<u8> {
     let mut properties = Vec::new();
     for number in 0..count {

@@ -1,4 +1,5 @@
-//! MQTT 5 for the test client: packets of MQTT 3.1.1 with properties put in, and those of a server with properties taken out.
+//! MQTT 5 for the test client: packets of MQTT 3.1.1 with properties put in, and those of a server with properties
+//! taken out.
 
 use crate::codec::{Version, split_properties};
 use crate::packet::{self, Packet, decode_publish, frame, remaining_length, split};

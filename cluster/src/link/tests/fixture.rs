@@ -15,7 +15,7 @@ use crate::interface::barrier::Barrier;
 use crate::interface::effects::Effects;
 use crate::interface::formats::{Release, WrittenFormat};
 use crate::interface::peer::{BoxFuture, LinkSource, PeerService};
-use crate::link::{Equipment, Links};
+use crate::link::{LinkDependencies, Links};
 use crate::pki::tls::{member_client, member_server};
 use crate::pki::{ClusterAuthority, NodeKey, PeerCredentials, PeerIdentity};
 use crate::transport::server::PeerServer;
@@ -134,7 +134,7 @@ impl TestNode {
     pub(super) fn start_with(id: u8, recorder: Arc<Recorder>, service: Arc<dyn PeerService>) -> TestNode {
         let (links, effects, barrier, channels) =
             (Links::default(), Effects::new(), Barrier::default(), channels(id));
-        links.start(Equipment {
+        links.start(LinkDependencies {
             own_id: u64::from(id),
             release: Release::default(),
             format: WrittenFormat::new(Release::default().formats),

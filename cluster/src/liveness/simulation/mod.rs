@@ -12,7 +12,9 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::grants::{Beginning, GrantSettings, Grants, Ground, LeaseAnswer, LeaseRefusal, LeaseRequest};
+use super::grants::{
+    AppliedState, GrantSettings, Grants, LeadershipStart, LeaseAnswer, LeaseRefusal, LeaseRequest,
+};
 use crate::entries::command::{EvictNode, RegisterNode, SetLease, SettleLease, SystemChange, SystemCommand};
 use crate::entries::nodes::Nodes;
 use crate::interface::formats::Formats;
@@ -259,7 +261,7 @@ impl World {
         let leading = process.leading.as_ref().filter(|_| self.now >= process.notices_at)?;
         let nodes = self.nodes(leading.applied);
         let last = leading.applied.checked_sub(1).map(|place| self.committed[place].0);
-        let ground = Ground {
+        let ground = AppliedState {
             applied_index: leading.applied as u64,
             is_own_entry: last == Some(leading.ballot),
             nodes: &nodes,
@@ -272,7 +274,7 @@ impl World {
         let is_elected = leading.is_elected;
         let log_end = (leading.tail_base + leading.tail.len()) as u64;
         let term = leading.ballot.0;
-        let beginning = Beginning { term, generation, log_end, clock_base: base, is_elected };
+        let beginning = LeadershipStart { term, generation, log_end, clock_base: base, is_elected };
         leading.grants.lead(beginning, now);
         leading.grants.refresh(&ground, now);
         Some(())

@@ -59,7 +59,8 @@ async fn a_leader_of_an_older_release_is_asked_by_an_entry_that_changes_nothing(
     let before = epoch().await;
     machines.write(leader, 7).await;
     let written = machines.node(leader).shared.machine.applied_index();
-    let old = Leader::new(&shared.place, &shared.commands.routes, &shared.channels, &shared.read_index);
+    let old =
+        Leader::new(&shared.local_member, &shared.commands.routes, &shared.channels, &shared.read_index);
     let index = old.append_entry().await;
     assert!(index > written, "{index:?} is behind {written:?}");
     let mut status = machines.node(follower).status();

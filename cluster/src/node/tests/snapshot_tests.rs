@@ -34,7 +34,7 @@ async fn held_at(machines: &mut Machines, step: SnapshotStep) -> Held {
     // Without space it takes no snapshot.
     machines.set_free(node_id, 0);
     machines.start(node_id).await;
-    let snapshots = Arc::clone(&machines.node(node_id).shared.place().snapshots);
+    let snapshots = Arc::clone(&machines.node(node_id).shared.local_member().snapshots);
     snapshots.steps.hold(step);
     machines.set_free(node_id, u64::MAX);
     until("the step", || snapshots.steps.holds().then_some(())).await;

@@ -13,7 +13,7 @@ use crate::interface::replica::{Replica, RestoreError, SnapshotView, erase};
 use crate::machine::applied::Applied;
 use crate::machine::state_machine::{Machine, StateMachine};
 use crate::storage::identity::{IdentityFile, NodeIdentity};
-use crate::storage::place::ClusterPlace;
+use crate::storage::local_member::LocalMember;
 use crate::storage::snapshot::store::SnapshotStore;
 use crate::{interface::disk_space::StatvfsProbe, storage::disk::DiskGuard};
 
@@ -67,7 +67,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, Guard> for Builder {
         let log = LogStore::open_alone(&dir.path().join("log")).unwrap();
         let guard = DiskGuard::new(Arc::new(StatvfsProbe), dir.path(), Some(0)).unwrap();
         let (snapshots, _none) = SnapshotStore::open(dir.path(), "suite", 1, Arc::new(guard)).unwrap();
-        let place = ClusterPlace {
+        let local_member = LocalMember {
             cluster_id: "suite".to_owned(),
             node_id: 1,
             incarnation: 1.into(),
@@ -75,15 +75,15 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, Guard> for Builder {
             snapshots: Arc::new(snapshots),
             credentials: None,
         };
-        let place = Arc::new(OnceLock::from(place));
+        let local_member = Arc::new(OnceLock::from(local_member));
         let applied = Applied::new(
-            Arc::clone(&place),
+            Arc::clone(&local_member),
             crate::Formats::new(1, 1),
             crate::Effects::new(),
             Arc::default(),
             crate::Links::default(),
         );
-        let machine = Machine::new(erase(Arc::new(Empty)), Arc::default(), place, applied);
+        let machine = Machine::new(erase(Arc::new(Empty)), Arc::default(), local_member, applied);
         let machine = Arc::new(machine).next_generation();
         Ok((Guard { log: log.clone(), _dir: dir }, log, machine))
     }

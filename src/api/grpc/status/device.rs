@@ -27,7 +27,7 @@ use crate::diagnosis::{DeviceFacts, Finding, Happening, Permission, Resemblance,
 const EVIDENCE_MAX: usize = 20;
 
 /// The log and the memory of a node record the same refusal at slightly different times.
-const SAME_MOMENT_S: u64 = 2;
+const SAME_TIME_S: u64 = 2;
 
 /// Answers `GetDeviceStatus`.
 pub async fn status(
@@ -125,8 +125,8 @@ impl Inquiry {
             let is_same = |known: &DescribedEvent| {
                 let (known, found) = (&known.happening, &found.happening);
                 (known.event, &known.subject) == (found.event, &found.subject)
-                    && known.at <= found.at.plus_seconds(SAME_MOMENT_S)
-                    && found.at <= known.at.plus_seconds(SAME_MOMENT_S)
+                    && known.at <= found.at.plus_seconds(SAME_TIME_S)
+                    && found.at <= known.at.plus_seconds(SAME_TIME_S)
             };
             if !told[..in_log].iter().any(is_same) {
                 told.push(found);

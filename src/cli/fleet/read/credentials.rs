@@ -11,8 +11,8 @@ use rookery_engine::verify::{generate, hash};
 use rookery_proto::rookery::fleet::v1 as pb;
 use zeroize::Zeroizing;
 
+use crate::cli::tree::location::{Location, Mistakes, Path};
 use crate::cli::tree::node::{Fields, Node};
-use crate::cli::tree::place::{Mistakes, Path, Place};
 
 const CERTIFICATE_KEYS: [&str; 4] = ["file", "pem", "sha256", "fingerprint"];
 const PASSWORD_KEYS: [&str; 4] = ["file", "env", "hash", "generate"];
@@ -23,7 +23,7 @@ pub struct PasswordReference {
     /// Its id.
     pub id: String,
     /// Where the file mentions it.
-    pub place: Place,
+    pub location: Location,
     /// Where it is.
     pub source: PasswordLocation,
 }
@@ -89,19 +89,19 @@ fn certificate(
 ) -> Option<pb::Certificate> {
     let fingerprint = match fields.take("fingerprint") {
         Some(node) => {
-            let (place, path) = (node.place, Path::Key(path, "fingerprint"));
+            let (location, path) = (node.location, Path::Key(path, "fingerprint"));
             let parsed = Fingerprint::parse(&node.into_text(&path, mistakes)?);
-            Some((place, parsed.map_err(|error| mistakes.add(place, &path, error)).ok()?))
+            Some((location, parsed.map_err(|error| mistakes.add(location, &path, error)).ok()?))
         }
         None => None,
     };
     let (key, node) = one_of(&mut fields, ["file", "pem", "sha256"], path, mistakes)?;
-    let (place, path) = (node.place, Path::Key(path, key));
+    let (location, path) = (node.location, Path::Key(path, key));
     let text = Zeroizing::new(node.into_text(&path, mistakes)?);
     if key == "sha256" {
         let digits: String = text.chars().filter(|digit| *digit != ':').collect();
         let Some(digest) = digest(&digits) else {
-            mistakes.add(place, &path, "must be 64 hex digits");
+            mistakes.add(location, &path, "must be 64 hex digits");
             return None;
         };
         let fingerprint = fingerprint.map(|(_, fingerprint)| fingerprint.to_string()).unwrap_or_default();
@@ -111,16 +111,17 @@ fn certificate(
         "file" => {
             let file = directory.join(text.as_str());
             let read = file::certificates(&file);
-            read.map_err(|error| mistakes.add(place, &path, format!("{}: {error}", file.display()))).ok()?
+            read.map_err(|error| mistakes.add(location, &path, format!("{}: {error}", file.display())))
+                .ok()?
         }
         _ => text,
     };
     // Whatever else the text holds, such as the private key, does not leave this program.
-    let found = pem::certificates(&text).map_err(|error| mistakes.add(place, &path, error)).ok()?;
-    let (parsed, text) = parse_pem(&found.text).map_err(|error| mistakes.add(place, &path, error)).ok()?;
+    let found = pem::certificates(&text).map_err(|error| mistakes.add(location, &path, error)).ok()?;
+    let (parsed, text) = parse_pem(&found.text).map_err(|error| mistakes.add(location, &path, error)).ok()?;
     let real = Fingerprint::from_sha1(&parsed.sha1);
-    if let Some((place, _)) = fingerprint.filter(|(_, given)| *given != real) {
-        mistakes.add(place, &path, format!("the certificate has the fingerprint {real}"));
+    if let Some((location, _)) = fingerprint.filter(|(_, given)| *given != real) {
+        mistakes.add(location, &path, format!("the certificate has the fingerprint {real}"));
         return None;
     }
     let certificate = Some(Certificate::Pem(text.into_owned()));
@@ -148,12 +149,12 @@ pub(super) fn passwords(
     for (key, node) in node.into_entries(path, mistakes) {
         let path = Path::Key(path, &key.text);
         if let Err(error) = id::check(&key.text) {
-            mistakes.add(key.place, &path, format!("the name of a password {error}"));
+            mistakes.add(key.location, &path, format!("the name of a password {error}"));
             continue;
         }
         if !matches!(node.content, crate::cli::tree::node::Content::Map(_)) {
             mistakes.add(
-                node.place,
+                node.location,
                 &path,
                 "must be one of {file: …}, {env: …}, {hash: …}, {generate: true}",
             );
@@ -161,13 +162,13 @@ pub(super) fn passwords(
         }
         let mut fields = node.into_fields(&PASSWORD_KEYS, &path, mistakes);
         let Some((word, node)) = one_of(&mut fields, PASSWORD_KEYS, &path, mistakes) else { continue };
-        let (place, path) = (node.place, Path::Key(&path, word));
+        let (location, path) = (node.location, Path::Key(&path, word));
         let mut password = pb::Password { id: key.text.clone(), hash: String::new() };
         let source = match word {
             "generate" => match node.into_flag(&path, mistakes) {
                 Some(true) => PasswordLocation::Generate,
                 Some(false) => {
-                    mistakes.add(place, &path, "must be true");
+                    mistakes.add(location, &path, "must be true");
                     continue;
                 }
                 None => continue,
@@ -180,7 +181,7 @@ pub(super) fn passwords(
                     _ => {
                         if !hash::is_usable(&text) {
                             mistakes.add(
-                                place,
+                                location,
                                 &path,
                                 "must be an Argon2id hash in PHC string format ($argon2id$…)",
                             );
@@ -193,7 +194,7 @@ pub(super) fn passwords(
             }
         };
         known.push(password);
-        sources.push(PasswordReference { id: key.text, place, source });
+        sources.push(PasswordReference { id: key.text, location, source });
     }
     (known, sources)
 }
@@ -210,11 +211,11 @@ fn one_of<const N: usize>(
     match (first, found.next()) {
         (Some(first), None) => Some(first),
         (None, _) => {
-            mistakes.add(fields.place, path, format!("needs one of {}", keys.join(", ")));
+            mistakes.add(fields.location, path, format!("needs one of {}", keys.join(", ")));
             None
         }
         (_, Some((_, node))) => {
-            mistakes.add(node.place, path, format!("may have only one of {}", keys.join(", ")));
+            mistakes.add(node.location, path, format!("may have only one of {}", keys.join(", ")));
             None
         }
     }

@@ -1,6 +1,6 @@
 //! Fleet files: from texts to objects for the server, with the position of every mistake.
 //!
-//! [`yaml`], [`json`] and [`table`] make a tree of [`node`]s that know their [`place`]; here the tree becomes
+//! [`yaml`], [`json`] and [`table`] make a tree of [`node`]s that know their [`location`]; here the tree becomes
 //! [`Object`]s. What can be known without the server is checked here, by the rules of the domain, so that all mistakes
 //! are reported at once.
 
@@ -24,8 +24,8 @@ use rookery_engine::input::file;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 pub use self::credentials::{PasswordLocation, PasswordReference};
+pub use crate::cli::tree::location::{Location, Mistakes, Path};
 use crate::cli::tree::node::{self, Fields, Node};
-pub use crate::cli::tree::place::{Mistakes, Path, Place};
 use crate::cli::tree::{json, yaml};
 
 /// Longest file, in bytes: half a million devices with certificates.
@@ -71,21 +71,21 @@ const BLAMED: [&str; 6] = ["id", "name", "topic_aliases", "certificates", "passw
 #[derive(Debug)]
 pub struct Object {
     /// Where it begins.
-    pub place: Place,
+    pub location: Location,
     /// What it is called: `device plant-7/pump-1`.
     pub title: String,
     /// What the server is sent; hashes of passwords may be missing.
     pub message: pb::FleetObject,
     /// Where its fields are.
-    fields: Vec<(&'static str, Place)>,
+    fields: Vec<(&'static str, Location)>,
     /// Passwords without a hash.
     pub passwords: Vec<PasswordReference>,
 }
 
 impl Object {
     /// The position of a field, or of the object.
-    pub fn place_of(&self, field: &str) -> Place {
-        self.fields.iter().find(|(known, _)| *known == field).map_or(self.place, |(_, place)| *place)
+    pub fn location_of(&self, field: &str) -> Location {
+        self.fields.iter().find(|(known, _)| *known == field).map_or(self.location, |(_, location)| *location)
     }
 }
 
@@ -97,13 +97,13 @@ pub struct FleetFile {
     /// What is wrong.
     pub mistakes: Mistakes,
     /// The position of each identity, by the kind and scope of the name, and the name.
-    known: HashMap<(String, String), Place>,
+    known: HashMap<(String, String), Location>,
 }
 
 /// What registries, devices and brokers have in common.
 struct EntityFields {
-    place: Place,
-    fields: Vec<(&'static str, Place)>,
+    location: Location,
+    fields: Vec<(&'static str, Location)>,
     id: String,
     name: String,
     description: Option<String>,
@@ -173,12 +173,12 @@ impl FleetFile {
             false => yaml::read(text, file, &mut self.mistakes),
         };
         if documents.is_empty() && self.mistakes.count() == 0 {
-            self.mistakes.add(Place { file, line: 0, column: 0 }, &Path::Root, "is empty");
+            self.mistakes.add(Location { file, line: 0, column: 0 }, &Path::Root, "is empty");
         }
         for document in documents {
             let mut fields = document.into_fields(&FILE_KEYS, &Path::Root, &mut self.mistakes);
-            for (key, place) in fields.places(&["outputs"]) {
-                self.mistakes.add(place, &Path::Key(&Path::Root, key), "is not known to this release yet");
+            for (key, location) in fields.locations(&["outputs"]) {
+                self.mistakes.add(location, &Path::Key(&Path::Root, key), "is not known to this release yet");
             }
             let path = Path::Key(&Path::Root, "registries");
             let registries = fields.take("registries").map(|node| node.into_list(&path, &mut self.mistakes));
@@ -205,7 +205,7 @@ impl FleetFile {
         let rules = rules.map(|node| rules::rules(node, &Path::Key(path, "rules"), &mut self.mistakes));
         let word = common.word().to_owned();
         self.check_unique(&common, format!("registry in folder {folder_id:?}"), path);
-        let EntityFields { place, fields: places, sources, .. } = common;
+        let EntityFields { location, fields: locations, sources, .. } = common;
         let message = Message::Registry(pb::Registry {
             id: common.id,
             folder_id,
@@ -219,9 +219,9 @@ impl FleetFile {
             log,
             rules: rules.map(|rules| pb::RuleList { rules }),
         });
-        self.push(place, format!("registry {word}"), places, message, sources);
+        self.push(location, format!("registry {word}"), locations, message, sources);
 
-        let scope = format!("device of {place:?}");
+        let scope = format!("device of {location:?}");
         let devices = Path::Key(path, "devices");
         let nodes = fields
             .take("devices")
@@ -237,11 +237,11 @@ impl FleetFile {
             .unwrap_or_default();
         for (index, node) in nodes.into_iter().enumerate() {
             let path = Path::Index(&from, index);
-            let place = node.place;
+            let location = node.location;
             let Some(file) = node.into_text(&path, &mut self.mistakes) else { continue };
             let file = directory.join(file);
             if let Err(error) = self.devices_from(&file, &word, &scope) {
-                self.mistakes.add(place, &path, format!("cannot read {}: {error}", file.display()));
+                self.mistakes.add(location, &path, format!("cannot read {}: {error}", file.display()));
             }
         }
     }
@@ -280,7 +280,7 @@ impl FleetFile {
         });
         self.check_unique(&common, scope.to_owned(), path);
         let title = format!("device {registry}/{}", common.word());
-        let EntityFields { place, fields: places, sources, .. } = common;
+        let EntityFields { location, fields: locations, sources, .. } = common;
         let message = Message::Device(pb::Device {
             id: common.id,
             registry_id: String::new(),
@@ -292,7 +292,7 @@ impl FleetFile {
             passwords: common.passwords,
             created_at: common.created_at,
         });
-        self.push(place, title, places, message, sources);
+        self.push(location, title, locations, message, sources);
     }
 
     fn broker(&mut self, node: Node, directory: &FilePath, path: &Path<'_>) {
@@ -305,7 +305,7 @@ impl FleetFile {
             retained.and_then(|node| node.into_flag(&Path::Key(path, "retained"), &mut self.mistakes));
         self.check_unique(&common, format!("broker in folder {folder_id:?}"), path);
         let title = format!("broker {}", common.word());
-        let EntityFields { place, fields: places, sources, .. } = common;
+        let EntityFields { location, fields: locations, sources, .. } = common;
         let message = Message::Broker(pb::Broker {
             id: common.id,
             folder_id,
@@ -318,25 +318,26 @@ impl FleetFile {
             log,
             retained,
         });
-        self.push(place, title, places, message, sources);
+        self.push(location, title, locations, message, sources);
     }
 
     fn push(
         &mut self,
-        place: Place,
+        location: Location,
         title: String,
-        fields: Vec<(&'static str, Place)>,
+        fields: Vec<(&'static str, Location)>,
         message: Message,
         passwords: Vec<PasswordReference>,
     ) {
         let message = pb::FleetObject { object: Some(message) };
-        self.objects.push(Object { place, title, message, fields, passwords });
+        self.objects.push(Object { location, title, message, fields, passwords });
     }
 
     fn common(&mut self, fields: &mut Fields, directory: &FilePath, path: &Path<'_>) -> EntityFields {
-        let (place, places) = (fields.place, fields.places(&BLAMED));
-        let place_of =
-            |key: &str| places.iter().find(|(known, _)| *known == key).map_or(place, |(_, place)| *place);
+        let (location, locations) = (fields.location, fields.locations(&BLAMED));
+        let location_of = |key: &str| {
+            locations.iter().find(|(known, _)| *known == key).map_or(location, |(_, location)| *location)
+        };
         let id = self.text(fields, "id", path).unwrap_or_default();
         let name = self.text(fields, "name", path).unwrap_or_default();
         let description = self.text(fields, "description", path);
@@ -350,18 +351,18 @@ impl FleetFile {
         ];
         for (key, rule) in checks {
             if let Some(rule) = rule {
-                self.mistakes.add(place_of(key), &Path::Key(path, key), rule);
+                self.mistakes.add(location_of(key), &Path::Key(path, key), rule);
             }
         }
         if id.is_empty() && name.is_empty() {
-            self.mistakes.add(place, path, "needs a name or an id");
+            self.mistakes.add(location, path, "needs a name or an id");
         }
         let labels = fields.take("labels").map(|node| self.labels(node, &Path::Key(path, "labels")));
         let created_at = fields.take("created_at").and_then(|node| {
-            let (place, path) = (node.place, Path::Key(path, "created_at"));
+            let (location, path) = (node.location, Path::Key(path, "created_at"));
             let time = node.into_text(&path, &mut self.mistakes)?.parse();
             let rule = "must be a time such as 2026-03-24T09:55:21Z";
-            time.map_err(|_| self.mistakes.add(place, &path, rule)).ok()
+            time.map_err(|_| self.mistakes.add(location, &path, rule)).ok()
         });
         let certificates = fields.take("certificates").map(|node| {
             credentials::certificates(node, directory, &Path::Key(path, "certificates"), &mut self.mistakes)
@@ -372,8 +373,8 @@ impl FleetFile {
         let (passwords, sources) = passwords.unwrap_or_default();
         let certificates = certificates.unwrap_or_default();
         EntityFields {
-            place,
-            fields: places,
+            location,
+            fields: locations,
             id,
             name,
             description,
@@ -389,53 +390,53 @@ impl FleetFile {
         fields.take(key)?.into_text(&Path::Key(path, key), &mut self.mistakes)
     }
 
-    fn pairs(&mut self, node: Node, path: &Path<'_>) -> Vec<(Place, String, String)> {
+    fn pairs(&mut self, node: Node, path: &Path<'_>) -> Vec<(Location, String, String)> {
         let entries = node.into_entries(path, &mut self.mistakes).into_iter();
         let pairs = entries.filter_map(|(key, node)| {
             let value = match node.content {
                 node::Content::Nothing => String::new(),
                 _ => node.into_text(&Path::Key(path, &key.text), &mut self.mistakes)?,
             };
-            Some((key.place, key.text, value))
+            Some((key.location, key.text, value))
         });
         pairs.collect()
     }
 
     fn labels(&mut self, node: Node, path: &Path<'_>) -> pb::Pairs {
-        let place = node.place;
+        let location = node.location;
         let pairs = self.pairs(node, path);
-        for (place, key, value) in &pairs {
+        for (location, key, value) in &pairs {
             if let Err(error) = Labels::parse([(key, value)]) {
-                self.mistakes.add(*place, path, error);
+                self.mistakes.add(*location, path, error);
             }
         }
         let pairs: HashMap<String, String> = pairs.into_iter().map(|(_, key, value)| (key, value)).collect();
         if pairs.len() > LABELS_MAX {
             let rule = format!("must have at most {} entries", LABELS_MAX);
-            self.mistakes.add(place, path, rule);
+            self.mistakes.add(location, path, rule);
         }
         pb::Pairs { pairs }
     }
 
     fn aliases(&mut self, node: Node, id: &str, path: &Path<'_>) -> pb::Pairs {
-        let place = node.place;
+        let location = node.location;
         // If the file gives no id, the device can only be named by `{id}`, or by an id that the server knows.
         let device = DeviceId::new(if id.is_empty() { "{id}" } else { id });
         let pairs = self.pairs(node, path);
-        for (place, alias, target) in &pairs {
+        for (location, alias, target) in &pairs {
             let checked = alias::validate_alias(alias);
             let checked = match id.is_empty() && !target.contains(alias::ID_PLACEHOLDER) {
                 true => checked,
                 false => checked.and_then(|()| alias::resolve_target(target, &device).map(drop)),
             };
             if let Err(error) = checked {
-                self.mistakes.add(*place, path, error);
+                self.mistakes.add(*location, path, error);
             }
         }
         if pairs.len() > alias::ALIASES_PER_DEVICE_MAX {
             let rule =
                 format!("must have at most {} entries (got {})", alias::ALIASES_PER_DEVICE_MAX, pairs.len());
-            self.mistakes.add(place, path, rule);
+            self.mistakes.add(location, path, rule);
         }
         pb::Pairs { pairs: pairs.into_iter().map(|(_, alias, target)| (alias, target)).collect() }
     }
@@ -443,12 +444,12 @@ impl FleetFile {
     fn log(&mut self, fields: &mut Fields, path: &Path<'_>) -> Option<pb::LogOptions> {
         let path = Path::Key(path, "log");
         let mut fields = fields.take("log")?.into_fields(&LOG_KEYS, &path, &mut self.mistakes);
-        let place = fields.place;
+        let location = fields.location;
         let level = self.text(&mut fields, "level", &path).map(|level| level.to_ascii_lowercase());
         let number = level.as_ref().and_then(|level| LOG_LEVELS.iter().position(|known| known == level));
         if level.is_some() && number.is_none() {
             self.mistakes.add(
-                place,
+                location,
                 &Path::Key(&path, "level"),
                 format!("must be one of {}", LOG_LEVELS.join(", ")),
             );
@@ -458,7 +459,7 @@ impl FleetFile {
         let group = self.text(&mut fields, "group", &path).map(pb::log_options::Destination::LogGroupId);
         let folder = self.text(&mut fields, "folder", &path).map(pb::log_options::Destination::FolderId);
         if group.is_some() && folder.is_some() {
-            self.mistakes.add(place, &path, "may have only one of group, folder");
+            self.mistakes.add(location, &path, "may have only one of group, folder");
         }
         Some(pb::LogOptions {
             disabled: disabled.unwrap_or_default(),
@@ -472,11 +473,11 @@ impl FleetFile {
     fn check_unique(&mut self, common: &EntityFields, scope: String, path: &Path<'_>) {
         let identities = [("id", "id".to_owned(), &common.id), ("name", scope, &common.name)];
         for (key, scope, text) in identities.into_iter().filter(|(_, _, text)| !text.is_empty()) {
-            let place =
-                common.fields.iter().find(|(known, _)| *known == key).map_or(common.place, |(_, at)| *at);
-            if let Some(first) = self.known.insert((scope, text.clone()), place) {
+            let location =
+                common.fields.iter().find(|(known, _)| *known == key).map_or(common.location, |(_, at)| *at);
+            if let Some(first) = self.known.insert((scope, text.clone()), location) {
                 let rule = format!("{text:?} is taken by {}", self.mistakes.show(first));
-                self.mistakes.add(place, &Path::Key(path, key), rule);
+                self.mistakes.add(location, &Path::Key(path, key), rule);
             }
         }
     }

@@ -3,8 +3,8 @@
 
 use csv::{ByteRecord, ReaderBuilder, StringRecord, Trim};
 
+use crate::cli::tree::location::{Location, Mistakes, Path};
 use crate::cli::tree::node::{Content, Key, Node};
-use crate::cli::tree::place::{Mistakes, Path, Place};
 
 /// Cell delimiters, in the order in which they are tried.
 const DELIMITERS: [u8; 3] = *b",;\t";
@@ -49,14 +49,14 @@ pub fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
         }
         _ => (None, text, 0),
     };
-    let place = |line: u64| {
+    let location = |line: u64| {
         let line = u32::try_from(line + above).unwrap_or(u32::MAX);
-        Place { file, line, column: 0 }
+        Location { file, line, column: 0 }
     };
     let delimiters = given.map_or(DELIMITERS.to_vec(), |given| vec![given]);
     let Some((delimiter, line)) = delimiters.into_iter().find_map(|delimiter| header(text, delimiter)) else {
         let rule = "needs a line with the names of the columns, one of them name or id";
-        mistakes.add(place(1), &Path::Root, rule);
+        mistakes.add(location(1), &Path::Root, rule);
         return Vec::new();
     };
     let mut columns = None;
@@ -65,7 +65,7 @@ pub fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
         let record = match record {
             Ok(record) => record,
             Err(error) => {
-                mistakes.add(place(1), &Path::Root, format!("is no table: {error}"));
+                mistakes.add(location(1), &Path::Root, format!("is no table: {error}"));
                 return devices;
             }
         };
@@ -75,8 +75,8 @@ pub fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
             continue;
         };
         match &columns {
-            None => columns = Some(header_of(&record, place(at), mistakes)),
-            Some(columns) => devices.push(device(columns, &record, place(at), mistakes)),
+            None => columns = Some(header_of(&record, location(at), mistakes)),
+            Some(columns) => devices.push(device(columns, &record, location(at), mistakes)),
         }
     }
     devices
@@ -106,16 +106,16 @@ fn header(text: &str, delimiter: u8) -> Option<(u8, u64)> {
     found.map(|(line, _)| (delimiter, line))
 }
 
-fn header_of(record: &StringRecord, place: Place, mistakes: &mut Mistakes) -> Header {
+fn header_of(record: &StringRecord, location: Location, mistakes: &mut Mistakes) -> Header {
     let mut header: Header = Vec::new();
     for name in record {
         let column = column(name);
         if column == Some(Vec::new()) {
             let known: Vec<_> = COLUMNS.iter().map(|(column, _)| *column).collect();
             let rule = format!("unknown column; known are {}, label.KEY, alias.ALIAS", known.join(", "));
-            mistakes.add(place, &Path::Key(&Path::Root, name), rule);
+            mistakes.add(location, &Path::Key(&Path::Root, name), rule);
         } else if column.is_some() && header.contains(&column) {
-            mistakes.add(place, &Path::Key(&Path::Root, name), "is there twice");
+            mistakes.add(location, &Path::Key(&Path::Root, name), "is there twice");
         }
         header.push(column);
     }
@@ -142,41 +142,41 @@ fn column(name: &str) -> Option<Vec<String>> {
 }
 
 /// The device of a line, in the form that it has in other files.
-fn device(header: &Header, record: &StringRecord, place: Place, mistakes: &mut Mistakes) -> Node {
+fn device(header: &Header, record: &StringRecord, location: Location, mistakes: &mut Mistakes) -> Node {
     let mut entries: Vec<(Key, Node)> = Vec::new();
-    let map = || Node { place, content: Content::Map(Vec::new()) };
+    let map = || Node { location, content: Content::Map(Vec::new()) };
     // A column of labels or aliases says what all devices have, also those with empty cells.
     for field in ["labels", "topic_aliases"] {
         if header.iter().flatten().flat_map(|parts| parts.first()).any(|first| first == field) {
-            entries.push((Key { text: field.to_owned(), place }, map()));
+            entries.push((Key { text: field.to_owned(), location }, map()));
         }
     }
     for (index, cell) in record.iter().enumerate().filter(|(_, cell)| !cell.is_empty()) {
         match header.get(index) {
             Some(Some(parts)) => {
-                put(&mut entries, parts, Node { place, content: Content::Word(cell.to_owned()) });
+                put(&mut entries, parts, Node { location, content: Content::Word(cell.to_owned()) });
             }
-            _ => mistakes.add(place, &Path::Root, format!("cell {} has no name in the header", index + 1)),
+            _ => mistakes.add(location, &Path::Root, format!("cell {} has no name in the header", index + 1)),
         }
     }
     // A table has one certificate where other formats have a list.
     for (_, node) in entries.iter_mut().filter(|(key, _)| key.text == "certificates") {
         let certificate = std::mem::replace(&mut node.content, Content::Nothing);
-        node.content = Content::List(vec![Node { place, content: certificate }]);
+        node.content = Content::List(vec![Node { location, content: certificate }]);
     }
-    Node { place, content: Content::Map(entries) }
+    Node { location, content: Content::Map(entries) }
 }
 
 fn put(entries: &mut Vec<(Key, Node)>, parts: &[String], value: Node) {
     let Some((first, rest)) = parts.split_first() else { return };
-    let place = value.place;
+    let location = value.location;
     if rest.is_empty() {
-        entries.push((Key { text: first.clone(), place }, value));
+        entries.push((Key { text: first.clone(), location }, value));
         return;
     }
     if !entries.iter().any(|(key, _)| key.text == *first) {
-        let map = Node { place, content: Content::Map(Vec::new()) };
-        entries.push((Key { text: first.clone(), place }, map));
+        let map = Node { location, content: Content::Map(Vec::new()) };
+        entries.push((Key { text: first.clone(), location }, map));
     }
     let inner = entries.iter_mut().find(|(key, _)| key.text == *first);
     if let Some((_, Node { content: Content::Map(inner), .. })) = inner {
@@ -195,7 +195,7 @@ mod tests {
         let said = mistakes
             .sorted()
             .iter()
-            .map(|it| format!("{}: {}", mistakes.show(it.place), it.message))
+            .map(|it| format!("{}: {}", mistakes.show(it.location), it.message))
             .collect();
         (devices, said)
     }

@@ -18,7 +18,7 @@ fn mistakes(fleet: &FleetFile) -> Vec<String> {
     let mistakes = &fleet.mistakes;
     let name = |file: &str| FilePath::new(file).file_name().unwrap().to_str().unwrap().to_owned();
     let told = mistakes.sorted().into_iter().map(|it| {
-        let at = mistakes.show(it.place);
+        let at = mistakes.show(it.location);
         format!("{}: {}", name(&at), it.message)
     });
     told.collect()

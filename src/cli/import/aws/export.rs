@@ -56,37 +56,37 @@ pub fn read(
     let (mut unknown, mut cut, mut unusable) = (Vec::new(), Vec::new(), Vec::new());
     for source in files::read(path, mistakes)? {
         let SourceContent::Values(nodes) = source.content else {
-            unknown.push(code(&source.place.file));
+            unknown.push(code(&source.location.file));
             continue;
         };
         for node in nodes {
-            let place = source.place.at(node.line());
+            let location = source.location.at(node.line());
             if !node.text("next_token").is_empty() || !node.text("NextToken").is_empty() {
-                cut.push(code(&place.to_string()));
+                cut.push(code(&location.to_string()));
             }
             let arns =
                 |key: &str| node.list(key).iter().filter_map(Node::as_text).map(str::to_owned).collect();
             if let Some(description) = node.get("certificate_description") {
-                export.certificate(description, &place, mistakes, &mut unusable);
+                export.certificate(description, &location, mistakes, &mut unusable);
             } else if node.has_any(&["policy_document"]) {
                 let name = node.text("policy_name");
                 match policy::read(name, node.text("policy_document"), refused) {
                     Ok(policy) => drop(export.policies.insert(name.to_owned(), policy)),
                     Err(error) => {
-                        mistakes.add(&place, format!("the policy {name:?} cannot be read: {error}"))
+                        mistakes.add(&location, format!("the policy {name:?} cannot be read: {error}"))
                     }
                 }
             } else if node.has_any(&["principals"]) {
-                principals.push((place, source.stem.clone(), arns("principals")));
+                principals.push((location, source.stem.clone(), arns("principals")));
             } else if node.has_any(&["thing_principal_objects"]) {
                 let objects = node.list("thing_principal_objects").iter();
                 principals.push((
-                    place,
+                    location,
                     source.stem.clone(),
                     objects.map(|it| it.text("principal").to_owned()).collect(),
                 ));
             } else if node.has_any(&["targets"]) {
-                targets.push((place, source.stem.clone(), arns("targets")));
+                targets.push((location, source.stem.clone(), arns("targets")));
             } else if node.has_any(&["things", "thing_name"]) {
                 let single = std::slice::from_ref(&node);
                 let things = if node.has_any(&["things"]) { node.list("things") } else { single };
@@ -97,7 +97,7 @@ pub fn read(
                 }
             } else if !node.has_any(&["certificates", "policies"]) {
                 // Those two are lists of names only.
-                unknown.push(code(&place.to_string()));
+                unknown.push(code(&location.to_string()));
             }
         }
     }
@@ -120,7 +120,7 @@ impl AwsExport {
     fn certificate(
         &mut self,
         node: &Node,
-        place: &FileLine,
+        location: &FileLine,
         mistakes: &mut ImportMistakes,
         unusable: &mut Vec<String>,
     ) {
@@ -133,12 +133,12 @@ impl AwsExport {
             Err(error @ (CertificateError::Key(_) | CertificateError::TooLarge(_))) => {
                 unusable.push(format!("{}: {error}", code(&id)));
             }
-            Err(error) => mistakes.add(place, error),
+            Err(error) => mistakes.add(location, error),
         }
     }
 
     fn assign(&mut self, principals: Lists, targets: Lists, mistakes: &mut ImportMistakes) {
-        for (place, stem, arns) in principals {
+        for (location, stem, arns) in principals {
             match last_name(&stem, self.things.keys()) {
                 Some(thing) => self
                     .principals
@@ -146,14 +146,14 @@ impl AwsExport {
                     .or_default()
                     .extend(arns.iter().filter_map(|arn| certificate_id(arn))),
                 None => mistakes.add(
-                    &place,
+                    &location,
                     "the file's name must end with the name of the thing: nothing in it says which one it is",
                 ),
             }
         }
-        for (place, stem, arns) in targets {
+        for (location, stem, arns) in targets {
             let Some(policy) = last_name(&stem, self.policies.keys()) else {
-                mistakes.add(&place, "the file's name must end with the name of the policy, whose own output (get-policy) must be there");
+                mistakes.add(&location, "the file's name must end with the name of the policy, whose own output (get-policy) must be there");
                 continue;
             };
             if arns.iter().any(|arn| arn.contains(":thinggroup/")) {

@@ -9,7 +9,7 @@ use rookery_engine::mqtt::topic::intersect;
 
 use crate::cli::import::labels;
 use crate::cli::import::rights::{ImportedRights, Refused, refusal};
-use crate::cli::tree::look;
+use crate::cli::tree::lenient;
 use crate::cli::tree::node::{Content, Node};
 
 /// Variables and what stands for them here. The client identifier is the thing's name wherever a policy may use things.
@@ -43,7 +43,7 @@ struct Topics([BTreeSet<String>; 3]);
 /// # Errors
 /// A message if it is not a policy.
 pub fn read(name: &str, document: &str, refused: &mut Refused) -> Result<Policy, String> {
-    let nodes = look::parse(document).map_err(|error| error.message)?;
+    let nodes = lenient::parse(document).map_err(|error| error.message)?;
     let statements = nodes.first().and_then(|policy| policy.get("Statement")).ok_or("has no Statement")?;
     let single = std::slice::from_ref(statements);
     let statements = if statements.items().is_empty() { single } else { statements.items() };

@@ -4,16 +4,16 @@ use super::{Topic, Users};
 use crate::cli::import::mistakes::{FileLine, ImportMistakes};
 
 /// Whose topics follow.
-enum Whose {
+enum TopicOwner {
     /// Those of clients without a login, until a line says `user`.
     Anonymous,
     User(String),
 }
 
 /// Adds the rights of the file.
-pub(super) fn read(text: &str, place: &FileLine, users: &mut Users, mistakes: &mut ImportMistakes) {
+pub(super) fn read(text: &str, location: &FileLine, users: &mut Users, mistakes: &mut ImportMistakes) {
     users.has_access_list = true;
-    let mut whose = Whose::Anonymous;
+    let mut whose = TopicOwner::Anonymous;
     for (number, line) in (1..).zip(text.lines()) {
         let line = line.trim();
         if line.is_empty() || line.starts_with('#') {
@@ -21,25 +21,25 @@ pub(super) fn read(text: &str, place: &FileLine, users: &mut Users, mistakes: &m
         }
         let (word, rest) = split(line);
         match (word, rest) {
-            (_, "") => mistakes.add(&place.at(number), "needs a value behind the first word"),
+            (_, "") => mistakes.add(&location.at(number), "needs a value behind the first word"),
             ("user", name) => {
                 users.user(name);
-                whose = Whose::User(name.to_owned());
+                whose = TopicOwner::User(name.to_owned());
             }
             ("topic" | "pattern", rest) => match access(rest) {
                 None => mistakes.add(
-                    &place.at(number),
+                    &location.at(number),
                     "the word before the topic must be read, write, readwrite or deny",
                 ),
                 Some((access, topic)) => match &whose {
                     _ if word == "pattern" => add(users, None, access, Topic::Pattern(topic)),
-                    Whose::User(name) => add(users, Some(name), access, Topic::Literal(topic)),
-                    Whose::Anonymous => {
+                    TopicOwner::User(name) => add(users, Some(name), access, Topic::Literal(topic)),
+                    TopicOwner::Anonymous => {
                         users.anonymous.insert(topic.to_owned());
                     }
                 },
             },
-            _ => mistakes.add(&place.at(number), "must begin with user, topic or pattern"),
+            _ => mistakes.add(&location.at(number), "must begin with user, topic or pattern"),
         }
     }
 }

@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 
 use super::{Topic, Users};
 use crate::cli::import::mistakes::{FileLine, ImportMistakes};
-use crate::cli::tree::look;
+use crate::cli::tree::lenient;
 use crate::cli::tree::node::Node;
 
 /// What the plugin decides about, in the words of its file.
@@ -17,11 +17,13 @@ const RECEIVE: &str = "publishClientReceive";
 const SUBSCRIBE: [&str; 2] = ["subscribePattern", "subscribeLiteral"];
 
 /// Adds clients and their rights.
-pub(super) fn read(text: &str, place: &FileLine, users: &mut Users, mistakes: &mut ImportMistakes) {
-    let root = match look::parse(text).map(|nodes| nodes.into_iter().next()) {
+pub(super) fn read(text: &str, location: &FileLine, users: &mut Users, mistakes: &mut ImportMistakes) {
+    let root = match lenient::parse(text).map(|nodes| nodes.into_iter().next()) {
         Ok(Some(root)) if root.has_any(&["clients"]) => root,
-        Ok(_) => return mistakes.add(place, "has no `clients`: give the file of `plugin_opt_config_file`"),
-        Err(error) => return mistakes.add(&place.at(error.line), error.message),
+        Ok(_) => {
+            return mistakes.add(location, "has no `clients`: give the file of `plugin_opt_config_file`");
+        }
+        Err(error) => return mistakes.add(&location.at(error.line), error.message),
     };
     users.has_access_list = true;
     let roles: BTreeMap<&str, &Node> =
@@ -36,7 +38,7 @@ pub(super) fn read(text: &str, place: &FileLine, users: &mut Users, mistakes: &m
     for client in root.list("clients") {
         let name = client.text("username");
         if name.is_empty() {
-            mistakes.add(&place.at(client.line()), "the client has no username");
+            mistakes.add(&location.at(client.line()), "the client has no username");
             continue;
         }
         if client.is_true("disabled") {

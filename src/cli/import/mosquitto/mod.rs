@@ -74,14 +74,14 @@ struct Permissions {
 pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportReport), CliError> {
     let (mut mistakes, mut users) = (ImportMistakes::default(), Users::default());
     let mut report = ImportReport::new("Mosquitto");
-    if let Some((place, text)) = read(arguments.dynsec.as_deref(), &mut mistakes) {
-        dynamic::read(&text, &place, &mut users, &mut mistakes);
+    if let Some((location, text)) = read(arguments.dynsec.as_deref(), &mut mistakes) {
+        dynamic::read(&text, &location, &mut users, &mut mistakes);
     }
-    if let Some((place, text)) = read(arguments.passwords.as_deref(), &mut mistakes) {
-        passwords::read(&text, &place, &mut users, &mut mistakes);
+    if let Some((location, text)) = read(arguments.passwords.as_deref(), &mut mistakes) {
+        passwords::read(&text, &location, &mut users, &mut mistakes);
     }
-    if let Some((place, text)) = read(arguments.acl.as_deref(), &mut mistakes) {
-        access_list::read(&text, &place, &mut users, &mut mistakes);
+    if let Some((location, text)) = read(arguments.acl.as_deref(), &mut mistakes) {
+        access_list::read(&text, &location, &mut users, &mut mistakes);
     }
     let mut registry = registry_of(&arguments.registry)?;
     mistakes.check()?;
@@ -91,11 +91,11 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportRe
 
 fn read(path: Option<&Path>, mistakes: &mut ImportMistakes) -> Option<(FileLine, Zeroizing<String>)> {
     let path = path?;
-    let place = FileLine::file(path.display().to_string());
+    let location = FileLine::file(path.display().to_string());
     match file::long_text(path, FILE_BYTES_MAX) {
-        Ok(text) => Some((place, text)),
+        Ok(text) => Some((location, text)),
         Err(error) => {
-            mistakes.add(&place, error);
+            mistakes.add(&location, error);
             None
         }
     }

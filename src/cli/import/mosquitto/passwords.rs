@@ -6,18 +6,18 @@ use super::Users;
 use crate::cli::import::mistakes::{FileLine, ImportMistakes};
 
 /// Adds the users of the file. No mistake repeats a line, because a password may be in it.
-pub(super) fn read(text: &str, place: &FileLine, users: &mut Users, mistakes: &mut ImportMistakes) {
+pub(super) fn read(text: &str, location: &FileLine, users: &mut Users, mistakes: &mut ImportMistakes) {
     for (number, line) in (1..).zip(text.lines()) {
         if line.trim().is_empty() || line.starts_with('#') {
             continue;
         }
         let Some((name, hash)) = line.trim_end().split_once(':').filter(|(name, _)| !name.is_empty()) else {
-            mistakes.add(&place.at(number), "must be USER:HASH");
+            mistakes.add(&location.at(number), "must be USER:HASH");
             continue;
         };
         if !hash.starts_with('$') {
             mistakes.add(
-                &place.at(number),
+                &location.at(number),
                 "the password is not hashed: `mosquitto_passwd -U FILE` does it for the whole file",
             );
             continue;

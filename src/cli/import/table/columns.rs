@@ -111,7 +111,12 @@ pub struct Table {
 }
 
 /// Reads a table however it is separated.
-pub fn read(text: &str, mapping: &Mapping, place: &FileLine, mistakes: &mut ImportMistakes) -> Option<Table> {
+pub fn read(
+    text: &str,
+    mapping: &Mapping,
+    location: &FileLine,
+    mistakes: &mut ImportMistakes,
+) -> Option<Table> {
     // With Windows line endings, the library's line numbers are one too low.
     let text = text.replace("\r\n", "\n");
     let text = text.as_str();
@@ -136,14 +141,14 @@ pub fn read(text: &str, mapping: &Mapping, place: &FileLine, mistakes: &mut Impo
             true => "no column is called name or id: say which one it is with --map name=COLUMN".to_owned(),
             false => format!("no line has columns for id or name and those of --map ({})", asked.join(", ")),
         };
-        mistakes.add(&place.at(1), format!("{missing}; the first line has {names:?}"));
+        mistakes.add(&location.at(1), format!("{missing}; the first line has {names:?}"));
         return None;
     };
     let rows: Vec<_> = records(text, delimiter).filter(|(line, _)| *line > header_line).collect();
     // Whatever follows a quote that is never closed is one cell.
     let last = rows.last().filter(|(_, record)| record.iter().any(|cell| cell.contains('\n')));
     if let Some((line, _)) = last.filter(|_| !text.matches('"').count().is_multiple_of(2)) {
-        mistakes.add(&place.at(line + above), "a quotation mark here is never closed");
+        mistakes.add(&location.at(line + above), "a quotation mark here is never closed");
     }
     for (line, record) in &rows {
         if record.iter().skip(columns.len()).any(|cell| !cell.trim().is_empty()) {
@@ -152,7 +157,7 @@ pub fn read(text: &str, mapping: &Mapping, place: &FileLine, mistakes: &mut Impo
                 record.len(),
                 columns.len()
             );
-            mistakes.add(&place.at(line + above), rule);
+            mistakes.add(&location.at(line + above), rule);
         }
     }
     let others =

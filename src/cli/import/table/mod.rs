@@ -35,11 +35,11 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
     let mut report = ImportReport::new("a table");
     let path = file::expand(&arguments.file);
     let text = file::long_text(&path, FILE_BYTES_MAX).map_err(CliError::reading(&path))?;
-    let place = FileLine::file(path.display().to_string());
+    let location = FileLine::file(path.display().to_string());
     let mut mistakes = ImportMistakes::default();
-    let Some(table) = columns::read(&text, &mapping, &place, &mut mistakes) else {
+    let Some(table) = columns::read(&text, &mapping, &location, &mut mistakes) else {
         mistakes.check()?;
-        return Err(CliError::NotDone(format!("{place} has no table in it")));
+        return Err(CliError::NotDone(format!("{location} has no table in it")));
     };
     let mut reader = RowReader {
         folder: path.parent().unwrap_or(Path::new("")),
@@ -52,10 +52,10 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
     for (line, record) in &table.rows {
         let cells =
             table.columns.iter().zip(record).filter_map(|(field, cell)| Some((field.as_ref()?, cell)));
-        let device = reader.device(&place.at(*line), cells, registry.devices.len());
+        let device = reader.device(&location.at(*line), cells, registry.devices.len());
         registry.devices.push(device);
     }
-    check_unique(&registry.devices, &table, &place, reader.mistakes);
+    check_unique(&registry.devices, &table, &location, reader.mistakes);
     reader.report(&table, &mut report);
     let passwords = reader.passwords;
     mistakes.check()?;
@@ -86,7 +86,7 @@ struct RowReader<'a> {
 impl RowReader<'_> {
     fn device<'c>(
         &mut self,
-        place: &FileLine,
+        location: &FileLine,
         cells: impl Iterator<Item = (&'c Field, &'c str)>,
         number: usize,
     ) -> ImportedDevice {
@@ -95,14 +95,14 @@ impl RowReader<'_> {
             let text = cell.trim();
             match field {
                 Field::Id | Field::Name if is_shortened(text) => self.mistakes.add(
-                    place,
+                    location,
                     format!("{text} is what a spreadsheet makes of a long number: give the column the format text, and enter it anew"),
                 ),
                 Field::Id => device.id = self.ids.form(text),
                 Field::Name => device.name = self.names.form(text),
                 Field::Description => match check_description(text) {
                     Ok(()) => text.clone_into(&mut device.description),
-                    Err(error) => self.mistakes.add(place, format!("description {error}")),
+                    Err(error) => self.mistakes.add(location, format!("description {error}")),
                 },
                 Field::CreatedAt => text.clone_into(&mut device.created_at),
                 Field::Label(key) => {
@@ -112,43 +112,43 @@ impl RowReader<'_> {
                     device.topic_aliases.insert(alias.clone(), text.to_owned());
                 }
                 Field::CertificateFile | Field::CertificatePem | Field::CertificateSha256 => {
-                    device.certificates.extend(self.certificate(place, field, text));
+                    device.certificates.extend(self.certificate(location, field, text));
                 }
                 // Spaces may belong to it.
-                Field::Password => self.password(place, number, Zeroizing::new(cell.to_owned())),
+                Field::Password => self.password(location, number, Zeroizing::new(cell.to_owned())),
                 Field::PasswordFile => match file::text(&self.folder.join(text)) {
                     Ok(password) => {
                         let password = Zeroizing::new(password.trim_end_matches(['\r', '\n']).to_owned());
-                        self.password(place, number, password);
+                        self.password(location, number, password);
                     }
-                    Err(error) => self.mistakes.add(place, format!("cannot read {text}: {error}")),
+                    Err(error) => self.mistakes.add(location, format!("cannot read {text}: {error}")),
                 },
                 Field::PasswordHash => match StoredHash::parse(text) {
                     Ok(_) => device.passwords.push(ImportedPassword::Hash(text.to_owned())),
-                    Err(error) => self.mistakes.add(place, format!("password_hash {error}")),
+                    Err(error) => self.mistakes.add(location, format!("password_hash {error}")),
                 },
             }
         }
         if device.id.is_empty() && device.name.is_empty() {
-            self.mistakes.add(place, "the device has neither a name nor an id");
+            self.mistakes.add(location, "the device has neither a name nor an id");
         }
         device
     }
 
-    fn certificate(&mut self, place: &FileLine, field: &Field, text: &str) -> Option<ImportedCertificate> {
+    fn certificate(&mut self, location: &FileLine, field: &Field, text: &str) -> Option<ImportedCertificate> {
         if *field == Field::CertificateSha256 {
             let digits = text.replace([':', ' '], "").to_lowercase();
             if digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
                 return Some(ImportedCertificate::Sha256(digits));
             }
-            self.mistakes.add(place, "certificate_sha256 must have 64 hex digits");
+            self.mistakes.add(location, "certificate_sha256 must have 64 hex digits");
             return None;
         }
         let pem = match field {
             Field::CertificateFile => match file::certificates(&self.folder.join(text)) {
                 Ok(pem) => pem,
                 Err(error) => {
-                    self.mistakes.add(place, format!("cannot use {text}: {error}"));
+                    self.mistakes.add(location, format!("cannot use {text}: {error}"));
                     return None;
                 }
             },
@@ -159,18 +159,20 @@ impl RowReader<'_> {
                 Some(ImportedCertificate::Pem { pem: pem.into_owned(), fingerprint: String::new() })
             }
             Err(error) => {
-                self.mistakes.add(place, error);
+                self.mistakes.add(location, error);
                 None
             }
         }
     }
 
-    fn password(&mut self, place: &FileLine, device: usize, password: Zeroizing<String>) {
+    fn password(&mut self, location: &FileLine, device: usize, password: Zeroizing<String>) {
         match password.len() {
             1..=PASSWORD_BYTES_MAX => self.passwords.push((device, password)),
             bytes => {
-                self.mistakes
-                    .add(place, format!("password must have 1 to {PASSWORD_BYTES_MAX} bytes (got {bytes})"));
+                self.mistakes.add(
+                    location,
+                    format!("password must have 1 to {PASSWORD_BYTES_MAX} bytes (got {bytes})"),
+                );
             }
         }
     }
@@ -203,7 +205,12 @@ fn is_shortened(text: &str) -> bool {
     is_number(number) && number.contains([',', '.']) && is_number(exponent)
 }
 
-fn check_unique(devices: &[ImportedDevice], table: &Table, place: &FileLine, mistakes: &mut ImportMistakes) {
+fn check_unique(
+    devices: &[ImportedDevice],
+    table: &Table,
+    location: &FileLine,
+    mistakes: &mut ImportMistakes,
+) {
     let (mut ids, mut names) = (HashMap::new(), HashMap::new());
     for (device, (line, _)) in devices.iter().zip(&table.rows) {
         for (seen, text, word) in [(&mut ids, &device.id, "id"), (&mut names, &device.name, "name")] {
@@ -212,7 +219,7 @@ fn check_unique(devices: &[ImportedDevice], table: &Table, place: &FileLine, mis
             }
             if let Some(first) = seen.insert(text, *line) {
                 mistakes.add(
-                    &place.at(*line),
+                    &location.at(*line),
                     format!("the device of line {first} has the {word} {text:?}, too"),
                 );
             }

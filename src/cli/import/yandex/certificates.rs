@@ -58,7 +58,7 @@ pub(super) fn assign(
             space.certificates.push(certificate);
         } else {
             let whose = if owner.is_empty() { String::new() } else { format!(" of {}", code(&owner)) };
-            remarks.without_owner.push(format!("{}{whose}", code(&found.place.to_string())));
+            remarks.without_owner.push(format!("{}{whose}", code(&found.location.to_string())));
         }
     }
     remarks.report(report);
@@ -78,17 +78,17 @@ fn read(
             return Some((ImportedCertificate::Sha256(digits), None));
         }
         let text = "has a fingerprint but no text (certificate_data)";
-        remarks.unusable.push(format!("{}, {}: {text}", code(owner), code(&found.place.to_string())));
+        remarks.unusable.push(format!("{}, {}: {text}", code(owner), code(&found.location.to_string())));
         return None;
     }
     let (parsed, text) = match parse_pem(&found.pem) {
         Ok(read) => read,
         Err(error @ (CertificateError::Key(_) | CertificateError::TooLarge(_))) => {
-            remarks.unusable.push(format!("{}, {}: {error}", code(owner), code(&found.place.to_string())));
+            remarks.unusable.push(format!("{}, {}: {error}", code(owner), code(&found.location.to_string())));
             return None;
         }
         Err(error) => {
-            mistakes.add(&found.place, error);
+            mistakes.add(&found.location, error);
             return None;
         }
     };

@@ -27,13 +27,13 @@ pub fn import(arguments: &YandexArguments) -> Result<(ImportedFleet, ImportRepor
     let mut report = ImportReport::new("Yandex IoT Core");
     let mut foreign = Vec::new();
     for source in files::read(&arguments.path, &mut mistakes)? {
-        let place = source.place.clone();
+        let location = source.location.clone();
         let mut reader =
-            ObjectReader { export: &mut export, mistakes: &mut mistakes, place, stem: source.stem };
+            ObjectReader { export: &mut export, mistakes: &mut mistakes, location, stem: source.stem };
         match source.content {
             SourceContent::Values(nodes) => reader.read(&nodes),
             SourceContent::Pem(text) => reader.pem(&text),
-            SourceContent::Foreign => foreign.push(code(&source.place.file)),
+            SourceContent::Foreign => foreign.push(code(&source.location.file)),
         }
     }
     report_lists(&export, &mut report);
@@ -97,7 +97,7 @@ fn spaces(
             None => {
                 let message = "may be a registry or a broker, because it has no devices";
                 mistakes.add(
-                    &found.place,
+                    &found.location,
                     format!("{id} {message}: --registry {id} or --broker {id} says which"),
                 );
                 None
@@ -105,9 +105,9 @@ fn spaces(
         };
     }
     let mut without_name = Vec::new();
-    for (id, place) in &export.named.registries {
+    for (id, location) in &export.named.registries {
         if !spaces.registries.contains_key(id) && !spaces.brokers.contains_key(id) {
-            without_name.push(format!("{} ({})", code(id), code(&place.to_string())));
+            without_name.push(format!("{} ({})", code(id), code(&location.to_string())));
             spaces
                 .registries
                 .insert(id.clone(), ImportedSpace { id: id.clone(), ..ImportedSpace::default() });
@@ -131,7 +131,7 @@ fn assign_devices(export: &mut YandexExport, spaces: &ImportedSpaces, mistakes: 
         match id_in(&found.stem, |id| spaces.registries.contains_key(id)).or(only.map(String::as_str)) {
             Some(registry) => registry.clone_into(&mut found.registry),
             None => mistakes
-                .add(&found.place, "the device does not say to which registry it belongs (registry_id)"),
+                .add(&found.location, "the device does not say to which registry it belongs (registry_id)"),
         }
     }
 }
@@ -199,8 +199,10 @@ fn assign_aliases(export: &mut YandexExport, report: &mut ImportReport) {
 }
 
 fn report_lists(export: &YandexExport, report: &mut ImportReport) {
-    let cut =
-        export.cut.iter().map(|(place, length)| format!("{}: {length} entries", code(&place.to_string())));
+    let cut = export
+        .cut
+        .iter()
+        .map(|(location, length)| format!("{}: {length} entries", code(&location.to_string())));
     report.missing(
         "Lists that may be cut off",
         "`yc` ends a list after 1,000 entries unless `--limit` says more, and the API after 100. If the fleet has more, ask the \
@@ -224,7 +226,7 @@ fn report_rest(export: &YandexExport, foreign: Vec<String>, report: &mut ImportR
     report.missing(
         "Objects of no known kind",
         "Nothing was taken from here.",
-        export.unknown.iter().map(|place| code(&place.to_string())).collect(),
+        export.unknown.iter().map(|location| code(&location.to_string())).collect(),
     );
     report.missing(
         "Files that were not read",

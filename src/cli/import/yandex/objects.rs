@@ -54,7 +54,7 @@ pub struct References {
 /// A registry or broker.
 pub struct FoundSpace {
     /// Where.
-    pub place: FileLine,
+    pub location: FileLine,
     /// Its values.
     pub space: ImportedSpace,
     /// Whether a name of a list or file around it says that it is a broker, or a registry.
@@ -64,7 +64,7 @@ pub struct FoundSpace {
 /// A device.
 pub struct FoundDevice {
     /// Where.
-    pub place: FileLine,
+    pub location: FileLine,
     /// Its registry; empty if only the name of the file can tell.
     pub registry: String,
     /// The name of the file, without its extension.
@@ -76,7 +76,7 @@ pub struct FoundDevice {
 /// A certificate.
 pub struct YandexCertificate {
     /// Where.
-    pub place: FileLine,
+    pub location: FileLine,
     /// Whose it is; empty if only the name of the file can tell.
     pub owner: String,
     /// The name of the file, without its extension.
@@ -104,7 +104,7 @@ pub struct ObjectReader<'a> {
     /// Where to put what is wrong.
     pub mistakes: &'a mut ImportMistakes,
     /// The file.
-    pub place: FileLine,
+    pub location: FileLine,
     /// Its name without extension.
     pub stem: String,
 }
@@ -146,7 +146,7 @@ impl ObjectReader<'_> {
             let message = format!(
                 "a part of the value is hidden behind {MASK}: take it from the service or the backup itself"
             );
-            self.mistakes.add(&self.place.at(node.line()), message);
+            self.mistakes.add(&self.location.at(node.line()), message);
         }
         node.items()
             .iter()
@@ -160,7 +160,7 @@ impl ObjectReader<'_> {
                 let holds_objects =
                     items.iter().any(|item| !matches!(self.kind(item, around), ObjectKind::Wrapper));
                 if holds_objects && PAGES.contains(&items.len()) {
-                    self.export.cut.push((self.place.at(node.line()), items.len()));
+                    self.export.cut.push((self.location.at(node.line()), items.len()));
                 }
                 items.iter().for_each(|item| self.visit(item, around));
             }
@@ -198,18 +198,18 @@ impl ObjectReader<'_> {
             ObjectKind::Wrapper => {
                 let is_leaf = !node.fields().iter().any(|(_, value)| has_objects(value));
                 if is_leaf && !node.fields().is_empty() {
-                    self.export.unknown.push(self.place.at(line));
+                    self.export.unknown.push(self.location.at(line));
                 }
                 if !node.text("next_page_token").is_empty() {
                     let length = node.fields().iter().map(|(_, value)| value.items().len()).max();
-                    self.export.cut.push((self.place.at(line), length.unwrap_or_default()));
+                    self.export.cut.push((self.location.at(line), length.unwrap_or_default()));
                 }
                 for (key, value) in node.fields() {
                     self.visit(value, Surroundings { key: &key.text, owner: around.owner });
                 }
             }
             ObjectKind::Unclear => self.mistakes.add(
-                &self.place.at(line),
+                &self.location.at(line),
                 "may be a device or a password of the registry: put it into a file with `devices` or `passwords` in its name",
             ),
         }
@@ -255,7 +255,7 @@ impl ObjectReader<'_> {
 
     /// The owner of a credential, alias or export. The key also gives the kind of the owner.
     fn owner(&mut self, node: &Node, around: &str) -> String {
-        let place = self.place.at(node.line());
+        let location = self.location.at(node.line());
         let References { registries, brokers } = &mut self.export.named;
         for (key, named) in
             [("device_id", None), ("registry_id", Some(registries)), ("broker_id", Some(brokers))]
@@ -263,7 +263,7 @@ impl ObjectReader<'_> {
             let id = node.text(key);
             if !id.is_empty() {
                 if let Some(named) = named {
-                    named.entry(id.to_owned()).or_insert(place);
+                    named.entry(id.to_owned()).or_insert(location);
                 }
                 return id.to_owned();
             }
@@ -277,7 +277,7 @@ impl ObjectReader<'_> {
             return;
         }
         self.export.certificates.push(YandexCertificate {
-            place: self.place.at(line),
+            location: self.location.at(line),
             owner: owner.to_owned(),
             stem: self.stem.clone(),
             pem: pem.to_owned(),
@@ -292,10 +292,10 @@ impl ObjectReader<'_> {
 
     fn space(&mut self, node: &Node, around: Surroundings<'_>) {
         let Some(id) = self.id(node) else { return };
-        let place = self.place.at(node.line());
+        let location = self.location.at(node.line());
         let log = node.get("log_options");
         if node.has_any(&["log_group_id"]) || node.text("status") == "DISABLED" {
-            self.export.named.registries.entry(id.clone()).or_insert_with(|| place.clone());
+            self.export.named.registries.entry(id.clone()).or_insert_with(|| location.clone());
         }
         let space = ImportedSpace {
             id: id.clone(),
@@ -324,7 +324,7 @@ impl ObjectReader<'_> {
                 found.is_broker = found.is_broker.or(is_broker);
             }
             None => {
-                self.export.spaces.insert(id.clone(), FoundSpace { place, space, is_broker });
+                self.export.spaces.insert(id.clone(), FoundSpace { location, space, is_broker });
             }
         }
         self.visit_inside(node, &id);
@@ -344,13 +344,13 @@ impl ObjectReader<'_> {
 
     fn device(&mut self, node: &Node, around: Surroundings<'_>) {
         let Some(id) = self.id(node) else { return };
-        let place = self.place.at(node.line());
+        let location = self.location.at(node.line());
         let registry = match node.text("registry_id") {
             "" => around.owner,
             registry => registry,
         };
         if !registry.is_empty() {
-            self.export.named.registries.entry(registry.to_owned()).or_insert_with(|| place.clone());
+            self.export.named.registries.entry(registry.to_owned()).or_insert_with(|| location.clone());
         }
         let device = ImportedDevice {
             id: id.clone(),
@@ -376,7 +376,7 @@ impl ObjectReader<'_> {
             }
             None => {
                 let (registry, stem) = (registry.to_owned(), self.stem.clone());
-                self.export.devices.insert(id.clone(), FoundDevice { place, registry, stem, device });
+                self.export.devices.insert(id.clone(), FoundDevice { location, registry, stem, device });
             }
         }
         self.visit_inside(node, &id);
@@ -398,7 +398,7 @@ impl ObjectReader<'_> {
         if !id.contains(MASK) {
             let message =
                 "id must have 1 to 50 letters, digits and characters of ._:@-, the first a letter or digit";
-            self.mistakes.add(&self.place.at(node.line()), format!("{message} (got {id:?})"));
+            self.mistakes.add(&self.location.at(node.line()), format!("{message} (got {id:?})"));
         }
         None
     }
@@ -409,7 +409,7 @@ impl ObjectReader<'_> {
             && !fits(name)
             && !name.contains(MASK)
         {
-            self.mistakes.add(&self.place.at(node.line()), format!("name {error}"));
+            self.mistakes.add(&self.location.at(node.line()), format!("name {error}"));
         }
         name.to_owned()
     }

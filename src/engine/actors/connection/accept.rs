@@ -42,7 +42,7 @@ fn begin(
     certificate: Option<PeerCertificate>,
     token: Option<TokenLogin>,
 ) {
-    if environment.entrance.is_stopping() {
+    if environment.gate.is_stopping() {
         return;
     }
     let link = Rc::new(Link::new(transport));

@@ -111,7 +111,7 @@ impl ConnectionActor {
             Phase::Opened => event_log::ended_before_connect(self.peer, reason),
         }
         if self.link.is_live.get() {
-            self.say_why(&mut shard, reason);
+            self.encode_reason(&mut shard, reason);
         }
         flusher::write_now(&mut shard, self.slot);
         match after_will {
@@ -120,12 +120,12 @@ impl ConnectionActor {
         }
         drop(shard);
         if !matches!(reason, CloseReason::ConnectionLost) {
-            say_goodbye(&self.link);
+            send_disconnect(&self.link);
         }
     }
 
     /// Sends an MQTT 5 client the reason why its connection ends.
-    fn say_why(&self, shard: &mut ShardState, reason: &CloseReason) {
+    fn encode_reason(&self, shard: &mut ShardState, reason: &CloseReason) {
         let Some(code) = reason.reason().filter(|_| self.link.version.get().has_properties()) else { return };
         let text = reason.to_string();
         let text = shard.get(self.slot.into()).and_then(|outbox| outbox.words(&text));
@@ -178,7 +178,7 @@ pub(super) fn by_client(packet: &DisconnectRef, session: &LiveSession) -> CloseR
 }
 
 /// Shuts the stream down gracefully, in the background.
-fn say_goodbye(link: &Rc<Link>) {
+fn send_disconnect(link: &Rc<Link>) {
     let nothing = Box::new(tokio::io::join(tokio::io::empty(), tokio::io::sink()));
     let mut transport = link.transport.replace(nothing);
     actix_rt::spawn(async move {

@@ -20,8 +20,8 @@ use super::topic_aliases::TOPIC_ALIAS_MAX;
 use super::{ConnectionActor, Flow, Phase};
 use crate::actors::authenticator::{ClientIdentity, LoginAttempt, LoginDecision, LoginRefusal, LoginVerdict};
 use crate::actors::close::CloseReason;
-use crate::actors::entrance::Admittance;
-use crate::actors::event_log::Shown;
+use crate::actors::event_log::Presented;
+use crate::actors::gate::GateVerdict;
 use crate::actors::post::offer;
 use crate::actors::reply::Reply;
 use crate::actors::session_lease::SessionLease;
@@ -64,7 +64,7 @@ pub struct Connecting {
 }
 
 /// The next stage of a CONNECT, run as soon as the node serves.
-enum Station {
+enum ConnectStage {
     /// Authenticate the client.
     Verify(LoginAttempt),
     /// Ask for a session.
@@ -168,72 +168,72 @@ impl ConnectionActor {
             peer: self.peer,
         };
         if !packet.version.has_properties() || self.environment.catalog.writes_mqtt_5() {
-            return self.proceed(shard, Station::Verify(attempt), context);
+            return self.proceed(shard, ConnectStage::Verify(attempt), context);
         }
         let catalog = self.environment.catalog.clone();
         let until = async move { catalog.until_mqtt_5().await }.into_actor(self);
         context.spawn(until.map(move |written, actor, context| {
             let shard = shard::current();
             let flow = match written {
-                Ok(()) => actor.proceed(&mut shard.borrow_mut(), Station::Verify(attempt), context),
+                Ok(()) => actor.proceed(&mut shard.borrow_mut(), ConnectStage::Verify(attempt), context),
                 Err(error) => {
                     let reason = Reason::UnsupportedProtocolVersion;
                     actor.refuse(&mut shard.borrow_mut(), reason, Some(&error.to_string()))
                 }
             };
-            actor.finish_station(flow, context);
+            actor.finish_stage(flow, context);
         }));
         Flow::Pause
     }
 
     /// Goes to the next stage, now or when the node serves.
-    fn proceed(&mut self, shard: &mut ShardState, station: Station, context: &mut Context<Self>) -> Flow {
-        let (node, epoch) = match self.environment.entrance.admittance() {
-            Admittance::Open { node, epoch } => (node, epoch),
-            Admittance::Later => return self.wait(shard, station, context),
-            Admittance::Shut => {
+    fn proceed(&mut self, shard: &mut ShardState, stage: ConnectStage, context: &mut Context<Self>) -> Flow {
+        let (node, epoch) = match self.environment.gate.admittance() {
+            GateVerdict::Open { node, epoch } => (node, epoch),
+            GateVerdict::Later => return self.wait(shard, stage, context),
+            GateVerdict::Shut => {
                 return self.refuse_unavailable(shard, "the node is draining, or has no cluster");
             }
         };
-        match station {
-            Station::Verify(attempt) => self.verify(shard, attempt, context),
-            Station::Open(identity) => {
+        match stage {
+            ConnectStage::Verify(attempt) => self.verify(shard, attempt, context),
+            ConnectStage::Open(identity) => {
                 let session_lease = SessionLease::new(self.slot.session(node), epoch);
                 self.open(shard, identity, session_lease, context)
             }
-            Station::Begin(space) => self.begin(shard, epoch, space),
+            ConnectStage::Begin(space) => self.begin(shard, epoch, space),
         }
     }
 
     /// Waits until the node serves. The CONNECT timeout keeps running and also ends this wait.
-    fn wait(&mut self, shard: &mut ShardState, station: Station, context: &mut Context<Self>) -> Flow {
+    fn wait(&mut self, shard: &mut ShardState, stage: ConnectStage, context: &mut Context<Self>) -> Flow {
         let Phase::Connecting(connecting) = &self.phase else { return Flow::Pause };
-        let Some(place) = self.environment.entrance.place(connecting.bytes) else {
+        let Some(permit) = self.environment.gate.permit(connecting.bytes) else {
             return self.refuse_unavailable(shard, "too many clients wait for the node to serve");
         };
-        let entrance = Arc::clone(&self.environment.entrance);
+        let gate = Arc::clone(&self.environment.gate);
         let waiting = async move {
-            entrance.until_decided().await;
-            drop(place);
+            gate.until_decided().await;
+            drop(permit);
         };
-        self.proceed_after(waiting, station, context);
+        self.proceed_after(waiting, stage, context);
         Flow::Pause
     }
 
     fn proceed_after(
         &self,
         event: impl Future<Output = ()> + 'static,
-        station: Station,
+        stage: ConnectStage,
         context: &mut Context<Self>,
     ) {
         context.spawn(event.into_actor(self).map(move |(), actor, context| {
-            let flow = actor.proceed(&mut shard::current().borrow_mut(), station, context);
-            actor.finish_station(flow, context);
+            let flow = actor.proceed(&mut shard::current().borrow_mut(), stage, context);
+            actor.finish_stage(flow, context);
         }));
     }
 
     /// Acts on the result of a stage that ran asynchronously, after the packet was handled.
-    fn finish_station(&mut self, flow: Flow, context: &mut Context<Self>) {
+    fn finish_stage(&mut self, flow: Flow, context: &mut Context<Self>) {
         match flow {
             Flow::Close(reason) => self.close(&reason, context),
             Flow::Continue => self.resume(),
@@ -247,7 +247,7 @@ impl ConnectionActor {
             LoginVerdict::Later(pending) => {
                 let done = pending.into_actor(self).map(|decision, actor, context| {
                     let flow = actor.decided(&mut shard::current().borrow_mut(), decision, context);
-                    actor.finish_station(flow, context);
+                    actor.finish_stage(flow, context);
                 });
                 context.spawn(done);
                 Flow::Pause
@@ -262,7 +262,7 @@ impl ConnectionActor {
         context: &mut Context<Self>,
     ) -> Flow {
         match decision {
-            Ok(identity) => self.proceed(shard, Station::Open(identity), context),
+            Ok(identity) => self.proceed(shard, ConnectStage::Open(identity), context),
             Err(refusal) => self.refuse_login(shard, &refusal),
         }
     }
@@ -303,12 +303,12 @@ impl ConnectionActor {
         let Phase::Connecting(connecting) = &mut self.phase else { return };
         let shard = shard::current();
         let flow = match result {
-            Ok(space) => self.proceed(&mut shard.borrow_mut(), Station::Begin(space), context),
+            Ok(space) => self.proceed(&mut shard.borrow_mut(), ConnectStage::Begin(space), context),
             Err(NotAttached::NoLeader) => {
                 connecting.session_lease = None;
                 if let Some(identity) = connecting.identity.take() {
                     let pause = actix_rt::time::sleep(ASK_AGAIN);
-                    self.proceed_after(pause, Station::Open(identity), context);
+                    self.proceed_after(pause, ConnectStage::Open(identity), context);
                 }
                 Flow::Pause
             }
@@ -319,7 +319,7 @@ impl ConnectionActor {
             }
             Err(NotAttached::Refused(refusal)) => self.refuse_login(&mut shard.borrow_mut(), &refusal),
         };
-        self.finish_station(flow, context);
+        self.finish_stage(flow, context);
     }
 
     /// The session begins.
@@ -348,7 +348,7 @@ impl ConnectionActor {
         flusher::take_in(shard);
         self.environment.event_log.connected(&identity, self.peer, &connecting.client_id);
         if let Some(will) = &connecting.will {
-            self.look_at_will(&identity, &will.topic);
+            self.check_will(&identity, &will.topic);
         }
         let settings = &self.environment.settings;
         self.packet_bytes_max = settings.payload_bytes_max + TOPIC_BYTES_MAX + PACKET_OVERHEAD_BYTES;
@@ -392,10 +392,10 @@ impl ConnectionActor {
     }
 
     /// An undeliverable will would only be noticed when the client is lost, so it is reported to its owner now.
-    fn look_at_will(&self, identity: &ClientIdentity, topic: &str) {
+    fn check_will(&self, identity: &ClientIdentity, topic: &str) {
         let decide = |catalog: &Catalog| resolve::publish(&identity.principal, topic, catalog);
         if self.environment.catalog.read(decide).is_err() {
-            self.environment.event_log.will_in_vain(identity, topic);
+            self.environment.event_log.will_not_allowed(identity, topic);
         }
     }
 
@@ -405,7 +405,7 @@ impl ConnectionActor {
             _ => ("", ""),
         };
         let transport = self.link.transport.borrow();
-        let shown = Shown { login, client_id, certificate: transport.certificate().unwrap_or_default() };
+        let shown = Presented { login, client_id, certificate: transport.certificate().unwrap_or_default() };
         self.environment.event_log.refused(refusal, self.peer, &shown);
         self.refuse(shard, refusal.code, Some(refusal.reason))
     }

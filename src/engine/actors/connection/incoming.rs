@@ -16,14 +16,14 @@ pub struct UnreleasedIdentifiers {
 }
 
 /// Where the bit of an identifier is.
-fn place(packet_identifier: u16) -> (u16, u64) {
+fn position(packet_identifier: u16) -> (u16, u64) {
     (packet_identifier / 64, 1 << (packet_identifier % 64))
 }
 
 impl UnreleasedIdentifiers {
     /// Whether a message with this identifier was accepted already.
     pub fn has(&self, packet_identifier: u16) -> bool {
-        let (key, bit) = place(packet_identifier);
+        let (key, bit) = position(packet_identifier);
         self.identifiers.get(&key).is_some_and(|bits| bits & bit != 0)
     }
 
@@ -34,7 +34,7 @@ impl UnreleasedIdentifiers {
 
     /// Records that a message was accepted.
     pub fn add(&mut self, packet_identifier: u16) {
-        let (key, bit) = place(packet_identifier);
+        let (key, bit) = position(packet_identifier);
         let bits = self.identifiers.entry(key).or_default();
         self.len += usize::from(*bits & bit == 0);
         *bits |= bit;
@@ -42,7 +42,7 @@ impl UnreleasedIdentifiers {
 
     /// The identifier is free again.
     pub fn release(&mut self, packet_identifier: u16) {
-        let (key, bit) = place(packet_identifier);
+        let (key, bit) = position(packet_identifier);
         let Some(bits) = self.identifiers.get_mut(&key).filter(|bits| **bits & bit != 0) else { return };
         *bits &= !bit;
         self.len -= 1;

@@ -32,13 +32,13 @@ struct Count {
 }
 
 /// A retained message in flight. Dropped when every node has it, or when it is lost.
-pub struct OnItsWay {
+pub struct RetainedInFlight {
     count: Arc<Count>,
     shard: Arc<ShardHandle>,
     target: LocalSlot,
 }
 
-impl Drop for OnItsWay {
+impl Drop for RetainedInFlight {
     fn drop(&mut self) {
         let is_last = self.count.messages.fetch_sub(1, Ordering::SeqCst) == 1;
         if is_last && self.count.is_awaited.swap(false, Ordering::SeqCst) {
@@ -49,14 +49,19 @@ impl Drop for OnItsWay {
 
 impl Logged {
     /// A retained message is about to go to the log.
-    pub fn add(&mut self, topic: &CanonicalTopic, shard: &Arc<ShardHandle>, slot: OutboxSlot) -> OnItsWay {
+    pub fn add(
+        &mut self,
+        topic: &CanonicalTopic,
+        shard: &Arc<ShardHandle>,
+        slot: OutboxSlot,
+    ) -> RetainedInFlight {
         if self.count.messages.fetch_add(1, Ordering::SeqCst) == 0 {
             self.topics.clear();
         }
         if self.topics.len() < TOPICS_MAX {
             self.topics.insert(topic.shared());
         }
-        OnItsWay { count: Arc::clone(&self.count), shard: Arc::clone(shard), target: slot.into() }
+        RetainedInFlight { count: Arc::clone(&self.count), shard: Arc::clone(shard), target: slot.into() }
     }
 
     /// Whether it is known that nothing is in flight.

@@ -23,19 +23,19 @@ impl TopicAliases {
         if alias == 0 || alias > TOPIC_ALIAS_MAX {
             return Err(Violation::TopicAliasInvalid { alias });
         }
-        let place = usize::from(alias - 1);
-        let known = self.topics.get(place).cloned().flatten();
+        let position = usize::from(alias - 1);
+        let known = self.topics.get(position).cloned().flatten();
         if topic.is_empty() {
             return known.ok_or(Violation::TopicAliasUnknown { alias });
         }
         if let Some(known) = known.filter(|known| **known == *topic) {
             return Ok(known);
         }
-        if self.topics.len() <= place {
-            self.topics.resize(place + 1, None);
+        if self.topics.len() <= position {
+            self.topics.resize(position + 1, None);
         }
         let topic: Arc<str> = topic.into();
-        self.topics[place] = Some(Arc::clone(&topic));
+        self.topics[position] = Some(Arc::clone(&topic));
         Ok(topic)
     }
 }

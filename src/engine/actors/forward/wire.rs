@@ -6,13 +6,12 @@
 //!
 //! Layout, all numbers big-endian: one byte [`VERSION`], then frames until the end, each with its tag in front:
 //!
-//! | Tag | ChunkFrame | Then |
+//! | Tag | Frame | Then |
 //! | --- | --- | --- |
 //! | 1 | the space of the topics that follow | kind (1 registry, 2 broker), length (1 byte), id |
 //! | 2 | a topic; its number is the count of topics before it | length (2 bytes), canonical topic |
 //! | 3, 4 | a message with QoS 0, 1 | number of its topic (2 bytes), length (4 bytes), payload |
-//! | 5 | a message with properties, or with QoS 2 | number of its topic (2 bytes), QoS (1 byte), length of the properties
-//!   (4 bytes), length (4 bytes), properties, payload |
+//! | 5 | a message with properties, or with QoS 2 | number of its topic (2 bytes), QoS (1 byte), length of the properties (4 bytes), length (4 bytes), properties, payload |
 //!
 //! Frame 5 is for sessions of MQTT 5 and with QoS 2. A node has no such sessions or messages until its whole cluster
 //! can read the frame.

@@ -25,7 +25,7 @@ const CACHED_ROUTES_MAX: usize = 16_384;
 pub struct ChunkRouter {
     routes: Vec<Route>,
     /// By space and topic: the index in `routes`.
-    places: HashMap<SpaceId, HashMap<Box<str>, usize>>,
+    positions: HashMap<SpaceId, HashMap<Box<str>, usize>>,
     scratch: Vec<u8>,
 }
 
@@ -52,7 +52,7 @@ impl ChunkRouter {
     ) -> Result<Unpacked, ChunkError> {
         if self.routes.len() >= CACHED_ROUTES_MAX {
             self.routes.clear();
-            self.places.clear();
+            self.positions.clear();
         }
         let mut unpacked =
             Unpacked { batches: (0..shards).map(|_| ShardBatch::default()).collect(), messages: 0 };
@@ -63,12 +63,12 @@ impl ChunkRouter {
             match frame? {
                 ChunkFrame::Space(id) => space = spaces.find(&id),
                 ChunkFrame::Topic(topic) => {
-                    topics.push(space.as_deref().and_then(|space| self.place(space, topic, catalog)));
+                    topics.push(space.as_deref().and_then(|space| self.position(space, topic, catalog)));
                 }
                 ChunkFrame::Message { topic, qos, properties, payload } => {
                     unpacked.messages += 1;
-                    if let Some(place) = topics.get(usize::from(topic)).copied().flatten() {
-                        let (route, batches) = (&self.routes[place], &mut unpacked.batches);
+                    if let Some(position) = topics.get(usize::from(topic)).copied().flatten() {
+                        let (route, batches) = (&self.routes[position], &mut unpacked.batches);
                         let message = OutgoingMessage::new(payload, properties, qos);
                         fan_out::collect(route, &message, batches, &mut self.scratch);
                     }
@@ -79,21 +79,21 @@ impl ChunkRouter {
     }
 
     /// The index of a topic's current route.
-    fn place(&mut self, space: &Space, topic: &str, catalog: &CatalogHandle) -> Option<usize> {
-        let known = self.places.get(&space.id).and_then(|places| places.get(topic)).copied();
-        if let Some(place) = known.filter(|place| self.routes[*place].is_current(topic, space)) {
-            return Some(place);
+    fn position(&mut self, space: &Space, topic: &str, catalog: &CatalogHandle) -> Option<usize> {
+        let known = self.positions.get(&space.id).and_then(|positions| positions.get(topic)).copied();
+        if let Some(position) = known.filter(|position| self.routes[*position].is_current(topic, space)) {
+            return Some(position);
         }
         let canonical = canonical(&space.id, topic)?;
         let route = catalog.read(|catalog| routes::matching(space, canonical, topic, catalog));
-        if let Some(place) = known {
-            self.routes[place] = route;
-            return Some(place);
+        if let Some(position) = known {
+            self.routes[position] = route;
+            return Some(position);
         }
-        let place = self.routes.len();
+        let position = self.routes.len();
         self.routes.push(route);
-        self.places.entry(space.id.clone()).or_default().insert(topic.into(), place);
-        Some(place)
+        self.positions.entry(space.id.clone()).or_default().insert(topic.into(), position);
+        Some(position)
     }
 }
 

@@ -19,19 +19,19 @@ impl Largest {
         Self { count, heap: BinaryHeap::with_capacity(count) }
     }
 
-    fn offer(&mut self, size: usize, place: usize) {
+    fn offer(&mut self, size: usize, position: usize) {
         if self.heap.len() < self.count {
-            self.heap.push(Reverse((size, place)));
+            self.heap.push(Reverse((size, position)));
         } else if let Some(mut smallest) = self.heap.peek_mut()
             && size > smallest.0.0
         {
-            *smallest = Reverse((size, place));
+            *smallest = Reverse((size, position));
         }
     }
 
     /// The positions, largest first.
-    fn places(self) -> impl Iterator<Item = usize> {
-        self.heap.into_sorted_vec().into_iter().map(|Reverse((_, place))| place)
+    fn positions(self) -> impl Iterator<Item = usize> {
+        self.heap.into_sorted_vec().into_iter().map(|Reverse((_, position))| position)
     }
 }
 
@@ -40,14 +40,14 @@ impl ShardState {
     /// for those that it returns.
     pub(super) fn largest_backlogs(&self, count: usize) -> Vec<(OutboxSlot, Inspection)> {
         let mut largest = Largest::new(count);
-        for (place, outbox) in self.outboxes.iter().enumerate() {
+        for (position, outbox) in self.outboxes.iter().enumerate() {
             let bytes = outbox.bytes();
             if bytes > 0 && outbox.is_live() {
-                largest.offer(bytes, place);
+                largest.offer(bytes, position);
             }
         }
-        let found = largest.places().filter_map(|place| {
-            let (outbox, index) = (&self.outboxes[place], u32::try_from(place).ok()?);
+        let found = largest.positions().filter_map(|position| {
+            let (outbox, index) = (&self.outboxes[position], u32::try_from(position).ok()?);
             let slot = OutboxSlot { shard: self.number, index, generation: outbox.generation };
             Some((slot, outbox.inspect()))
         });
@@ -61,19 +61,19 @@ mod tests {
 
     #[test]
     fn the_largest_are_kept_and_no_more_than_asked_for() {
-        let places = |count, sizes: &[usize]| {
+        let positions = |count, sizes: &[usize]| {
             let mut largest = Largest::new(count);
-            sizes.iter().enumerate().for_each(|(place, size)| largest.offer(*size, place));
+            sizes.iter().enumerate().for_each(|(position, size)| largest.offer(*size, position));
             assert!(largest.heap.len() <= count && largest.heap.capacity() >= largest.heap.len());
-            largest.places().collect::<Vec<_>>()
+            largest.positions().collect::<Vec<_>>()
         };
-        assert_eq!(places(3, &[5, 1, 9, 7, 2, 8]), [2, 5, 3]);
-        assert_eq!(places(3, &[4]), [0]);
-        assert!(places(0, &[4, 5]).is_empty());
+        assert_eq!(positions(3, &[5, 1, 9, 7, 2, 8]), [2, 5, 3]);
+        assert_eq!(positions(3, &[4]), [0]);
+        assert!(positions(0, &[4, 5]).is_empty());
         let many: Vec<usize> = (0..10_000).map(|number| number * 7919 % 10_007).collect();
         let mut sorted = many.clone();
         sorted.sort_unstable_by_key(|size| Reverse(*size));
-        let found: Vec<usize> = places(100, &many).into_iter().map(|place| many[place]).collect();
+        let found: Vec<usize> = positions(100, &many).into_iter().map(|position| many[position]).collect();
         assert_eq!(found, sorted[..100]);
     }
 }

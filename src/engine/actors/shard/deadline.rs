@@ -21,7 +21,7 @@ impl ShardState {
         outbox.deadlines.last_read_tick = tick;
         outbox.deadlines.silence_ticks_max = ticks;
         // The next check was scheduled for the CONNECT deadline.
-        self.look_after(target, if ticks == 0 { CHECK_TICKS_MAX } else { ticks.min(CHECK_TICKS_MAX) });
+        self.schedule_check(target, if ticks == 0 { CHECK_TICKS_MAX } else { ticks.min(CHECK_TICKS_MAX) });
     }
 
     /// The connection is read again after a pause: what it has sent meanwhile is still to be read, so its keep-alive
@@ -34,10 +34,10 @@ impl ShardState {
     }
 
     /// Schedules the connection's next check after `ticks`, replacing any earlier schedule.
-    pub(super) fn look_after(&mut self, target: LocalSlot, ticks: u32) {
+    pub(super) fn schedule_check(&mut self, target: LocalSlot, ticks: u32) {
         let at = self.wheel.schedule((target.index, target.generation), ticks);
         if let Some(outbox) = self.get(target) {
-            outbox.deadlines.look_tick = at;
+            outbox.deadlines.check_tick = at;
         }
     }
 
@@ -46,7 +46,7 @@ impl ShardState {
         let (tick, congested, fenced) = (self.wheel.now(), self.congested, self.fenced);
         let Some(outbox) = self.get(target) else { return };
         let Some(link) = outbox.link.clone() else { return };
-        if outbox.deadlines.look_tick != tick {
+        if outbox.deadlines.check_tick != tick {
             // The check has been rescheduled since.
             return;
         }
@@ -73,6 +73,6 @@ impl ShardState {
             Some(CHECK_TICKS_MAX),
         ];
         let next = next.into_iter().flatten().filter(|ticks| *ticks > 0).min().unwrap_or(1);
-        self.look_after(target, next);
+        self.schedule_check(target, next);
     }
 }

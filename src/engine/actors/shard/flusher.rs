@@ -74,7 +74,7 @@ impl Future for Flusher {
 #[inline(always)]
 pub fn take_in(shard: &mut ShardState) {
     let received = shard.handle().take();
-    shard.tell_refused(&received.refused_shards);
+    shard.notify_refused(&received.refused_shards);
     for batch in &received.batches {
         shard.deliver_batch(batch);
     }

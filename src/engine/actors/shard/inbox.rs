@@ -41,13 +41,13 @@ pub enum Delivery {
     /// Several with QoS 0.
     Burst {
         /// Where the packets are in the batch's arena.
-        place: Range<usize>,
+        position: Range<usize>,
         /// How many they are.
         count: u32,
         /// The subscribers.
         targets: Arc<[LocalSlot]>,
     },
-    /// With QoS 1.
+    /// With QoS 1 or 2.
     Acknowledged {
         /// The encoded packet.
         frame: AcknowledgedFrame,
@@ -105,11 +105,11 @@ impl ShardBatch {
     pub fn push_burst(&mut self, burst: Burst<'_>, targets: &Arc<[LocalSlot]>) {
         let start = self.arena.len();
         self.arena.extend_from_slice(burst.bytes);
-        let place = start..self.arena.len();
-        self.deliveries.push(Delivery::Burst { place, count: burst.count, targets: Arc::clone(targets) });
+        let position = start..self.arena.len();
+        self.deliveries.push(Delivery::Burst { position, count: burst.count, targets: Arc::clone(targets) });
     }
 
-    /// Adds a QoS 1 message.
+    /// Adds a QoS 1 or 2 message.
     pub fn push_acknowledged(&mut self, frame: &AcknowledgedFrame, targets: &Arc<[LocalSlot]>) {
         self.shared_bytes += frame.bytes();
         self.deliveries.push(Delivery::Acknowledged { frame: frame.clone(), targets: Arc::clone(targets) });

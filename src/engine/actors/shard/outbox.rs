@@ -25,7 +25,7 @@ const REASON_BYTES: usize = 16;
 pub enum HeldMessage {
     /// With QoS 0: the encoded packet and the large payload, if any.
     Plain(Arc<[u8]>, SharedPayload),
-    /// With QoS 1.
+    /// With QoS 1 or 2.
     Acknowledged(AcknowledgedFrame),
 }
 
@@ -101,7 +101,7 @@ pub struct Deadlines {
     /// Tick at which the connection was opened.
     pub opened_tick: u32,
     /// Tick of the connection's next check.
-    pub look_tick: u32,
+    pub check_tick: u32,
 }
 
 /// One connection's outbox.

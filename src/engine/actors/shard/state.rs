@@ -166,7 +166,7 @@ impl ShardState {
         outbox.deadlines.opened_tick = tick;
         outbox.deadlines.last_read_tick = tick;
         let generation = outbox.generation;
-        self.look_after(LocalSlot { index, generation }, 1);
+        self.schedule_check(LocalSlot { index, generation }, 1);
         let counters = &self.handle().counters;
         counters.connections_open.add(1);
         counters.connections_accepted.add(1);

@@ -25,7 +25,7 @@ impl ShardState {
         self.batch_for(shard).push_burst(burst, targets);
     }
 
-    /// Collects a QoS 1 message for connections of another shard; handed over at the end of the turn, before any
+    /// Collects a QoS 1 or 2 message for connections of another shard; handed over at the end of the turn, before any
     /// PUBACK of the same turn is written.
     pub fn transfer_acknowledged(
         &mut self,
@@ -64,15 +64,15 @@ impl ShardState {
         }
     }
 
-    pub(super) fn tell_refused(&self, shards: &[u16]) {
+    pub(super) fn notify_refused(&self, shards: &[u16]) {
         for shard in shards {
             self.shards[usize::from(*shard)].control(Control::Uncongested);
         }
     }
 
     pub(super) fn deliver_batch(&mut self, batch: &ShardBatch) {
-        for (place, delivery) in batch.deliveries.iter().enumerate() {
-            let followed = batch.followed.filter(|(followed, _)| *followed == place);
+        for (position, delivery) in batch.deliveries.iter().enumerate() {
+            let followed = batch.followed.filter(|(followed, _)| *followed == position);
             if let Some((_, read_at)) = followed {
                 self.take_sample(read_at);
             }
@@ -82,8 +82,8 @@ impl ShardState {
                         self.deliver_plain(*target, &batch.arena[*start..*end], payload);
                     }
                 }
-                Delivery::Burst { place, count, targets } => {
-                    let burst = Burst { bytes: &batch.arena[place.clone()], count: *count };
+                Delivery::Burst { position, count, targets } => {
+                    let burst = Burst { bytes: &batch.arena[position.clone()], count: *count };
                     targets.iter().for_each(|target| self.deliver_burst(*target, burst));
                 }
                 Delivery::Acknowledged { frame, targets } => {

@@ -102,7 +102,7 @@ impl SpaceActor {
             let resolve_one = |filter| {
                 let interest = resolve::filter(principal, filter, catalog, services.settings.topics)
                     .map_err(|refusal| reason(filter, refusal.is_malformed()))?;
-                if catalog.is_in_vain(principal, &interest) {
+                if catalog.cannot_match(principal, &interest) {
                     in_vain.push(filter);
                 }
                 Ok(interest)
@@ -115,7 +115,7 @@ impl SpaceActor {
                 false => resolve_all(&services.catalog.view()),
             };
         if !in_vain.is_empty() {
-            services.event_log.subscriptions_in_vain(principal, peer, &in_vain);
+            services.event_log.unmatchable_subscriptions(principal, peer, &in_vain);
         }
         interests
     }
@@ -277,15 +277,15 @@ fn finish_unsubscribe(
 /// One copy per delivered name at the highest QoS, also of stored messages (U-T7).
 fn deduplicate(stored: &mut Vec<StoredDelivery>) {
     let mut kept: Vec<StoredDelivery> = Vec::with_capacity(stored.len());
-    let mut places = std::collections::HashMap::new();
+    let mut positions = std::collections::HashMap::new();
     for message in stored.drain(..) {
-        match places.entry(Arc::clone(&message.name)) {
-            std::collections::hash_map::Entry::Vacant(place) => {
-                place.insert(kept.len());
+        match positions.entry(Arc::clone(&message.name)) {
+            std::collections::hash_map::Entry::Vacant(entry) => {
+                entry.insert(kept.len());
                 kept.push(message);
             }
-            std::collections::hash_map::Entry::Occupied(place) => {
-                let earlier = &mut kept[*place.get()];
+            std::collections::hash_map::Entry::Occupied(entry) => {
+                let earlier = &mut kept[*entry.get()];
                 earlier.qos = earlier.qos.max(message.qos);
             }
         }

@@ -119,7 +119,7 @@ impl Catalog {
 impl Catalog {
     /// Whether nothing that exists can reach a subscription: it names no topic of its reader, and no alias begins as it
     /// does. Errs towards `false`, and takes few steps, whatever the filter is.
-    pub fn is_in_vain(&self, reader: &Principal, interest: &Interest) -> bool {
+    pub fn cannot_match(&self, reader: &Principal, interest: &Interest) -> bool {
         let literal = interest.filter().split(['+', '#']).next().unwrap_or_default();
         interest.depends_on_aliases()
             && !self.selects_free_topics(reader, interest.filter())

@@ -464,14 +464,14 @@ pub struct ChangeSubscriptions {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CleanCertificates {
     /// Where a text is stored, and the new one. What is not there any more is skipped.
-    pub texts: Vec<(CertificatePlace, Arc<str>)>,
+    pub texts: Vec<(CertificateLocation, Arc<str>)>,
     /// Whether all texts are clean after this command.
     pub is_last: bool,
 }
 
 /// Where the text of a certificate is stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum CertificatePlace {
+pub enum CertificateLocation {
     /// Among the credentials of an entity.
     Credential {
         /// The certificate.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-use super::command::{CertificatePlace, CleanCertificates, NewCertificate, NewCredentials, NewPassword};
+use super::command::{CertificateLocation, CleanCertificates, NewCertificate, NewCredentials, NewPassword};
 use super::entity::{Owner, Resource};
 use super::event::Event;
 use super::operation::{Operation, OperationMetadata, OperationResponse};
@@ -91,9 +91,9 @@ impl Catalog {
     }
 
     pub(super) fn clean_certificates(&mut self, input: CleanCertificates) {
-        for (place, text) in input.texts {
-            match place {
-                CertificatePlace::Credential { digest, created_at } => {
+        for (location, text) in input.texts {
+            match location {
+                CertificateLocation::Credential { digest, created_at } => {
                     let owner = self.index.certificates.get(&digest);
                     let held = owner.and_then(|owner| self.credentials.get_mut(owner));
                     let is_meant =
@@ -102,7 +102,7 @@ impl Catalog {
                         *held = with_text(held, text);
                     }
                 }
-                CertificatePlace::Operation(id) => {
+                CertificateLocation::Operation(id) => {
                     let Some(operation) = self.operations.get_mut(&id) else { continue };
                     let OperationResponse::Certificate { owner, certificate } = &operation.response else {
                         continue;

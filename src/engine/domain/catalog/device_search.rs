@@ -94,7 +94,7 @@ pub struct DeviceDirectory {
     entries: Vec<DirectoryEntry>,
     /// Names, ids and labels of all, in lower case.
     text: String,
-    places: HashMap<DeviceId, usize>,
+    positions: HashMap<DeviceId, usize>,
     registries: HashMap<RegistryId, usize>,
 }
 
@@ -121,11 +121,12 @@ impl DeviceDirectory {
             DirectoryEntry { device: Arc::clone(device), registry, text_end: text.len() }
         };
         let entries: Vec<DirectoryEntry> = sorted.into_iter().map(entry).collect();
-        let places = entries.iter().enumerate().map(|(place, entry)| (entry.device.id.clone(), place));
-        let places = places.collect();
+        let positions =
+            entries.iter().enumerate().map(|(position, entry)| (entry.device.id.clone(), position));
+        let positions = positions.collect();
         // Their alphabets are ASCII, so nothing moves.
         text.make_ascii_lowercase();
-        Self { devices: catalog.devices.clone(), entries, text, places, registries }
+        Self { devices: catalog.devices.clone(), entries, text, positions, registries }
     }
 
     /// Whether the devices of the catalog are still those that were gathered.
@@ -138,10 +139,10 @@ impl DeviceDirectory {
         let online = search.is_online.map(|wanted| (wanted, self.online(catalog)));
         let registry = search.registry.as_ref().map(|id| self.registries.get(id));
         let readable = search.reader.as_ref().and_then(|token| self.readable(token, catalog));
-        let fits = |place: &usize| {
-            registry.is_none_or(|wanted| wanted == Some(&self.entries[*place].registry))
-                && readable.as_ref().is_none_or(|readable| readable[self.entries[*place].registry])
-                && online.as_ref().is_none_or(|(wanted, online)| online[*place] == *wanted)
+        let fits = |position: &usize| {
+            registry.is_none_or(|wanted| wanted == Some(&self.entries[*position].registry))
+                && readable.as_ref().is_none_or(|readable| readable[self.entries[*position].registry])
+                && online.as_ref().is_none_or(|(wanted, online)| online[*position] == *wanted)
         };
         let start = search.after.as_ref().map_or(0, |after| {
             let is_before = |entry: &DirectoryEntry| {
@@ -150,16 +151,16 @@ impl DeviceDirectory {
             self.entries.partition_point(is_before)
         });
         let (mut page, mut total) = (Vec::new(), 0);
-        let mut found = |place: usize| {
+        let mut found = |position: usize| {
             total += 1;
             // One device more than the page size shows whether there is another page.
-            if place >= start && page.len() <= search.size {
-                page.push(Arc::clone(&self.entries[place].device));
+            if position >= start && page.len() <= search.size {
+                page.push(Arc::clone(&self.entries[position].device));
             }
         };
         match search.text.trim() {
             "" => (0..self.entries.len()).filter(fits).for_each(&mut found),
-            part => self.places_of(&part.to_ascii_lowercase()).filter(fits).for_each(&mut found),
+            part => self.positions_of(&part.to_ascii_lowercase()).filter(fits).for_each(&mut found),
         }
         let has_more = page.len() > search.size;
         page.truncate(search.size);
@@ -168,19 +169,19 @@ impl DeviceDirectory {
     }
 
     /// The positions of devices whose text has this part, in order.
-    fn places_of<'a>(&'a self, part: &'a str) -> impl Iterator<Item = usize> + 'a {
-        let (mut place, mut from) = (0, 0);
+    fn positions_of<'a>(&'a self, part: &'a str) -> impl Iterator<Item = usize> + 'a {
+        let (mut position, mut from) = (0, 0);
         std::iter::from_fn(move || {
             if part.contains(SEPARATOR) {
                 return None;
             }
             let at = from + self.text[from..].find(part)?;
-            while self.entries[place].text_end <= at {
-                place += 1;
+            while self.entries[position].text_end <= at {
+                position += 1;
             }
             // One match of a device is enough.
-            from = self.entries[place].text_end;
-            Some(place)
+            from = self.entries[position].text_end;
+            Some(position)
         })
     }
 
@@ -203,8 +204,8 @@ impl DeviceDirectory {
         let mut online = vec![false; self.entries.len()];
         let devices = catalog.sessions.iter().filter(|session| is_own(session));
         for device in devices.filter_map(|session| session.principal.device()) {
-            if let Some(place) = self.places.get(device) {
-                online[*place] = true;
+            if let Some(position) = self.positions.get(device) {
+                online[*position] = true;
             }
         }
         online

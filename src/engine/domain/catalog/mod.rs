@@ -43,10 +43,10 @@ mod tests;
 
 pub use aliases::AliasMatch;
 pub use command::{
-    AttributesPatch, CertificatePlace, Change, ChangeSubscriptions, CleanCertificates, CloseSession, Command,
-    CreateBroker, CreateDevice, CreateRegistry, Edits, EntriesPatch, LastSeen, LogPosition, Mutation,
-    NewCertificate, NewCredentials, NewExport, NewPassword, NewToken, OpenSession, SetPermanent, SetRules,
-    TokenCondition, UpdateBroker, UpdateDevice, UpdateRegistry,
+    AttributesPatch, CertificateLocation, Change, ChangeSubscriptions, CleanCertificates, CloseSession,
+    Command, CreateBroker, CreateDevice, CreateRegistry, Edits, EntriesPatch, LastSeen, LogPosition,
+    Mutation, NewCertificate, NewCredentials, NewExport, NewPassword, NewToken, OpenSession, SetPermanent,
+    SetRules, TokenCondition, UpdateBroker, UpdateDevice, UpdateRegistry,
 };
 pub use device_search::{DeviceDirectory, DevicePosition, DeviceSearch, FoundDevices};
 pub use entity::{

@@ -188,7 +188,7 @@ impl Catalog {
 struct Edit<'a> {
     /// In order; what was removed leaves a gap.
     list: Vec<Option<(&'a str, SubscriptionOptions)>>,
-    places: HashMap<&'a str, FilterPosition>,
+    positions: HashMap<&'a str, FilterPosition>,
     bytes: usize,
     added: Vec<(SmolStr, SubscriptionOptions)>,
     removed: Vec<(SmolStr, SubscriptionOptions)>,
@@ -206,22 +206,22 @@ impl<'a> Edit<'a> {
     fn new(subscriptions: &'a Subscriptions) -> Self {
         let list: Vec<_> = subscriptions.iter().map(Some).collect();
         let filters = list.iter().flatten().map(|(filter, _)| *filter).enumerate();
-        let places: HashMap<_, _> =
+        let positions: HashMap<_, _> =
             filters.map(|(in_list, filter)| (filter, FilterPosition { in_list, in_added: None })).collect();
-        let bytes = places.keys().map(|filter| filter.len()).sum();
-        Self { list, places, bytes, added: Vec::new(), removed: Vec::new() }
+        let bytes = positions.keys().map(|filter| filter.len()).sum();
+        Self { list, positions, bytes, added: Vec::new(), removed: Vec::new() }
     }
 
     fn remove(&mut self, filter: &str) {
-        let place = self.places.remove(filter);
-        if let Some((filter, options)) = place.and_then(|place| self.list[place.in_list].take()) {
+        let found = self.positions.remove(filter);
+        if let Some((filter, options)) = found.and_then(|found| self.list[found.in_list].take()) {
             self.bytes -= filter.len();
             self.removed.push((SmolStr::new(filter), options));
         }
     }
 
     fn add(&mut self, filter: &'a SmolStr, options: SubscriptionOptions, max: usize) -> SubackCode {
-        let in_list = match self.places.get(filter.as_str()).copied() {
+        let in_list = match self.positions.get(filter.as_str()).copied() {
             Some(FilterPosition { in_list, in_added: Some(in_added) }) => {
                 self.list[in_list] = Some((filter, options));
                 self.added[in_added].1 = options;
@@ -233,7 +233,8 @@ impl<'a> Edit<'a> {
                 in_list
             }
             None => {
-                let has_room = self.places.len() < max && self.bytes + filter.len() <= SUBSCRIPTION_BYTES_MAX;
+                let has_room =
+                    self.positions.len() < max && self.bytes + filter.len() <= SUBSCRIPTION_BYTES_MAX;
                 if !has_room || filter.contains('\0') {
                     return SubackCode::Failure;
                 }
@@ -242,7 +243,7 @@ impl<'a> Edit<'a> {
                 self.list.len() - 1
             }
         };
-        self.places.insert(filter, FilterPosition { in_list, in_added: Some(self.added.len()) });
+        self.positions.insert(filter, FilterPosition { in_list, in_added: Some(self.added.len()) });
         self.added.push((filter.clone(), options));
         SubackCode::Granted(options.qos)
     }

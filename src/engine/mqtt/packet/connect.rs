@@ -102,7 +102,7 @@ pub struct WillRef<'a> {
     pub topic: &'a str,
     /// Application message, possibly empty.
     pub payload: &'a [u8],
-    /// Quality of service; QoS 2 is treated as QoS 1 by the session (U-M9).
+    /// Quality of service (U-M9).
     pub qos: QoS,
     /// Retain flag (U-M4).
     pub retain: bool,

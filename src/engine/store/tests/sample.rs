@@ -3,11 +3,11 @@
 use bytes::Bytes;
 
 use crate::domain::catalog::{
-    AttributesPatch, Catalog, CertificatePlace, Change, ChangeSubscriptions, CleanCertificates, CloseSession,
-    Command, CreateBroker, CreateDevice, CreateRegistry, EntriesPatch, IdempotencyKey, LastSeen, Mutation,
-    NewCertificate, NewCredentials, NewExport, NewPassword, NewToken, OpenSession, Owner, Put, PutAttributes,
-    PutCredentials, PutEntity, RegistryReference, SetPermanent, SetRules, TokenCondition, UpdateBroker,
-    UpdateDevice, UpdateRegistry,
+    AttributesPatch, Catalog, CertificateLocation, Change, ChangeSubscriptions, CleanCertificates,
+    CloseSession, Command, CreateBroker, CreateDevice, CreateRegistry, EntriesPatch, IdempotencyKey,
+    LastSeen, Mutation, NewCertificate, NewCredentials, NewExport, NewPassword, NewToken, OpenSession, Owner,
+    Put, PutAttributes, PutCredentials, PutEntity, RegistryReference, SetPermanent, SetRules, TokenCondition,
+    UpdateBroker, UpdateDevice, UpdateRegistry,
 };
 use crate::domain::credential::{CredentialReference, Fingerprint};
 use crate::domain::id::{
@@ -274,8 +274,8 @@ fn others() -> Vec<Command> {
         Command::SetLimits(limits),
         Command::CleanCertificates(CleanCertificates {
             texts: vec![
-                (CertificatePlace::Credential { digest: [1; 32], created_at: at(2) }, "clean".into()),
-                (CertificatePlace::Operation(OperationId::new("o09")), "clean, too".into()),
+                (CertificateLocation::Credential { digest: [1; 32], created_at: at(2) }, "clean".into()),
+                (CertificateLocation::Operation(OperationId::new("o09")), "clean, too".into()),
             ],
             is_last: true,
         }),

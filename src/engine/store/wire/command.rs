@@ -17,7 +17,8 @@ use super::session::{
 };
 use super::{MQTT_5_FORMAT, WireError, is_known, required};
 use crate::domain::catalog::{
-    CertificatePlace, CleanCertificates, Command, LastSeen, Mutation, NewToken, SetPermanent, TokenCondition,
+    CertificateLocation, CleanCertificates, Command, LastSeen, Mutation, NewToken, SetPermanent,
+    TokenCondition,
 };
 use crate::domain::id::{DeviceId, OperationId, TokenId};
 use crate::domain::session::SessionId;
@@ -150,15 +151,15 @@ fn last_seen_from_wire(entry: pb::last_seen_batch::Entry) -> Result<LastSeen, Wi
 }
 
 fn clean_to_wire(clean: &CleanCertificates) -> pb::CleanCertificates {
-    let texts = clean.texts.iter().map(|(place, text)| pb::clean_certificates::Text {
-        place: Some(match place {
-            CertificatePlace::Credential { digest, created_at } => {
+    let texts = clean.texts.iter().map(|(location, text)| pb::clean_certificates::Text {
+        place: Some(match location {
+            CertificateLocation::Credential { digest, created_at } => {
                 Place::Credential(pb::clean_certificates::Credential {
                     digest: Bytes::copy_from_slice(digest),
                     created_at: created_at.nanoseconds,
                 })
             }
-            CertificatePlace::Operation(id) => Place::OperationId(id.to_string()),
+            CertificateLocation::Operation(id) => Place::OperationId(id.to_string()),
         }),
         certificate_data: text.to_string(),
     });
@@ -167,14 +168,14 @@ fn clean_to_wire(clean: &CleanCertificates) -> pb::CleanCertificates {
 
 fn clean_from_wire(clean: pb::CleanCertificates) -> Result<CleanCertificates, WireError> {
     let texts = clean.texts.into_iter().map(|text| {
-        let place = match required(text.place, "certificate place")? {
-            Place::Credential(credential) => CertificatePlace::Credential {
+        let location = match required(text.place, "certificate place")? {
+            Place::Credential(credential) => CertificateLocation::Credential {
                 digest: digest(&credential.digest, "certificate digest")?,
                 created_at: time(credential.created_at),
             },
-            Place::OperationId(id) => CertificatePlace::Operation(OperationId::new(id)),
+            Place::OperationId(id) => CertificateLocation::Operation(OperationId::new(id)),
         };
-        Ok((place, text.certificate_data.into()))
+        Ok((location, text.certificate_data.into()))
     });
     Ok(CleanCertificates { texts: texts.collect::<Result<_, WireError>>()?, is_last: clean.is_last })
 }

@@ -16,7 +16,7 @@ const FILLER: &str = "filler";
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Mounts one of so many mebibytes; `None` where the tests may not mount.
+    /// Mounts one of this many mebibytes; `None` where the tests may not mount.
     pub fn mount(mebibytes: u32) -> Option<Self> {
         let directory = janitor::new_directory("disk-");
         let status = Command::new("mount")
@@ -31,7 +31,7 @@ impl SmallDisk {
         &self.0
     }
 
-    /// Writes until only so many bytes are free.
+    /// Writes until only this many bytes are free.
     pub fn fill(&self, left: u64) {
         let mut file = File::create(self.0.join(FILLER)).expect("a file can be created");
         for block in [1 << 20, 4096, 512, 1] {

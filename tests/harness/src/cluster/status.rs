@@ -1,5 +1,5 @@
-//! What `rookery cluster status` and `rookery session list` print with `--format json`. The shape is a contract with tools outside of this
-//! repository, so a test reads it by its words.
+//! What `rookery cluster status` and `rookery session list` print with `--format json`. The shape is a contract with
+//! tools outside of this repository, so a test reads it by its words.
 
 use serde_json::Value;
 

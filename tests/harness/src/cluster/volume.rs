@@ -27,8 +27,8 @@ impl Cluster {
         }
     }
 
-    /// Puts the last copy in the place of the data directory of a node that does not run. What clients read there stays, because
-    /// they may do so meanwhile; it is the same in the copy.
+    /// Puts the last copy in the place of the data directory of a node that does not run. What clients read there
+    /// stays, because they may do so meanwhile; it is the same in the copy.
     pub fn put_volume_back(&self, node: usize) {
         let data_directory = self.data_directory(node);
         for entry in fs::read_dir(&data_directory).expect("the directory can be read") {

@@ -1,5 +1,5 @@
-//! The brokers of others, with fair settings: nothing written to disk, no limits that Rookery does not have, no delay of
-//! small packets.
+//! The brokers of others, with fair settings: nothing written to disk, no limits that Rookery does not have, no delay
+//! of small packets.
 
 use std::fs;
 use std::net::SocketAddr;

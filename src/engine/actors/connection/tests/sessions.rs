@@ -164,12 +164,12 @@ async fn a_client_of_a_node_without_a_lease_waits_and_is_sent_away_with_code_3_a
     const UNAVAILABLE: [u8; 4] = [0x20, 2, 0, 3];
     let world = World::fenced().await;
     assert_eq!(answer(&world, || {}).await, UNAVAILABLE, "after the timeout of a CONNECT");
-    assert_eq!(answer(&world, || world.environment.entrance.set_draining(true)).await, UNAVAILABLE);
+    assert_eq!(answer(&world, || world.environment.gate.set_draining(true)).await, UNAVAILABLE);
     assert_eq!(answer(&world, || {}).await, UNAVAILABLE, "a node that was draining already hung up");
-    world.environment.entrance.set_draining(false);
+    world.environment.gate.set_draining(false);
     let drop_all = || world.environment.shards[0].control(shard::Control::CloseAll(CloseReason::Fenced));
     assert_eq!(answer(&world, drop_all).await, UNAVAILABLE);
-    world.environment.entrance.set_cut_off(true);
+    world.environment.gate.set_cut_off(true);
     assert_eq!(answer(&world, || {}).await, UNAVAILABLE);
     assert_eq!(world.sessions(), 0);
 }

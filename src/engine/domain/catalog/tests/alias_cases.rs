@@ -145,21 +145,21 @@ fn alias_pages_continue_within_a_device() {
 #[test]
 fn subscriptions_that_nothing_can_reach_are_known() {
     let mut fixture = Fixture::new();
-    let is_in_vain = |fixture: &Fixture, id: &str, filter: &str| {
+    let cannot_match = |fixture: &Fixture, id: &str, filter: &str| {
         let reader = fixture.catalog.principal(id).expect("it exists");
         let options = TopicOptions::default();
         let interest = resolve::filter(&reader, filter, &fixture.catalog, options).expect("it is granted");
-        fixture.catalog.is_in_vain(&reader, &interest)
+        fixture.catalog.cannot_match(&reader, &interest)
     };
     for filter in ["sensors/#", "my/other/+"] {
-        assert!(is_in_vain(&fixture, "r", filter) && is_in_vain(&fixture, "d1", filter), "{filter}");
+        assert!(cannot_match(&fixture, "r", filter) && cannot_match(&fixture, "d1", filter), "{filter}");
     }
     for filter in ["#", "my/#", "my/alias/+", "my/alias/events", "$devices/d1/events/#", "devices/#"] {
-        assert!(!is_in_vain(&fixture, "r", filter), "{filter}");
+        assert!(!cannot_match(&fixture, "r", filter), "{filter}");
     }
-    assert!(is_in_vain(&fixture, "d2", "my/#"), "only its own aliases count for a device");
+    assert!(cannot_match(&fixture, "d2", "my/#"), "only its own aliases count for a device");
     fixture.add_alias("d3", "told", "$devices/d3/events").expect("allowed");
-    assert!(is_in_vain(&fixture, "d3", "#"), "a device does not read its events");
+    assert!(cannot_match(&fixture, "d3", "#"), "a device does not read its events");
     fixture.add_alias("d3", "asked", "$devices/d3/commands").expect("allowed");
-    assert!(!is_in_vain(&fixture, "d3", "#"));
+    assert!(!cannot_match(&fixture, "d3", "#"));
 }

@@ -7,7 +7,7 @@ const MISTAKES_MAX: usize = 100;
 
 /// A position in a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct Location {
     /// Number of the file, in the order in which they were read.
     pub file: u32,
     /// From 1; 0 for the file as a whole.
@@ -42,7 +42,7 @@ impl fmt::Display for Path<'_> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mistake {
     /// Where.
-    pub place: Place,
+    pub location: Location,
     /// What, beginning with the value that is meant.
     pub message: String,
 }
@@ -63,15 +63,15 @@ impl Mistakes {
     }
 
     /// Notes a mistake. The rule must not repeat what may be secret.
-    pub fn add(&mut self, place: Place, path: &Path<'_>, rule: impl fmt::Display) {
+    pub fn add(&mut self, location: Location, path: &Path<'_>, rule: impl fmt::Display) {
         if self.found.len() >= MISTAKES_MAX {
             self.untold += 1;
             return;
         }
         let path = path.to_string();
-        let path = if place.column == 0 { column_of(&path) } else { path };
+        let path = if location.column == 0 { column_of(&path) } else { path };
         let message = if path.is_empty() { rule.to_string() } else { format!("{path}: {rule}") };
-        self.found.push(Mistake { place, message });
+        self.found.push(Mistake { location, message });
     }
 
     /// How many there are.
@@ -82,19 +82,19 @@ impl Mistakes {
     /// Those that are reported, in the order of the files.
     pub fn sorted(&self) -> Vec<&Mistake> {
         let mut found: Vec<_> = self.found.iter().collect();
-        found.sort_by_key(|mistake| mistake.place);
+        found.sort_by_key(|mistake| mistake.location);
         found
     }
 
     /// The name of the file of a position.
-    pub fn file(&self, place: Place) -> &str {
-        self.files.get(place.file as usize).map_or("", String::as_str)
+    pub fn file(&self, location: Location) -> &str {
+        self.files.get(location.file as usize).map_or("", String::as_str)
     }
 
     /// A position as compilers write it.
-    pub fn show(&self, place: Place) -> String {
-        let file = self.file(place);
-        match (place.line, place.column) {
+    pub fn show(&self, location: Location) -> String {
+        let file = self.file(location);
+        match (location.line, location.column) {
             (0, _) => file.to_owned(),
             (line, 0) => format!("{file}:{line}"),
             (line, column) => format!("{file}:{line}:{column}"),

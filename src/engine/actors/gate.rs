@@ -19,7 +19,7 @@ const WAITING_BYTES_MIN: usize = 1024;
 
 /// What to do with a CONNECT now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Admittance {
+pub enum GateVerdict {
     /// It is decided now.
     Open {
         /// This node's identifier.
@@ -34,14 +34,14 @@ pub enum Admittance {
 }
 
 /// The memory reserved for a waiting client, released when this is dropped.
-pub type Place = OwnedSemaphorePermit;
+pub type WaitingPermit = OwnedSemaphorePermit;
 
 /// Decides whether the node admits clients.
-pub struct Entrance {
+pub struct ConnectGate {
     own_node: OwnNode,
     lease: Lease,
     closed: watch::Sender<Closed>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 /// Why no client is let in although the node may get a lease.
@@ -52,35 +52,37 @@ struct Closed {
     is_cut_off: bool,
 }
 
-impl Entrance {
-    /// The entrance of the given node.
+impl ConnectGate {
+    /// The gate of the given node.
     pub fn new(own_node: OwnNode, lease: Lease) -> Self {
-        let places = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
-        Self { own_node, lease, closed: watch::channel(Closed::default()).0, places }
+        let permits = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
+        Self { own_node, lease, closed: watch::channel(Closed::default()).0, permits }
     }
 
     /// What to do with a CONNECT now.
-    pub fn admittance(&self) -> Admittance {
+    pub fn admittance(&self) -> GateVerdict {
         let closed = *self.closed.borrow();
         // A node that has still to join a cluster serves no clients until it has.
-        let Some(node) = self.own_node.get().filter(|_| !closed.is_draining) else { return Admittance::Shut };
+        let Some(node) = self.own_node.get().filter(|_| !closed.is_draining) else {
+            return GateVerdict::Shut;
+        };
         match self.lease.epoch() {
-            Some(epoch) => Admittance::Open { node, epoch },
-            None if closed.is_cut_off || self.lease.is_over() => Admittance::Shut,
-            None => Admittance::Later,
+            Some(epoch) => GateVerdict::Open { node, epoch },
+            None if closed.is_cut_off || self.lease.is_over() => GateVerdict::Shut,
+            None => GateVerdict::Later,
         }
     }
 
     /// Reserves memory for a client that waits with a CONNECT of `bytes`, if there is enough.
-    pub fn place(&self, bytes: usize) -> Option<Place> {
+    pub fn permit(&self, bytes: usize) -> Option<WaitingPermit> {
         let bytes = u32::try_from(bytes + WAITING_BYTES_MIN).ok()?;
-        Arc::clone(&self.places).try_acquire_many_owned(bytes).ok()
+        Arc::clone(&self.permits).try_acquire_many_owned(bytes).ok()
     }
 
     /// Waits while a CONNECT has to wait.
     pub async fn until_decided(&self) {
         let mut closed = self.closed.subscribe();
-        while self.admittance() == Admittance::Later {
+        while self.admittance() == GateVerdict::Later {
             tokio::select! {
                 () = self.lease.until_valid() => {}
                 // The sender lives as long as `self`.
@@ -129,38 +131,38 @@ mod tests {
 
     use super::*;
 
-    fn entrance() -> Entrance {
+    fn gate() -> ConnectGate {
         let own_node = OwnNode::default();
         own_node.set(1);
-        Entrance::new(own_node, Lease::default())
+        ConnectGate::new(own_node, Lease::default())
     }
 
     #[tokio::test]
     async fn who_waits_is_sent_away_when_the_node_drains_or_is_cut_off() {
-        for close in [Entrance::set_draining, Entrance::set_cut_off] {
-            let entrance = entrance();
-            let mut waiting = std::pin::pin!(entrance.until_decided());
+        for close in [ConnectGate::set_draining, ConnectGate::set_cut_off] {
+            let gate = gate();
+            let mut waiting = std::pin::pin!(gate.until_decided());
             assert!(futures::poll!(waiting.as_mut()).is_pending());
-            close(&entrance, true);
+            close(&gate, true);
             assert_eq!(waiting.now_or_never(), Some(()));
-            assert_eq!(entrance.admittance(), Admittance::Shut);
-            close(&entrance, false);
-            assert_eq!(entrance.admittance(), Admittance::Later);
+            assert_eq!(gate.admittance(), GateVerdict::Shut);
+            close(&gate, false);
+            assert_eq!(gate.admittance(), GateVerdict::Later);
         }
     }
 
     #[test]
     fn a_node_without_a_cluster_lets_nobody_wait() {
-        let entrance = Entrance::new(OwnNode::default(), Lease::default());
-        assert_eq!(entrance.admittance(), Admittance::Shut);
+        let gate = ConnectGate::new(OwnNode::default(), Lease::default());
+        assert_eq!(gate.admittance(), GateVerdict::Shut);
     }
 
     #[test]
     fn there_is_a_limit_to_those_who_wait() {
-        let entrance = entrance();
-        let place = entrance.place(WAITING_BYTES_MAX - WAITING_BYTES_MIN);
-        assert!(place.is_some() && entrance.place(0).is_none());
-        drop(place);
-        assert!(entrance.place(0).is_some());
+        let gate = gate();
+        let permit = gate.permit(WAITING_BYTES_MAX - WAITING_BYTES_MIN);
+        assert!(permit.is_some() && gate.permit(0).is_none());
+        drop(permit);
+        assert!(gate.permit(0).is_some());
     }
 }

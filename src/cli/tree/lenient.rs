@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
+use super::location::{Mistakes, Path};
 use super::node::{Content, Key, Node};
-use super::place::{Mistakes, Path};
 use super::{json, yaml};
 
 /// A text that cannot be read.
@@ -45,7 +45,7 @@ fn read(
     nodes.iter().for_each(|node| check_keys(node, &mut mistakes));
     let found = mistakes.sorted().into_iter();
     let found: Vec<_> =
-        found.map(|it| SyntaxError { line: it.place.line.into(), message: it.message.clone() }).collect();
+        found.map(|it| SyntaxError { line: it.location.line.into(), message: it.message.clone() }).collect();
     if found.is_empty() { Ok(nodes) } else { Err(found) }
 }
 
@@ -54,7 +54,7 @@ fn check_keys(node: &Node, mistakes: &mut Mistakes) {
     let mut known = HashSet::new();
     for (key, value) in node.fields() {
         if !known.insert(key.text.as_str()) {
-            mistakes.add(key.place, &Path::Key(&Path::Root, &key.text), "is there twice in one object");
+            mistakes.add(key.location, &Path::Key(&Path::Root, &key.text), "is there twice in one object");
         }
         check_keys(value, mistakes);
     }
@@ -64,7 +64,7 @@ fn check_keys(node: &Node, mistakes: &mut Mistakes) {
 impl Node {
     /// The line in which it begins, from 1.
     pub fn line(&self) -> u64 {
-        self.place.line.into()
+        self.location.line.into()
     }
 
     /// The value of a key, which the API spells `created_at` and its REST form `createdAt`. `null` is no value.

@@ -13,22 +13,22 @@ const WAITING_MAX: usize = 1024;
 /// A caller that arrives while a call is in flight waits for the next one: the first answer may be older than its
 /// question.
 #[derive(Debug)]
-pub(crate) struct Joint<T> {
+pub(crate) struct SharedCall<T> {
     waiting: mpsc::Sender<oneshot::Sender<T>>,
 }
 
-impl<T> Clone for Joint<T> {
-    fn clone(&self) -> Joint<T> {
-        Joint { waiting: self.waiting.clone() }
+impl<T> Clone for SharedCall<T> {
+    fn clone(&self) -> SharedCall<T> {
+        SharedCall { waiting: self.waiting.clone() }
     }
 }
 
-impl<T: Clone + Send + 'static> Joint<T> {
+impl<T: Clone + Send + 'static> SharedCall<T> {
     /// Must be called on the runtime on which the calls are to be made.
-    pub(crate) fn new(call: impl FnMut() -> BoxFuture<T> + Send + 'static) -> Joint<T> {
+    pub(crate) fn new(call: impl FnMut() -> BoxFuture<T> + Send + 'static) -> SharedCall<T> {
         let (waiting, asked) = mpsc::channel(WAITING_MAX);
         tokio::spawn(serve(asked, call).boxed());
-        Joint { waiting }
+        SharedCall { waiting }
     }
 
     /// The answer of a call that began after this one. `None` when the calling task has ended.
@@ -72,7 +72,7 @@ mod tests {
     async fn who_comes_during_a_call_waits_for_the_next_which_serves_all() {
         let (calls, permits) = (Arc::new(AtomicUsize::new(0)), Arc::new(Semaphore::new(0)));
         let (calling, permitting) = (Arc::clone(&calls), Arc::clone(&permits));
-        let joint = Joint::new(move || {
+        let shared_call = SharedCall::new(move || {
             let (number, permits) = (calling.fetch_add(1, Ordering::SeqCst) + 1, Arc::clone(&permitting));
             Box::pin(async move {
                 permits.acquire().await.unwrap().forget();
@@ -80,8 +80,8 @@ mod tests {
             })
         });
         let ask = || {
-            let joint = joint.clone();
-            tokio::spawn(async move { joint.ask().await })
+            let shared_call = shared_call.clone();
+            tokio::spawn(async move { shared_call.ask().await })
         };
         let first = ask();
         while calls.load(Ordering::SeqCst) == 0 {
@@ -90,7 +90,7 @@ mod tests {
         let later: Vec<_> = (0..100).map(|_| ask()).collect();
         // One of them has stopped waiting.
         ask().abort();
-        while joint.waiting.capacity() > WAITING_MAX - later.len() {
+        while shared_call.waiting.capacity() > WAITING_MAX - later.len() {
             tokio::task::yield_now().await;
         }
         permits.add_permits(2);

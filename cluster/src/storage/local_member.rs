@@ -11,11 +11,11 @@ use crate::storage::identity::IdentityFile;
 use crate::storage::snapshot::store::SnapshotStore;
 
 /// A node's identity in its cluster. It is set once and never changes.
-pub(crate) struct ClusterPlace {
+pub(crate) struct LocalMember {
     pub(crate) cluster_id: String,
     /// Raft identifier.
     pub(crate) node_id: u64,
-    /// Which process of the node this is; 0, which no process has, until [`ClusterPlace::number`].
+    /// Which process of the node this is; 0, which no process has, until [`LocalMember::number`].
     pub(crate) incarnation: AtomicU64,
     pub(crate) identity: IdentityFile,
     pub(crate) snapshots: Arc<SnapshotStore>,
@@ -23,7 +23,7 @@ pub(crate) struct ClusterPlace {
     pub(crate) credentials: Option<PeerCredentials>,
 }
 
-impl ClusterPlace {
+impl LocalMember {
     /// The identity of this process.
     pub(crate) fn origin(&self) -> ProcessId {
         ProcessId { node_id: self.node_id, incarnation: self.incarnation.load(Ordering::Acquire) }

@@ -29,7 +29,7 @@ use tokio::task::JoinHandle;
 use super::api_sessions::ApiSessions;
 use super::certificates::CertificateWatch;
 use super::operators::ClusterOperators;
-use super::parts::DoorParts;
+use super::parts::ListenerParts;
 use super::publisher::MessagePath;
 use super::{NodeStartError, descriptors, first_start, health, samples};
 use crate::api::audit::Auditor;
@@ -45,7 +45,7 @@ const API_BACKLOG: usize = 64;
 const API_CONNECTIONS_MAX: usize = 1024;
 
 /// The open listeners.
-pub struct Doors {
+pub struct Listeners {
     /// Name and real address of each.
     pub addresses: Vec<(&'static str, SocketAddr)>,
     /// The MQTT listeners; aborting one closes its socket and unfinished handshakes.
@@ -54,12 +54,12 @@ pub struct Doors {
     others: Vec<JoinHandle<()>>,
     stop: watch::Sender<bool>,
     /// Triggers an immediate check of the certificates.
-    look: Arc<Notify>,
+    reload: Arc<Notify>,
     /// Records what callers of the API do.
     pub audit_log: AuditLog,
 }
 
-impl Doors {
+impl Listeners {
     /// Takes no more MQTT connections.
     pub fn close_mqtt(&mut self) {
         for listener in self.mqtt.drain(..) {
@@ -68,13 +68,13 @@ impl Doors {
     }
 
     /// Loads a renewed certificate now instead of at the next check.
-    pub fn look_at_certificates(&self) {
-        self.look.notify_one();
+    pub fn reload_certificates(&self) {
+        self.reload.notify_one();
     }
 
     /// Notified when the server needs another certificate.
     pub fn certificates_wanted(&self) -> Arc<Notify> {
-        Arc::clone(&self.look)
+        Arc::clone(&self.reload)
     }
 
     /// Stops the API and operations; calls in progress may end.
@@ -90,10 +90,10 @@ impl Doors {
 /// Binds all listeners first, so that either all are open or none, and then starts to serve.
 pub async fn open(
     config: &Config,
-    parts: &DoorParts<'_>,
+    parts: &ListenerParts<'_>,
     service: &Runtime,
-    entrance: &Runtime,
-) -> Result<Doors, NodeStartError> {
+    acceptor: &Runtime,
+) -> Result<Listeners, NodeStartError> {
     let identity = first_start::server_identity(config)?;
     let api_tls_settings = TlsSettings {
         handshake_timeout: config.limits.handshake_timeout(),
@@ -107,56 +107,60 @@ pub async fn open(
     };
     let tls = Arc::new(ServerTls::new(tls_settings, &identity.key())?);
     let api_tls = Arc::new(ServerTls::new(api_tls_settings, &identity.key())?);
-    let standing = Arc::clone(parts.certificate);
-    standing.note(&identity);
+    let certificate_state = Arc::clone(parts.certificate);
+    certificate_state.note(&identity);
     let listeners = vec![Arc::clone(&tls), Arc::clone(&api_tls)];
-    let watch = CertificateWatch::new(config, &identity, listeners, Arc::clone(&standing));
+    let watch = CertificateWatch::new(config, &identity, listeners, Arc::clone(&certificate_state));
     let shares = descriptors::shares(config.limits.connections_max, API_CONNECTIONS_MAX);
     let mut api_settings = ListenerSettings::new("api", ConnectionLimit::new(shares.api));
     api_settings.pending_handshakes_max = API_CONNECTIONS_MAX;
 
-    let on_entrance = entrance.enter();
+    let on_acceptor = acceptor.enter();
     let mqtt = bind_mqtt(config, &ConnectionLimit::new(shares.mqtt), &tls)?;
     let api = config.listen.api.map(|address| bind(address, api_settings, Some(api_tls))).transpose()?;
-    drop(on_entrance);
+    drop(on_acceptor);
     let ops = match config.listen.ops {
         Some(address) => Some(bind_ops(address, service).await?),
         None => None,
     };
 
     let (stop, stopped) = watch::channel(false);
-    let look = Arc::new(Notify::new());
-    service.spawn(watch.run(Arc::clone(&look)).boxed());
+    let reload = Arc::new(Notify::new());
+    service.spawn(watch.run(Arc::clone(&reload)).boxed());
     let audit_log = parts.audit_log.clone();
-    let mut doors =
-        Doors { addresses: Vec::new(), mqtt: Vec::new(), others: Vec::new(), stop, look, audit_log };
+    let mut listeners =
+        Listeners { addresses: Vec::new(), mqtt: Vec::new(), others: Vec::new(), stop, reload, audit_log };
     let mut counters: Vec<(&'static str, Arc<ListenerCounters>)> = Vec::new();
     let websockets = Arc::new(WebSockets::new(config.listen.websocket_origins.clone()));
-    let accept = Arc::new(Reception::new(parts, &websockets));
+    let accept = Arc::new(ConnectionSpreader::new(parts, &websockets));
     for (name, listener) in mqtt {
         if name == "mqtts" {
             parts.operators.note_mqtts_port(listener.local_address().port());
         }
-        doors.addresses.push((name, listener.local_address()));
+        listeners.addresses.push((name, listener.local_address()));
         counters.push((name, listener.counters()));
         let accept = Arc::clone(&accept);
-        doors
+        listeners
             .mqtt
-            .push(entrance.spawn(listener.run(Arc::new(move |accepted| accept.take(accepted))).boxed()));
+            .push(acceptor.spawn(listener.run(Arc::new(move |accepted| accept.take(accepted))).boxed()));
     }
     if let Some(listener) = api {
-        doors.addresses.push(("api", listener.local_address()));
-        let ready = health::readiness(parts, &standing);
-        serve_api(&mut doors, listener, parts, ready, (service, entrance), stopped.clone());
+        listeners.addresses.push(("api", listener.local_address()));
+        let ready = health::readiness(parts, &certificate_state);
+        serve_api(&mut listeners, listener, parts, ready, (service, acceptor), stopped.clone());
     }
     if let Some(listener) = ops {
-        doors.addresses.push(("ops", listener.local_addr().map_err(NodeStartError::system("ops listener"))?));
-        let operations = Arc::new(samples::operations(parts, counters, websockets, standing));
-        doors.others.push(service.spawn(ops::serve(listener, operations, until_stopped(stopped)).boxed()));
+        listeners
+            .addresses
+            .push(("ops", listener.local_addr().map_err(NodeStartError::system("ops listener"))?));
+        let operations = Arc::new(samples::operations(parts, counters, websockets, certificate_state));
+        listeners
+            .others
+            .push(service.spawn(ops::serve(listener, operations, until_stopped(stopped)).boxed()));
     }
     // Opened earlier, with the storage: peers are not clients.
-    doors.addresses.extend(parts.store.peer_address().map(|address| ("peer", address)));
-    Ok(doors)
+    listeners.addresses.extend(parts.store.peer_address().map(|address| ("peer", address)));
+    Ok(listeners)
 }
 
 /// The MQTT listeners with their names: one for each address.
@@ -207,15 +211,15 @@ async fn until_stopped(mut stopped: watch::Receiver<bool>) {
 }
 
 fn serve_api(
-    doors: &mut Doors,
+    listeners: &mut Listeners,
     listener: Listener,
-    parts: &DoorParts<'_>,
+    parts: &ListenerParts<'_>,
     ready: Checks,
-    (service, entrance): (&Runtime, &Runtime),
+    (service, acceptor): (&Runtime, &Runtime),
     stopped: watch::Receiver<bool>,
 ) {
     let (sender, receiver) = mpsc::channel(API_BACKLOG);
-    let accepting = entrance.spawn(
+    let accepting = acceptor.spawn(
         listener
             .run(Arc::new(move |accepted: Accepted| {
                 // A full backlog means that the server is hopelessly behind: the connection is closed.
@@ -235,7 +239,7 @@ fn serve_api(
         let (transport, peer) = receiver.recv().await?;
         Some((transport.attach().map(|stream| Connection::new(stream, peer)), receiver))
     });
-    doors.others.push(service.spawn(async move {
+    listeners.others.push(service.spawn(async move {
         let limits = ServerLimits::default();
         let serving = api::serve(Box::pin(streams), backend, ready, limits, until_stopped(stopped));
         if let Err(error) = serving.await {
@@ -246,15 +250,15 @@ fn serve_api(
 }
 
 /// Spreads new MQTT connections over the connection threads.
-struct Reception {
+struct ConnectionSpreader {
     environment: Arc<Environment>,
     websockets: Arc<WebSockets>,
     arbiters: Vec<ArbiterHandle>,
     next: AtomicUsize,
 }
 
-impl Reception {
-    fn new(parts: &DoorParts<'_>, websockets: &Arc<WebSockets>) -> Self {
+impl ConnectionSpreader {
+    fn new(parts: &ListenerParts<'_>, websockets: &Arc<WebSockets>) -> Self {
         Self {
             environment: Arc::clone(parts.environment),
             websockets: Arc::clone(websockets),
