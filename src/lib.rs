@@ -1,7 +1,7 @@
 //! Rookery: a self-hosted, clustered MQTT broker for fleets of devices.
 //!
-//! This package is what people and tools use: configuration, API, console and command line, and the node that they make
-//! of [`rookery_engine`].
+//! This package makes a node of [`rookery_engine`], with its configuration, API and console, and is the entry of the
+//! program. The command line and the client commands are in [`rookery_cli`].
 //!
 //! The modules are listed in reading order; each imports modules of lower rank only (see ARCHITECTURE.md).
 
@@ -16,9 +16,9 @@ mod api;
 mod ops;
 
 mod app;
-mod cli;
 
 mod demo;
+mod doctor;
 
 pub mod run;
 

@@ -3,21 +3,22 @@
 //! 0 done · 1 failed · 2 wrong usage · 3 something would change · 78 wrong configuration.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use rookery_cli::arguments::server::ServeArguments;
+use rookery_cli::error::Failure;
+use rookery_cli::output::terminal;
+use rookery_cli::{Cli, CliCommand, next};
 use rookery_engine::domain::plain_text;
 use rookery_engine::store::{FileOwner, Release, STORAGE_DIRECTORY};
 
 use crate::app::{self, HangUps, Signals};
-use crate::cli::output::terminal;
-use crate::cli::{self, Cli, CliCommand, next};
-use crate::config::{self, Config, LogFormat, Sources};
-use crate::demo;
-use crate::logging;
+use crate::config::{self, Config, Flags, LogFormat, Sources};
 use crate::logging::output::{WAIT_MAX, say};
+use crate::{demo, doctor, logging};
 
 /// `EX_CONFIG` of `sysexits.h`.
 const EXIT_CONFIGURATION: u8 = 78;
@@ -26,26 +27,46 @@ const EXIT_CONFIGURATION: u8 = 78;
 pub fn main(release: &Release) -> ExitCode {
     let command_line = Cli::from_command_line();
     match &command_line.command {
-        CliCommand::Serve(arguments) => {
-            let sources = Sources {
-                file: arguments.config.clone(),
-                flags: arguments.configuration(),
-                environment: true,
-            };
-            match config::load(&sources) {
-                Ok(config) => match system().block_on(serve(&config, release)) {
-                    Ok(()) => ExitCode::SUCCESS,
-                    Err(error) => complain(&format!("error: {error:#}"), ExitCode::FAILURE),
-                },
-                Err(problems) => complain(&problems.to_string(), ExitCode::from(EXIT_CONFIGURATION)),
-            }
-        }
+        CliCommand::Serve(arguments) => match config::load(&sources(arguments)) {
+            Ok(config) => match system().block_on(serve(&config, release)) {
+                Ok(()) => ExitCode::SUCCESS,
+                Err(error) => complain(&format!("error: {error:#}"), ExitCode::FAILURE),
+            },
+            Err(problems) => complain(&problems.to_string(), ExitCode::from(EXIT_CONFIGURATION)),
+        },
         CliCommand::Demo(arguments) => report(system().block_on(async {
             demo::run(arguments).await.context("the demo failed")?;
             Ok(ExitCode::SUCCESS)
         })),
-        _ => report(system().block_on(async { Ok(cli::run(&command_line, release.formats).await?) })),
+        CliCommand::Doctor(arguments) => report(system().block_on(async {
+            doctor::run(&sources(arguments), command_line.client.format).await.map_err(Failure::from)?;
+            Ok(ExitCode::SUCCESS)
+        })),
+        _ => report(system().block_on(async { Ok(rookery_cli::run(&command_line, release.formats).await?) })),
     }
+}
+
+/// Where the configuration of `serve` and `doctor` comes from.
+fn sources(arguments: &ServeArguments) -> Sources {
+    let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+    let flags = Flags {
+        data_dir: path(&arguments.data_dir),
+        node_name: arguments.node_name.clone(),
+        mqtts: arguments.mqtts.clone(),
+        mqtt: arguments.mqtt.clone(),
+        api: arguments.api.clone(),
+        ops: arguments.ops.clone(),
+        admin_token_file: path(&arguments.admin_token_file),
+        tls_cert: path(&arguments.tls_cert),
+        tls_key: path(&arguments.tls_key),
+        tls_names: arguments.tls_names.clone(),
+        peer: arguments.peer.clone(),
+        advertise_peer: arguments.advertise_peer.clone(),
+        join: arguments.join.clone(),
+        expect_voters: arguments.expect_voters,
+        join_secret_file: path(&arguments.join_secret_file),
+    };
+    Sources { file: arguments.config.clone(), flags, environment: true }
 }
 
 fn system() -> actix_rt::SystemRunner {

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use prost_reflect::DynamicMessage;
+use rookery_cli::arguments::ClientArguments;
+use rookery_cli::client::Client;
 use rookery_engine::verify::generate;
 use serde_json::{Value as Json, json};
 
 use super::{DemoError, say};
-use crate::cli::arguments::ClientArguments;
-use crate::cli::client::Client;
 
 const REGISTRIES: &str = "yandex.cloud.iot.devices.v1.RegistryService";
 const DEVICES: &str = "yandex.cloud.iot.devices.v1.DeviceService";

@@ -6,6 +6,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures::future::join_all;
+use rookery_cli::arguments::ClientArguments;
+use rookery_cli::arguments::mqtt::MqttConnection;
+use rookery_cli::client::Client;
 use rookery_engine::verify::generate;
 use serde_json::json;
 use tokio::time::sleep;
@@ -13,9 +16,6 @@ use tokio::time::sleep;
 use super::DemoError;
 use super::fleet::{DemoFleet, self_signed};
 use super::story::{certificate, login, open, publish};
-use crate::cli::arguments::ClientArguments;
-use crate::cli::arguments::mqtt::MqttConnection;
-use crate::cli::client::Client;
 
 /// Name, area, what it measures, and around which value.
 const SENSORS: [(&str, &str, &str, f64); 8] = [

@@ -14,12 +14,12 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use fleet::DemoFleet;
+use rookery_cli::arguments::server::DemoArguments;
+use rookery_cli::arguments::{ClientArguments, Format};
+use rookery_cli::error::CliError;
+use rookery_cli::next;
 
 use crate::app::{self, RunningNode};
-use crate::cli::arguments::server::DemoArguments;
-use crate::cli::arguments::{ClientArguments, Format};
-use crate::cli::error::CliError;
-use crate::cli::next;
 use crate::config::{Config, Flags, Problems, Sources, load};
 
 /// Why the demo failed.

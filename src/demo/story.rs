@@ -4,6 +4,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use rookery_cli::arguments::ClientArguments;
+use rookery_cli::arguments::mqtt::MqttConnection;
+use rookery_cli::error::CliError;
+use rookery_cli::mqtt::connection::{MqttSession, failed};
 use rookery_engine::mqtt::client_side::{ServerPacket, encode_puback, encode_publish, encode_subscribe};
 use rookery_engine::mqtt::packet::publish::PublishRef;
 use rookery_engine::mqtt::packet::subscribe::{SubscribeOptions, SubscribeRequest};
@@ -11,10 +15,6 @@ use rookery_engine::mqtt::qos::{PacketIdentifier, QoS};
 
 use super::fleet::DemoFleet;
 use super::{DemoError, say};
-use crate::cli::arguments::ClientArguments;
-use crate::cli::arguments::mqtt::MqttConnection;
-use crate::cli::error::CliError;
-use crate::cli::mqtt::connection::{MqttSession, failed};
 
 /// How long a message may take before the demo gives up.
 const WAIT_MAX: Duration = Duration::from_secs(20);

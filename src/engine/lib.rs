@@ -10,6 +10,7 @@ pub mod mqtt;
 
 pub mod domain;
 pub mod input;
+pub mod message_properties;
 
 pub mod clock;
 pub mod observe;

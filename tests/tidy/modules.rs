@@ -9,13 +9,13 @@ use crate::tokens::Path;
 /// (`run` is the edge of the program and `main` the binary's entry; both count as above all.)
 const RANKS: [(usize, &[&str]); 9] = [
     (0, &["console", "mqtt"]),
-    (1, &["domain", "input"]),
+    (1, &["domain", "input", "message_properties"]),
     (2, &["config", "clock", "diagnosis", "observe", "pki", "verify"]),
     (3, &["logging", "store"]),
     (4, &["actors"]),
     (5, &["net", "api", "ops"]),
     (6, &["app", "cli"]),
-    (7, &["demo"]),
+    (7, &["demo", "doctor"]),
     (8, &["main", "run"]),
 ];
 
@@ -77,7 +77,10 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("rookery", &["main", "releases"]),
     ("rookery_cluster", &["store", "api", "cluster", "instructions"]),
     ("rookery_harness", &["suites"]),
-    ("rookery_proto", &["api", "store", "cli", "cluster", "app", "harness", "load", "suites"]),
+    (
+        "rookery_proto",
+        &["api", "store", "message_properties", "cli", "cluster", "app", "harness", "load", "suites"],
+    ),
     (
         "std::env",
         &["config", "cli", "input", "demo", "main", "harness", "instructions", "load", "suites", "proto"],
@@ -285,6 +288,9 @@ fn target(module: &[String], path: &Path) -> Option<String> {
     let place: Vec<_> = module.iter().chain(&path.inside).cloned().collect();
     let supers = path.segments.iter().take_while(|segment| *segment == "super").count();
     let rest = match path.segments.first()?.as_str() {
+        "rookery_cli" => return Some("cli".to_owned()),
+        // It is a package of its own.
+        "crate" if module[0] == "cli" => return None,
         "crate" | "rookery_engine" => &path.segments[1..],
         "super" if supers == place.len() => &path.segments[supers..],
         _ => return None,

@@ -8,7 +8,7 @@ use super::presence::{FindDevices, WhyArguments};
 use super::rule::RightsArguments;
 use super::target::{DeviceOwner, Reference, RegistryOwner, Target, Targets};
 use super::{AsyncArgument, LimitArgument};
-use crate::cli::arguments::registry::DeleteResources;
+use crate::arguments::registry::DeleteResources;
 
 /// Devices of a registry
 #[derive(Subcommand, Clone, Debug)]

@@ -5,8 +5,6 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::config::Flags;
-
 /// Run a node
 #[derive(Args, Clone, Debug, Default)]
 #[command(after_help = "On the first start the data directory gets a private CA (pki/ca.pem), a server \
@@ -61,30 +59,6 @@ pub struct ServeArguments {
     /// Further names and addresses by which clients reach this node, for the certificate that it makes
     #[arg(long, value_name = "HOST,...", value_delimiter = ',', conflicts_with = "tls_cert")]
     pub tls_names: Option<Vec<String>>,
-}
-
-impl ServeArguments {
-    /// The flags that were given, for the configuration, which checks them.
-    pub fn configuration(&self) -> Flags {
-        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
-        Flags {
-            data_dir: path(&self.data_dir),
-            node_name: self.node_name.clone(),
-            mqtts: self.mqtts.clone(),
-            mqtt: self.mqtt.clone(),
-            api: self.api.clone(),
-            ops: self.ops.clone(),
-            admin_token_file: path(&self.admin_token_file),
-            tls_cert: path(&self.tls_cert),
-            tls_key: path(&self.tls_key),
-            tls_names: self.tls_names.clone(),
-            peer: self.peer.clone(),
-            advertise_peer: self.advertise_peer.clone(),
-            join: self.join.clone(),
-            expect_voters: self.expect_voters,
-            join_secret_file: path(&self.join_secret_file),
-        }
-    }
 }
 
 /// Try everything out: a node in a temporary directory, with devices that exchange messages

@@ -7,8 +7,8 @@ use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
 use super::{ANSWER_BYTES_MAX, Client, RETRY_PAUSE, RETRY_PAUSE_MAX, may_pass};
-use crate::cli::error::CliError;
-use crate::cli::output::remark;
+use crate::error::CliError;
+use crate::output::remark;
 
 impl Client {
     /// `FleetService.Apply`.

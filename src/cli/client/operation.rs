@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 use tonic::Status;
 
 use super::Client;
-use crate::cli::error::CliError;
+use crate::error::CliError;
 
 const OPERATION_SERVICE: &str = "yandex.cloud.operation.OperationService";
 

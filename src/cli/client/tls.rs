@@ -14,7 +14,7 @@ use tonic::codegen::http::Uri;
 use tower::Service;
 
 use super::trust::recognizing;
-use crate::cli::error::CliError;
+use crate::error::CliError;
 
 /// Ports to try if the address has none: the default of `serve`, and that of earlier releases, where a proxy may
 /// listen.

@@ -14,7 +14,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, ConfigBuilder, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
-use crate::cli::error::CliError;
+use crate::error::CliError;
 
 /// The first half of a client's TLS configuration: which servers are trusted.
 pub type TrustingBuilder = ConfigBuilder<ClientConfig, rustls::client::WantsClientCert>;

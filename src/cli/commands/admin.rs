@@ -8,15 +8,13 @@ use serde_json::{Value as Json, json};
 
 use super::CommandContext;
 use super::list::note_more;
-use crate::cli::arguments::Format;
-use crate::cli::arguments::admin::{
-    GrantArgument, OperationCommand, RolesArguments, TokenCommand, TokenRole,
-};
-use crate::cli::error::CliError;
-use crate::cli::output::table::{self, CREATED_AT, Column, ID, NAME};
-use crate::cli::output::value::{Spelling, Value};
-use crate::cli::output::{print_message, print_object, write};
-use crate::cli::resource::Pages;
+use crate::arguments::Format;
+use crate::arguments::admin::{GrantArgument, OperationCommand, RolesArguments, TokenCommand, TokenRole};
+use crate::error::CliError;
+use crate::output::table::{self, CREATED_AT, Column, ID, NAME};
+use crate::output::value::{Spelling, Value};
+use crate::output::{print_message, print_object, write};
+use crate::resource::Pages;
 
 const TOKEN_SERVICE: &str = "rookery.admin.v1.TokenService";
 

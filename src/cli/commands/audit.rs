@@ -5,13 +5,13 @@ use tonic::Code;
 
 use super::CommandContext;
 use super::logs::moment;
-use crate::cli::arguments::Format;
-use crate::cli::arguments::audit::AuditArguments;
-use crate::cli::error::{CliError, code_name};
-use crate::cli::output::table::{self, Column};
-use crate::cli::output::value::Value;
-use crate::cli::output::{print_object, write};
-use crate::cli::resource::entries;
+use crate::arguments::Format;
+use crate::arguments::audit::AuditArguments;
+use crate::error::{CliError, code_name};
+use crate::output::table::{self, Column};
+use crate::output::value::Value;
+use crate::output::{print_object, write};
+use crate::resource::entries;
 
 const AUDIT_SERVICE: &str = "rookery.admin.v1.AuditService";
 

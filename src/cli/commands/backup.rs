@@ -15,12 +15,12 @@ use serde_json::json;
 use zeroize::Zeroizing;
 
 use super::{CommandContext, series};
-use crate::cli::arguments::Format;
-use crate::cli::arguments::backup::{CreateArguments, KeyArguments, RestoreArguments, VerifyArguments};
-use crate::cli::error::{CliError, using};
-use crate::cli::output::value::Value;
-use crate::cli::output::{note, print_object};
-use crate::cli::sealed;
+use crate::arguments::Format;
+use crate::arguments::backup::{CreateArguments, KeyArguments, RestoreArguments, VerifyArguments};
+use crate::error::{CliError, using};
+use crate::output::value::Value;
+use crate::output::{note, print_object};
+use crate::sealed;
 
 /// A shorter secret can be guessed.
 const SECRET_BYTES_MIN: usize = 32;

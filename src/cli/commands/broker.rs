@@ -4,13 +4,13 @@ use serde_json::json;
 
 use super::CommandContext;
 use super::change::folder_changes;
-use crate::cli::arguments::broker::{BrokerCommand, UpdateBrokerArguments};
-use crate::cli::arguments::target::Reference;
-use crate::cli::error::CliError;
-use crate::cli::output::print_object;
-use crate::cli::output::table::ID_AND_NAME;
-use crate::cli::output::value::Value;
-use crate::cli::resource::{BROKER, id_in};
+use crate::arguments::broker::{BrokerCommand, UpdateBrokerArguments};
+use crate::arguments::target::Reference;
+use crate::error::CliError;
+use crate::output::print_object;
+use crate::output::table::ID_AND_NAME;
+use crate::output::value::Value;
+use crate::resource::{BROKER, id_in};
 
 const RETAINED: &str = "rookery.fleet.v1.RetainedService";
 

@@ -6,18 +6,18 @@ use prost_reflect::DynamicMessage;
 use serde_json::{Map, Value as Json, json};
 
 use super::CommandContext;
-use crate::cli::arguments::Format;
-use crate::cli::arguments::credential::CredentialArguments;
-use crate::cli::arguments::registry::{
+use crate::arguments::Format;
+use crate::arguments::credential::CredentialArguments;
+use crate::arguments::registry::{
     ChangeLabels, CreateResource, DeleteResources, LogArguments, TargetsAndWait, UpdateResource,
 };
-use crate::cli::arguments::target::{Reference, Targets};
-use crate::cli::error::CliError;
-use crate::cli::output::value::{Spelling, Value};
-use crate::cli::output::{print_message, print_object, print_objects};
-use crate::cli::resource::{ResourceKind, id_in};
-use crate::cli::secret::{self, RequestPassword};
-use crate::cli::{certificate, next, pairs};
+use crate::arguments::target::{Reference, Targets};
+use crate::error::CliError;
+use crate::output::value::{Spelling, Value};
+use crate::output::{print_message, print_object, print_objects};
+use crate::resource::{ResourceKind, id_in};
+use crate::secret::{self, RequestPassword};
+use crate::{certificate, next, pairs};
 
 /// The fields of an update: whole ones, and entries within others.
 #[derive(Default)]
@@ -394,11 +394,11 @@ mod tests {
         let set = Entries::set("topic_aliases", [("a.b/`c".to_owned(), "$devices/{id}".to_owned())].into());
         let changes =
             Changes { entries: vec![set, Entries::remove("labels", &["x".into()])], ..Changes::default() };
-        let request = changes.request(&crate::cli::resource::DEVICE, "are1");
+        let request = changes.request(&crate::resource::DEVICE, "are1");
         assert_eq!(request["update_mask"], json!(["topic_aliases.`a.b/``c`", "labels.`x`"]));
         assert_eq!(request["topic_aliases"], json!({ "a.b/`c": "$devices/{id}" }));
         let present = json!({ "labels": { "x": "1", "y": "2" } });
-        let whole = changes.with_whole_fields(&present).request(&crate::cli::resource::DEVICE, "are1");
+        let whole = changes.with_whole_fields(&present).request(&crate::resource::DEVICE, "are1");
         assert_eq!(
             (&whole["labels"], &whole["update_mask"]),
             (&json!({ "y": "2" }), &json!(["labels", "topic_aliases"]))

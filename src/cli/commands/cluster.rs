@@ -11,15 +11,15 @@ use serde_json::json;
 use super::CommandContext;
 use super::health::{self, nodes};
 use super::leave::Leave;
-use crate::cli::arguments::Format;
-use crate::cli::arguments::cluster::{ClusterCommand, NodeCommand, OptionalNode};
-use crate::cli::error::CliError;
-use crate::cli::output::table::{Column, ID, NAME};
-use crate::cli::output::value::Value;
-use crate::cli::output::{
+use crate::arguments::Format;
+use crate::arguments::cluster::{ClusterCommand, NodeCommand, OptionalNode};
+use crate::error::CliError;
+use crate::output::table::{Column, ID, NAME};
+use crate::output::value::Value;
+use crate::output::{
     counted, json, note, print_facts, print_object, table, terminal, write, write_while_read,
 };
-use crate::cli::resource::entries;
+use crate::resource::entries;
 
 pub(super) const CLUSTER: &str = "rookery.admin.v1.ClusterService";
 pub(super) const NODE: &str = "rookery.admin.v1.NodeService";

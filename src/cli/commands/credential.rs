@@ -3,16 +3,16 @@
 use serde_json::json;
 
 use super::CommandContext;
-use crate::cli::arguments::Format;
-use crate::cli::arguments::credential::{CertificateCommand, PasswordCommand};
-use crate::cli::arguments::target::OwnerArguments;
-use crate::cli::certificate;
-use crate::cli::error::CliError;
-use crate::cli::output::table::{CREATED_AT, Column, ID};
-use crate::cli::output::value::Value;
-use crate::cli::output::{print_message, print_object, terminal};
-use crate::cli::resource::ResourceKind;
-use crate::cli::secret;
+use crate::arguments::Format;
+use crate::arguments::credential::{CertificateCommand, PasswordCommand};
+use crate::arguments::target::OwnerArguments;
+use crate::certificate;
+use crate::error::CliError;
+use crate::output::table::{CREATED_AT, Column, ID};
+use crate::output::value::Value;
+use crate::output::{print_message, print_object, terminal};
+use crate::resource::ResourceKind;
+use crate::secret;
 
 const FINGERPRINT: Column = Column::new("FINGERPRINT", "fingerprint").whole();
 

@@ -4,14 +4,12 @@ use serde_json::{Map, json};
 
 use super::CommandContext;
 use super::change::{Changes, insert};
-use crate::cli::arguments::device::{
-    CreateDeviceArguments, DeviceCommand, MaybeRegistry, UpdateDeviceArguments,
-};
-use crate::cli::arguments::target::OwnerArguments as _;
-use crate::cli::error::CliError;
-use crate::cli::output::table::ID_AND_NAME;
-use crate::cli::pairs;
-use crate::cli::resource::{DEVICE, REGISTRY};
+use crate::arguments::device::{CreateDeviceArguments, DeviceCommand, MaybeRegistry, UpdateDeviceArguments};
+use crate::arguments::target::OwnerArguments as _;
+use crate::error::CliError;
+use crate::output::table::ID_AND_NAME;
+use crate::pairs;
+use crate::resource::{DEVICE, REGISTRY};
 
 const ALIASES: &str = "topic_aliases";
 const FLAG: &str = "--topic-aliases";

@@ -4,13 +4,13 @@ use serde_json::{Map, Value as Json, json};
 
 use super::CommandContext;
 use super::change::insert;
-use crate::cli::arguments::registry::ExportCommand;
-use crate::cli::arguments::target::OwnerArguments as _;
-use crate::cli::error::CliError;
-use crate::cli::output::print_message;
-use crate::cli::output::table::{Column, ID, NAME};
-use crate::cli::output::value::{Spelling, Value};
-use crate::cli::resource::{REGISTRY, entries};
+use crate::arguments::registry::ExportCommand;
+use crate::arguments::target::OwnerArguments as _;
+use crate::error::CliError;
+use crate::output::print_message;
+use crate::output::table::{Column, ID, NAME};
+use crate::output::value::{Spelling, Value};
+use crate::resource::{REGISTRY, entries};
 
 const COLUMNS: &[Column] = &[
     ID,

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::error::CliError;
-use crate::cli::output::value::Value;
+use crate::error::CliError;
+use crate::output::value::Value;
 
 /// The nodes of a status.
 pub(super) fn nodes(status: &Value) -> &[Value] {

@@ -10,11 +10,11 @@ use rookery_engine::store::departure;
 use serde_json::json;
 
 use super::CommandContext;
-use crate::cli::arguments::cluster::Confirmed;
-use crate::cli::error::CliError;
-use crate::cli::kubernetes::{self, PodFate};
-use crate::cli::output::note;
-use crate::cli::output::value::Value;
+use crate::arguments::cluster::Confirmed;
+use crate::error::CliError;
+use crate::kubernetes::{self, PodFate};
+use crate::output::note;
+use crate::output::value::Value;
 
 const CLUSTER: &str = "rookery.admin.v1.ClusterService";
 const NODE: &str = "rookery.admin.v1.NodeService";

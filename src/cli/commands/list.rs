@@ -3,10 +3,10 @@
 use serde_json::Value as Json;
 
 use super::CommandContext;
-use crate::cli::error::CliError;
-use crate::cli::output::table::Column;
-use crate::cli::output::{note, print_list};
-use crate::cli::resource::{Pages, ResourceKind, entries};
+use crate::error::CliError;
+use crate::output::table::Column;
+use crate::output::{note, print_list};
+use crate::resource::{Pages, ResourceKind, entries};
 
 /// Says that a limit has cut a list.
 pub(super) fn note_more(limit: u32) {

@@ -8,13 +8,13 @@ use rookery_engine::domain::timestamp::Timestamp;
 use serde_json::json;
 
 use super::CommandContext;
-use crate::cli::arguments::Format;
-use crate::cli::arguments::logs::{LogsArguments, RecordLevel};
-use crate::cli::error::CliError;
-use crate::cli::output::table::seconds;
-use crate::cli::output::value::Value;
-use crate::cli::output::{json, print_object, terminal, write_while_read};
-use crate::cli::resource::{ResourceKind, entries};
+use crate::arguments::Format;
+use crate::arguments::logs::{LogsArguments, RecordLevel};
+use crate::error::CliError;
+use crate::output::table::seconds;
+use crate::output::value::Value;
+use crate::output::{json, print_object, terminal, write_while_read};
+use crate::resource::{ResourceKind, entries};
 
 const LOGS: &str = "rookery.admin.v1.ConnectionLogService";
 

@@ -5,10 +5,10 @@ use serde_json::json;
 use super::CommandContext;
 use super::cluster::CLUSTER;
 use super::health::nodes;
-use crate::cli::arguments::cluster::Confirmed;
-use crate::cli::error::CliError;
-use crate::cli::output::value::Value;
-use crate::cli::output::{print_object, remark, terminal};
+use crate::arguments::cluster::Confirmed;
+use crate::error::CliError;
+use crate::output::value::Value;
+use crate::output::{print_object, remark, terminal};
 
 impl CommandContext {
     /// Removes a node; asks for confirmation if it serves clients.

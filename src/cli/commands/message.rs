@@ -8,17 +8,17 @@ use rookery_proto::rookery::messages::v1::Message;
 use serde_json::json;
 
 use super::CommandContext;
-use crate::cli::arguments::Format;
-use crate::cli::arguments::message::{FollowMessages, MessageCommand, PublishMessages, StoredMessages};
-use crate::cli::entity::{self, ENTITIES, SPACES};
-use crate::cli::error::CliError;
-use crate::cli::mqtt::print::Print;
-use crate::cli::mqtt::properties::{dynamic, object, payload};
-use crate::cli::mqtt::publish::lines_of_stdin;
-use crate::cli::output::table::{Column, STORED_AT};
-use crate::cli::output::value::{Spelling, Value};
-use crate::cli::output::{counted, json, note, print_object, write_bytes};
-use crate::cli::resource::Pages;
+use crate::arguments::Format;
+use crate::arguments::message::{FollowMessages, MessageCommand, PublishMessages, StoredMessages};
+use crate::entity::{self, ENTITIES, SPACES};
+use crate::error::CliError;
+use crate::mqtt::print::Print;
+use crate::mqtt::properties::{dynamic, object, payload};
+use crate::mqtt::publish::lines_of_stdin;
+use crate::output::table::{Column, STORED_AT};
+use crate::output::value::{Spelling, Value};
+use crate::output::{counted, json, note, print_object, write_bytes};
+use crate::resource::Pages;
 
 const MESSAGES: &str = "rookery.messages.v1.MessageService";
 

@@ -6,14 +6,14 @@ use rookery_engine::domain::plain_text;
 use serde_json::json;
 
 use super::CommandContext;
-use crate::cli::arguments::Format;
-use crate::cli::arguments::presence::{FindDevices, RefusedArguments, WhyArguments};
-use crate::cli::error::CliError;
-use crate::cli::next::quoted;
-use crate::cli::output::table::{Column, ID, NAME, SINCE, seconds};
-use crate::cli::output::value::Value;
-use crate::cli::output::{note, print_facts, remark, terminal, write};
-use crate::cli::resource::{DEVICE, Pages, REGISTRY, entries};
+use crate::arguments::Format;
+use crate::arguments::presence::{FindDevices, RefusedArguments, WhyArguments};
+use crate::error::CliError;
+use crate::next::quoted;
+use crate::output::table::{Column, ID, NAME, SINCE, seconds};
+use crate::output::value::Value;
+use crate::output::{note, print_facts, remark, terminal, write};
+use crate::resource::{DEVICE, Pages, REGISTRY, entries};
 
 const STATUS: &str = "rookery.fleet.v1.StatusService";
 

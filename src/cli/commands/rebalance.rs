@@ -5,9 +5,9 @@ use serde_json::json;
 use super::CommandContext;
 use super::cluster::{CLUSTER, NODE};
 use super::health::nodes;
-use crate::cli::error::CliError;
-use crate::cli::output::table::{Column, NAME};
-use crate::cli::output::value::Value;
+use crate::error::CliError;
+use crate::output::table::{Column, NAME};
+use crate::output::value::Value;
 
 const COLUMNS: &[Column] = &[
     NAME,

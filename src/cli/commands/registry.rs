@@ -3,10 +3,10 @@
 use serde_json::json;
 
 use super::CommandContext;
-use crate::cli::arguments::registry::RegistryCommand;
-use crate::cli::error::CliError;
-use crate::cli::output::table::{Column, ID, NAME};
-use crate::cli::resource::{Pages, REGISTRY};
+use crate::arguments::registry::RegistryCommand;
+use crate::error::CliError;
+use crate::output::table::{Column, ID, NAME};
+use crate::resource::{Pages, REGISTRY};
 
 const STATUS: Column = Column::new("STATUS", "status");
 

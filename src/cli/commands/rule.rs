@@ -5,15 +5,15 @@ use rookery_engine::domain::plain_text;
 use serde_json::{Value as Json, json};
 
 use super::CommandContext;
-use crate::cli::arguments::Format;
-use crate::cli::arguments::rule::{AddRule, RightsArguments, RuleCommand};
-use crate::cli::arguments::target::{OwnerArguments as _, Reference};
-use crate::cli::error::CliError;
-use crate::cli::output::table::{self, Column};
-use crate::cli::output::value::Value;
-use crate::cli::output::{print_facts, remark, write};
-use crate::cli::pairs;
-use crate::cli::resource::{DEVICE, REGISTRY};
+use crate::arguments::Format;
+use crate::arguments::rule::{AddRule, RightsArguments, RuleCommand};
+use crate::arguments::target::{OwnerArguments as _, Reference};
+use crate::error::CliError;
+use crate::output::table::{self, Column};
+use crate::output::value::Value;
+use crate::output::{print_facts, remark, write};
+use crate::pairs;
+use crate::resource::{DEVICE, REGISTRY};
 
 const RULES: &str = "rookery.fleet.v1.RuleService";
 

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use rookery_engine::domain::timestamp::Timestamp;
 
-use crate::cli::error::{CliError, using};
-use crate::cli::output::note;
+use crate::error::{CliError, using};
+use crate::output::note;
 
 const PREFIX: &str = "rookery-";
 const SUFFIX: &str = ".backup";

@@ -4,14 +4,14 @@ use rookery_engine::domain::plain_text;
 use serde_json::json;
 
 use super::CommandContext;
-use crate::cli::arguments::Format;
-use crate::cli::arguments::cluster::{SessionCommand, SpaceCommand};
-use crate::cli::entity::{self, ENTITIES};
-use crate::cli::error::CliError;
-use crate::cli::output::table::{CONNECTED_AT, Column, ID, NAME};
-use crate::cli::output::value::Value;
-use crate::cli::output::{counted, note, print_facts, print_object, table, terminal, write};
-use crate::cli::resource::{Pages, ResourceKind};
+use crate::arguments::Format;
+use crate::arguments::cluster::{SessionCommand, SpaceCommand};
+use crate::entity::{self, ENTITIES};
+use crate::error::CliError;
+use crate::output::table::{CONNECTED_AT, Column, ID, NAME};
+use crate::output::value::Value;
+use crate::output::{counted, note, print_facts, print_object, table, terminal, write};
+use crate::resource::{Pages, ResourceKind};
 
 const SESSIONS: &str = "rookery.admin.v1.SessionService";
 pub(super) const SPACES: &str = "rookery.admin.v1.SpaceService";

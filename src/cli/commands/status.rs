@@ -10,10 +10,10 @@ use serde_json::{Number, json};
 use super::CommandContext;
 use super::cluster::CLUSTER;
 use super::health::{self, nodes};
-use crate::cli::arguments::Format;
-use crate::cli::error::CliError;
-use crate::cli::output::value::{Spelling, Value};
-use crate::cli::output::{print_object, terminal, write};
+use crate::arguments::Format;
+use crate::error::CliError;
+use crate::output::value::{Spelling, Value};
+use crate::output::{print_object, terminal, write};
 
 /// How long messages are counted to get their rate.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);

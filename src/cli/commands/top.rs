@@ -10,13 +10,13 @@ use super::CommandContext;
 use super::health::{self, nodes};
 use super::session::{SPACE_COLUMNS, SPACES};
 use super::status::{FLOW_FIELDS, MessageRates};
-use crate::cli::arguments::Format;
-use crate::cli::arguments::cluster::TopArguments;
-use crate::cli::error::CliError;
-use crate::cli::output::table::{self, Column, NAME};
-use crate::cli::output::value::{Spelling, Value};
-use crate::cli::output::{counted, note, print_object, repaint, terminal, write_while_read};
-use crate::cli::resource::entries;
+use crate::arguments::Format;
+use crate::arguments::cluster::TopArguments;
+use crate::error::CliError;
+use crate::output::table::{self, Column, NAME};
+use crate::output::value::{Spelling, Value};
+use crate::output::{counted, note, print_object, repaint, terminal, write_while_read};
+use crate::resource::entries;
 
 /// Spaces that are shown: those with most sessions.
 const SPACES_SHOWN: usize = 10;

@@ -11,9 +11,9 @@ use rookery_engine::domain::id::is_value_character;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::read::{FleetFile, Object, Path};
-use crate::cli::client::Client;
-use crate::cli::error::CliError;
-use crate::cli::output::{grouped, terminal};
+use crate::client::Client;
+use crate::error::CliError;
+use crate::output::{grouped, terminal};
 
 /// Steps between two updates of the progress line.
 const STEPS: usize = 500;

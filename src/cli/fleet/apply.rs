@@ -10,10 +10,10 @@ use rookery_proto::rookery::fleet::v1 as pb;
 use super::answers::{self, ApplyResults, ProgressLine, Supplement};
 use super::read::{self, FleetFile, Object};
 use super::{report, secrets};
-use crate::cli::arguments::fleet::ApplyArguments;
-use crate::cli::commands::CommandContext;
-use crate::cli::error::CliError;
-use crate::cli::output::note;
+use crate::arguments::fleet::ApplyArguments;
+use crate::commands::CommandContext;
+use crate::error::CliError;
+use crate::output::note;
 
 /// A dry run found something to do.
 const WOULD_CHANGE: u8 = 3;

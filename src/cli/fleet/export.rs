@@ -10,12 +10,12 @@ use rookery_engine::domain::log_options::LogLevel;
 use rookery_engine::input::file;
 use rookery_proto::rookery::fleet::v1 as pb;
 
-use crate::cli::arguments::Format;
-use crate::cli::arguments::fleet::ExportArguments;
-use crate::cli::commands::CommandContext;
-use crate::cli::error::CliError;
-use crate::cli::output::value::Value;
-use crate::cli::output::{json, write_bytes, yaml};
+use crate::arguments::Format;
+use crate::arguments::fleet::ExportArguments;
+use crate::commands::CommandContext;
+use crate::error::CliError;
+use crate::output::value::Value;
+use crate::output::{json, write_bytes, yaml};
 
 /// Bytes that are written at once.
 const CHUNK_BYTES: usize = 64 * 1024;

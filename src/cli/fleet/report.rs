@@ -6,10 +6,10 @@ use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::answers::{ApplyResults, ObjectResult};
 use super::read::{Mistakes, Object};
-use crate::cli::arguments::Format;
-use crate::cli::error::CliError;
-use crate::cli::output::value::Value;
-use crate::cli::output::{grouped, note, print_object, write};
+use crate::arguments::Format;
+use crate::error::CliError;
+use crate::output::value::Value;
+use crate::output::{grouped, note, print_object, write};
 
 /// Says what a dry run has found.
 pub(super) fn plan(

@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 
 use super::answers::{ApplyResults, Hashes, ProgressLine};
 use super::read::{FleetFile, Object, PasswordLocation, PasswordReference, Path};
-use crate::cli::error::CliError;
+use crate::error::CliError;
 
 /// Bits of a file's mode that give access to group or others.
 const OTHERS: u32 = 0o077;

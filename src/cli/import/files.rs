@@ -9,9 +9,9 @@ use zeroize::Zeroizing;
 
 use super::folder;
 use super::mistakes::{FileLine, ImportMistakes};
-use crate::cli::error::CliError;
-use crate::cli::tree::lenient;
-use crate::cli::tree::node::Node;
+use crate::error::CliError;
+use crate::tree::lenient;
+use crate::tree::node::Node;
 
 /// How deep folders are searched; this also ends a loop of links.
 const DEPTH_MAX: usize = 8;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::output::value::Value;
+use crate::output::value::Value;
 
 /// Name under which a password of a former server is kept.
 pub const IMPORTED: &str = "imported";

@@ -10,9 +10,9 @@ use tempfile::NamedTempFile;
 
 use super::fleet::{ImportedFleet, ImportedRegistry};
 use super::report::ImportReport;
-use crate::cli::arguments::import::Destination;
-use crate::cli::error::CliError;
-use crate::cli::output::{json, yaml};
+use crate::arguments::import::Destination;
+use crate::error::CliError;
+use crate::output::{json, yaml};
 
 const FLEET: &str = "fleet.yaml";
 const REPORT: &str = "report.md";

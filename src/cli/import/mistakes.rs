@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::cli::error::CliError;
-use crate::cli::output::counted;
+use crate::error::CliError;
+use crate::output::counted;
 
 /// Most mistakes that are printed; a table in the wrong form has one in each line.
 const SHOWN_MAX: usize = 100;

@@ -24,13 +24,13 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use zeroize::Zeroizing;
 
-use crate::cli::arguments::ClientArguments;
-use crate::cli::arguments::mqtt::{MqttConnection, MqttVersion};
-use crate::cli::client::ca_file;
-use crate::cli::client::trust::{certificates, recognizing};
-use crate::cli::error::{CliError, Obstacle, innermost};
-use crate::cli::mqtt::refusal;
-use crate::cli::{entity, secret};
+use crate::arguments::ClientArguments;
+use crate::arguments::mqtt::{MqttConnection, MqttVersion};
+use crate::client::ca_file;
+use crate::client::trust::{certificates, recognizing};
+use crate::error::{CliError, Obstacle, innermost};
+use crate::mqtt::refusal;
+use crate::{entity, secret};
 
 /// Keep alive announced by this client; pings are sent in time.
 const KEEP_ALIVE_S: u16 = 60;

@@ -9,9 +9,9 @@ use rookery_engine::mqtt::qos::PacketIdentifier;
 use rookery_engine::mqtt::topic::has_wildcard;
 use serde_json::json;
 
-use crate::cli::arguments::Format;
-use crate::cli::output::value::Value;
-use crate::cli::output::{json, yaml};
+use crate::arguments::Format;
+use crate::output::value::Value;
+use crate::output::{json, yaml};
 
 /// How messages are printed.
 pub struct Print {

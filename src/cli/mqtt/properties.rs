@@ -8,23 +8,23 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use prost::Message as _;
 use prost_reflect::{DynamicMessage, MessageDescriptor, Value as Field};
+use rookery_engine::message_properties;
 use rookery_engine::mqtt::packet::publish::PublishRef;
 use rookery_engine::mqtt::properties::SubscriptionIdentifiers;
 use rookery_proto::rookery::messages::v1 as pb;
 
-use crate::api::convert::message::{to_publish, with_properties};
-use crate::cli::arguments::mqtt::PropertyArguments;
-use crate::cli::client::descriptors;
-use crate::cli::error::CliError;
-use crate::cli::output::value::{Spelling, Value};
+use crate::arguments::mqtt::PropertyArguments;
+use crate::client::descriptors;
+use crate::error::CliError;
+use crate::output::value::{Spelling, Value};
 
 /// The flag for each field of a message.
 const FLAGS: [(&str, &str); 5] = [
-    ("message.content_type", "--content-type"),
-    ("message.response_topic", "--response-topic"),
-    ("message.correlation_data", "--correlation-data"),
-    ("message.user_properties", "--user-property"),
-    ("message.expires_in_s", "--expiry"),
+    ("content_type", "--content-type"),
+    ("response_topic", "--response-topic"),
+    ("correlation_data", "--correlation-data"),
+    ("user_properties", "--user-property"),
+    ("expires_in_s", "--expiry"),
 ];
 
 /// Fields that hold bytes.
@@ -64,7 +64,7 @@ impl PropertyArguments {
     /// The flag whose value cannot be sent.
     pub fn encode(&self) -> Result<Bytes, CliError> {
         let message = self.message();
-        to_publish(&message).map(|message| message.properties).map_err(|violation| {
+        message_properties::encode(&message).map_err(|violation| {
             let flag = FLAGS.iter().find(|(field, _)| *field == violation.field);
             CliError::Mqtt(format!("{}: {}", flag.map_or("the message", |(_, flag)| flag), violation.rule))
         })
@@ -80,7 +80,7 @@ pub fn received(
     if !publish.retain && publish.properties.is_empty() && identifiers.is_empty() {
         return Ok(Vec::new());
     }
-    let message = pb::Message { retain: publish.retain, ..with_properties(publish.properties) };
+    let message = pb::Message { retain: publish.retain, ..message_properties::decode(publish.properties) };
     let mut object = object(&dynamic(&message)?, spelling)?;
     if !identifiers.is_empty() {
         let name = match spelling {

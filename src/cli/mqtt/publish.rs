@@ -15,9 +15,9 @@ use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::connection::{MqttSession, failed};
-use crate::cli::arguments::ClientArguments;
-use crate::cli::arguments::mqtt::PublishArguments;
-use crate::cli::error::CliError;
+use crate::arguments::ClientArguments;
+use crate::arguments::mqtt::PublishArguments;
+use crate::error::CliError;
 
 /// Lines of standard input read ahead of what was published.
 const LINES_AHEAD_MAX: usize = 16;

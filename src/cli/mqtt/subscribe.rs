@@ -17,11 +17,11 @@ use rookery_engine::mqtt::version::Version;
 use super::connection::{MqttSession, failed};
 use super::print::Print;
 use super::{properties, refusal};
-use crate::cli::arguments::ClientArguments;
-use crate::cli::arguments::mqtt::SubscribeArguments;
-use crate::cli::error::CliError;
-use crate::cli::output::value::Spelling;
-use crate::cli::output::{note, write_bytes};
+use crate::arguments::ClientArguments;
+use crate::arguments::mqtt::SubscribeArguments;
+use crate::error::CliError;
+use crate::output::value::Spelling;
+use crate::output::{note, write_bytes};
 
 /// Prints messages until interrupted, or until the wanted number has arrived.
 pub async fn run(client: &ClientArguments, arguments: &SubscribeArguments) -> Result<(), CliError> {
@@ -174,7 +174,7 @@ mod tests {
     use rookery_engine::mqtt::packet::acknowledge::Acknowledgement;
 
     use super::*;
-    use crate::cli::arguments::Format;
+    use crate::arguments::Format;
 
     #[test]
     fn a_message_with_qos_2_is_printed_once_however_often_it_comes() {

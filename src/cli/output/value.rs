@@ -6,7 +6,7 @@ use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage as _
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 
-use crate::cli::error::CliError;
+use crate::error::CliError;
 
 /// JSON whose objects keep their order: that of the fields of the API.
 #[derive(Clone, Debug, PartialEq)]

@@ -8,11 +8,11 @@ use std::time::Duration;
 use rookery_engine::clock;
 use serde_json::json;
 
-use crate::cli::commands::CommandContext;
-use crate::cli::error::CliError;
-use crate::cli::output::note;
-use crate::cli::output::value::Value;
-use crate::cli::resource::entries;
+use crate::commands::CommandContext;
+use crate::error::CliError;
+use crate::output::note;
+use crate::output::value::Value;
+use crate::resource::entries;
 
 const CLUSTER: &str = "rookery.admin.v1.ClusterService";
 
@@ -21,7 +21,7 @@ const POLL: Duration = Duration::from_secs(1);
 
 impl CommandContext {
     /// Returns when the cluster can go on without `node`, or after `limit`.
-    pub(in crate::cli::commands) async fn wait_for_others(&mut self, node: &str, limit: Duration) {
+    pub(in crate::commands) async fn wait_for_others(&mut self, node: &str, limit: Duration) {
         let begun = clock::monotonic();
         let mut told = false;
         loop {

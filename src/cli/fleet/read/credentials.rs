@@ -11,8 +11,8 @@ use rookery_engine::verify::{generate, hash};
 use rookery_proto::rookery::fleet::v1 as pb;
 use zeroize::Zeroizing;
 
-use crate::cli::tree::location::{Location, Mistakes, Path};
-use crate::cli::tree::node::{Fields, Node};
+use crate::tree::location::{Location, Mistakes, Path};
+use crate::tree::node::{Fields, Node};
 
 const CERTIFICATE_KEYS: [&str; 4] = ["file", "pem", "sha256", "fingerprint"];
 const PASSWORD_KEYS: [&str; 4] = ["file", "env", "hash", "generate"];
@@ -152,7 +152,7 @@ pub(super) fn passwords(
             mistakes.add(key.location, &path, format!("the name of a password {error}"));
             continue;
         }
-        if !matches!(node.content, crate::cli::tree::node::Content::Map(_)) {
+        if !matches!(node.content, crate::tree::node::Content::Map(_)) {
             mistakes.add(
                 node.location,
                 &path,

@@ -24,9 +24,9 @@ use rookery_engine::input::file;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 pub use self::credentials::{PasswordLocation, PasswordReference};
-pub use crate::cli::tree::location::{Location, Mistakes, Path};
-use crate::cli::tree::node::{self, Fields, Node};
-use crate::cli::tree::{json, yaml};
+pub use crate::tree::location::{Location, Mistakes, Path};
+use crate::tree::node::{self, Fields, Node};
+use crate::tree::{json, yaml};
 
 /// Longest file, in bytes: half a million devices with certificates.
 const FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;

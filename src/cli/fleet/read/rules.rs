@@ -3,8 +3,8 @@
 use rookery_engine::domain::rule::{Rule, check_rules};
 use rookery_proto::rookery::fleet::v1::Rule as Message;
 
-use crate::cli::tree::location::{Location, Mistakes, Path};
-use crate::cli::tree::node::Node;
+use crate::tree::location::{Location, Mistakes, Path};
+use crate::tree::node::Node;
 
 const RULE_KEYS: [&str; 4] = ["devices", "publish", "subscribe", "note"];
 

@@ -3,8 +3,8 @@
 
 use csv::{ByteRecord, ReaderBuilder, StringRecord, Trim};
 
-use crate::cli::tree::location::{Location, Mistakes, Path};
-use crate::cli::tree::node::{Content, Key, Node};
+use crate::tree::location::{Location, Mistakes, Path};
+use crate::tree::node::{Content, Key, Node};
 
 /// Cell delimiters, in the order in which they are tried.
 const DELIMITERS: [u8; 3] = *b",;\t";

@@ -6,12 +6,12 @@ use std::path::Path;
 use rookery_engine::verify::certificate::{CertificateError, parse_pem};
 
 use super::policy::{self, Policy};
-use crate::cli::error::CliError;
-use crate::cli::import::files::{self, SourceContent};
-use crate::cli::import::mistakes::{FileLine, ImportMistakes};
-use crate::cli::import::report::{ImportReport, code};
-use crate::cli::import::rights::Refused;
-use crate::cli::tree::node::Node;
+use crate::error::CliError;
+use crate::import::files::{self, SourceContent};
+use crate::import::mistakes::{FileLine, ImportMistakes};
+use crate::import::report::{ImportReport, code};
+use crate::import::rights::Refused;
+use crate::tree::node::Node;
 
 /// All that was found.
 #[derive(Default)]

@@ -15,8 +15,8 @@ use super::names::NameMapper;
 use super::registry_of;
 use super::report::{ImportReport, code, codes};
 use super::rights::{self, ImportedRights, Refused};
-use crate::cli::arguments::import::AwsArguments;
-use crate::cli::error::CliError;
+use crate::arguments::import::AwsArguments;
+use crate::error::CliError;
 
 /// The fleet of an account, and the report on it.
 ///

@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 
 use rookery_engine::mqtt::topic::intersect;
 
-use crate::cli::import::labels;
-use crate::cli::import::rights::{ImportedRights, Refused, refusal};
-use crate::cli::tree::lenient;
-use crate::cli::tree::node::{Content, Node};
+use crate::import::labels;
+use crate::import::rights::{ImportedRights, Refused, refusal};
+use crate::tree::lenient;
+use crate::tree::node::{Content, Node};
 
 /// Variables and what stands for them here. The client identifier is the thing's name wherever a policy may use things.
 const VARIABLES: [(&str, &str); 2] =

@@ -3,7 +3,7 @@ use std::fs;
 use sha2::{Digest as _, Sha256};
 
 use super::*;
-use crate::cli::arguments::import::{Destination, RegistryArguments};
+use crate::arguments::import::{Destination, RegistryArguments};
 
 fn imported(files: &[(&str, String)]) -> Result<(ImportedRegistry, String), String> {
     let folder = tempfile::tempdir().unwrap();

@@ -1,7 +1,7 @@
 //! The access list: lines with `user`, `topic` and `pattern`.
 
 use super::{Topic, Users};
-use crate::cli::import::mistakes::{FileLine, ImportMistakes};
+use crate::import::mistakes::{FileLine, ImportMistakes};
 
 /// Whose topics follow.
 enum TopicOwner {

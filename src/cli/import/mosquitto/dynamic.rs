@@ -7,9 +7,9 @@ use rookery_engine::mqtt::topic::intersect;
 use zeroize::Zeroizing;
 
 use super::{Topic, Users};
-use crate::cli::import::mistakes::{FileLine, ImportMistakes};
-use crate::cli::tree::lenient;
-use crate::cli::tree::node::Node;
+use crate::import::mistakes::{FileLine, ImportMistakes};
+use crate::tree::lenient;
+use crate::tree::node::Node;
 
 /// What the plugin decides about, in the words of its file.
 const SEND: &str = "publishClientSend";

@@ -21,8 +21,8 @@ use super::names::NameMapper;
 use super::registry_of;
 use super::report::{ImportReport, code};
 use super::rights::{self, ImportedRights, Refused};
-use crate::cli::arguments::import::MosquittoArguments;
-use crate::cli::error::CliError;
+use crate::arguments::import::MosquittoArguments;
+use crate::error::CliError;
 
 /// What stands for the user name in a pattern.
 const USER: &str = "%u";

@@ -3,7 +3,7 @@
 use zeroize::Zeroizing;
 
 use super::Users;
-use crate::cli::import::mistakes::{FileLine, ImportMistakes};
+use crate::import::mistakes::{FileLine, ImportMistakes};
 
 /// Adds the users of the file. No mistake repeats a line, because a password may be in it.
 pub(super) fn read(text: &str, location: &FileLine, users: &mut Users, mistakes: &mut ImportMistakes) {

@@ -1,8 +1,8 @@
 use std::fs;
 
 use super::*;
-use crate::cli::arguments::import::{Destination, RegistryArguments};
-use crate::cli::import::fleet::ImportedRule;
+use crate::arguments::import::{Destination, RegistryArguments};
+use crate::import::fleet::ImportedRule;
 
 /// Made by `mosquitto_passwd` 2.0, with and without `-H sha512`; the password of both is `Passw0rdForDevice`.
 const PASSWORDS: &str = "\

@@ -2,9 +2,9 @@
 
 use csv::{ReaderBuilder, StringRecord};
 
-use crate::cli::error::CliError;
-use crate::cli::import::labels;
-use crate::cli::import::mistakes::{FileLine, ImportMistakes};
+use crate::error::CliError;
+use crate::import::labels;
+use crate::import::mistakes::{FileLine, ImportMistakes};
 
 /// Cell delimiters, in the order in which they are tried.
 const DELIMITERS: [u8; 3] = *b",;\t";

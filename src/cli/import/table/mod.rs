@@ -22,8 +22,8 @@ use super::mistakes::{FileLine, ImportMistakes};
 use super::names::NameMapper;
 use super::registry_of;
 use super::report::{ImportReport, code};
-use crate::cli::arguments::import::CsvArguments;
-use crate::cli::error::CliError;
+use crate::arguments::import::CsvArguments;
+use crate::error::CliError;
 
 /// The devices of a table, and the report on them.
 ///

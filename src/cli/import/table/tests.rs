@@ -1,7 +1,7 @@
 use std::fs;
 
 use super::*;
-use crate::cli::arguments::import::{Destination, RegistryArguments};
+use crate::arguments::import::{Destination, RegistryArguments};
 
 fn import_bytes(bytes: &[u8], map: &[&str]) -> Result<(Vec<ImportedDevice>, String), String> {
     let folder = tempfile::tempdir().unwrap();

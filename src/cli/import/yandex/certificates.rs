@@ -7,9 +7,9 @@ use rookery_engine::verify::certificate::{CertificateError, parse_pem};
 
 use super::objects::{YandexCertificate, YandexExport};
 use super::{ImportedSpaces, id_in};
-use crate::cli::import::fleet::ImportedCertificate;
-use crate::cli::import::mistakes::ImportMistakes;
-use crate::cli::import::report::{ImportReport, code};
+use crate::import::fleet::ImportedCertificate;
+use crate::import::mistakes::ImportMistakes;
+use crate::import::report::{ImportReport, code};
 
 /// Remarks on certificates, for the report.
 #[derive(Default)]

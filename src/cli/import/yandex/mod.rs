@@ -15,8 +15,8 @@ use super::files::{self, SourceContent};
 use super::fleet::{ImportedDevice, ImportedFleet, ImportedRegistry, ImportedSpace};
 use super::mistakes::ImportMistakes;
 use super::report::{ImportReport, code, codes};
-use crate::cli::arguments::import::YandexArguments;
-use crate::cli::error::CliError;
+use crate::arguments::import::YandexArguments;
+use crate::error::CliError;
 
 /// The fleet of an export, and the report on it.
 ///

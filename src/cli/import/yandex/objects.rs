@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 
 use rookery_engine::domain::name::check_name;
 
-use crate::cli::import::fleet::{ImportedDevice, ImportedSpace};
-use crate::cli::import::mistakes::{FileLine, ImportMistakes};
-use crate::cli::import::names::fits;
-use crate::cli::tree::node::{Content, Node};
+use crate::import::fleet::{ImportedDevice, ImportedSpace};
+use crate::import::mistakes::{FileLine, ImportMistakes};
+use crate::import::names::fits;
+use crate::tree::node::{Content, Node};
 
 /// What hides a part of a value in documentation and logs.
 const MASK: &str = "********";

@@ -6,8 +6,8 @@ use rookery_engine::verify::certificate::parse_pem;
 use tempfile::TempDir;
 
 use super::*;
-use crate::cli::arguments::import::Destination;
-use crate::cli::import::fleet::ImportedCertificate;
+use crate::arguments::import::Destination;
+use crate::import::fleet::ImportedCertificate;
 
 const REGISTRY: &str = "arenou2oj4ct42eq8g3n";
 const BROKER: &str = "are8mjfvrc1ffara02di";

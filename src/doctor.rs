@@ -12,16 +12,15 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use rookery_cli::arguments::Format;
+use rookery_cli::error::CliError;
+use rookery_cli::output::table::{Column, NAME, shown};
+use rookery_cli::output::value::Value;
+use rookery_cli::output::{print_object, terminal, write};
 use rookery_engine::clock;
 use rookery_engine::store::astray;
 use rustix::process::{Resource, getrlimit};
 
-use super::arguments::Format;
-use super::arguments::server::ServeArguments;
-use super::error::CliError;
-use super::output::table::{Column, NAME, shown};
-use super::output::value::Value;
-use super::output::{print_object, terminal, write};
 use crate::config::{self, Config, Sources};
 use crate::pki::{self, ServerIdentity, Validity};
 
@@ -67,10 +66,8 @@ fn finding(name: &'static str, verdict: CheckStatus, text: impl Into<String>) ->
 ///
 /// # Errors
 /// [`CliError::NotDone`] if one of them found a problem.
-pub async fn run(arguments: &ServeArguments, format: Format) -> Result<(), CliError> {
-    let sources =
-        Sources { file: arguments.config.clone(), flags: arguments.configuration(), environment: true };
-    let findings = match config::load(&sources) {
+pub async fn run(sources: &Sources, format: Format) -> Result<(), CliError> {
+    let findings = match config::load(sources) {
         Ok(config) => {
             let mut findings = examine(&config);
             findings.extend(membership(&config).await);

@@ -1,4 +1,4 @@
-//! The commands of the one binary. All but `serve` and `demo` are thin clients: of the gRPC API, or of
+//! The commands of the one binary. All but `serve`, `demo` and `doctor` are thin clients: of the gRPC API, or of
 //! the MQTT listener. They know nothing of the inside of a node and work against any node, also from
 //! another machine.
 //!
@@ -10,30 +10,30 @@
 //! to change.
 
 pub mod arguments;
-pub mod certificate;
+mod certificate;
 pub mod client;
-pub mod commands;
+mod commands;
 mod confirm;
-pub mod doctor;
 mod entity;
 pub mod error;
 mod fleet;
 mod import;
-pub mod kubernetes;
+mod kubernetes;
 pub mod mqtt;
 pub mod next;
 pub mod output;
-pub mod pairs;
-pub mod recover;
-pub mod resource;
-pub mod sealed;
-pub mod secret;
+mod pairs;
+mod recover;
+mod resource;
+mod sealed;
+mod secret;
 mod tree;
 
 use std::process::ExitCode;
 
 use clap::{Arg, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
+use futures::future::LocalBoxFuture;
 use rookery_engine::store::Formats;
 
 use self::arguments::ClientArguments;
@@ -194,24 +194,25 @@ const CLIENT_FLAGS: [(&str, &str); 8] = [
     ("stale", "stale"),
 ];
 
-/// Runs a client command; backups are read by a release of these formats. `Serve` and `Demo` belong to the caller and
-/// do nothing here.
+/// Runs a client command; backups are read by a release of these formats. `Serve`, `Demo` and `Doctor` belong to the
+/// caller and do nothing here. The future is boxed, so that the commands are compiled in this package only.
 ///
 /// # Errors
-/// [`Failure`], which says what to try next as well.
-pub async fn run(cli: &Cli, formats: Formats) -> Result<ExitCode, Failure> {
-    if let CliCommand::Apply(arguments) = &cli.command {
-        return Ok(session(cli, formats)?.apply(arguments).await?);
-    }
-    perform(cli, formats).await?;
-    Ok(ExitCode::SUCCESS)
+/// [`Failure`], which also says what to try next.
+pub fn run(cli: &Cli, formats: Formats) -> LocalBoxFuture<'_, Result<ExitCode, Failure>> {
+    Box::pin(async move {
+        if let CliCommand::Apply(arguments) = &cli.command {
+            return Ok(session(cli, formats)?.apply(arguments).await?);
+        }
+        perform(cli, formats).await?;
+        Ok(ExitCode::SUCCESS)
+    })
 }
 
 async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
     match &cli.command {
-        CliCommand::Serve(_) | CliCommand::Demo(_) | CliCommand::Apply(_) => Ok(()),
+        CliCommand::Serve(_) | CliCommand::Demo(_) | CliCommand::Doctor(_) | CliCommand::Apply(_) => Ok(()),
         CliCommand::Export(arguments) => session(cli, formats)?.export_fleet(arguments).await,
-        CliCommand::Doctor(arguments) => doctor::run(arguments, cli.client.format).await,
         CliCommand::Import(command) => import::run(command, &cli.client),
         CliCommand::Completion { shell } => output::write(&completion(*shell)),
         CliCommand::Mqtt(MqttCommand::Publish(arguments)) => mqtt::publish::run(&cli.client, arguments).await,
