@@ -55,8 +55,8 @@ class Node:
         self.devices.List(devices.ListDevicesRequest(registry_id=self.registry, page_size=LISTED), **self.options)
 
     def publish(self):
-        request = data.PublishDeviceDataRequest(device_id=self.device, topic=f"$devices/{self.device}/events", data=b"1")
-        self.data.Publish(request, **self.options)
+        topic = f"$devices/{self.device}/events"
+        self.data.Publish(data.PublishDeviceDataRequest(device_id=self.device, topic=topic, data=b"1"), **self.options)
 
     def cpu_ns(self):
         return sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{self.pid}/task").glob("*/schedstat"))
@@ -101,8 +101,8 @@ def main():
         nodes = [stack.enter_context(started(program.resolve())) for program in arguments.programs]
         for name in [arguments.only] if arguments.only else CALLS:
             turns = [[node.turn(CALLS[name]) for node in nodes] for _ in range(arguments.turns)]
-            for program, measured in zip(arguments.programs, zip(*turns)):
-                cpu, elapsed = map(statistics.median, zip(*measured))
+            for index, program in enumerate(arguments.programs):
+                cpu, elapsed = (statistics.median(turn[index][figure] for turn in turns) for figure in (0, 1))
                 print(f"{name:8} {cpu:7.1f} µs CPU {elapsed:7.1f} µs  {program}", flush=True)
 
 
