@@ -2,11 +2,13 @@
 //! ([`yandex`], [`google`]), and the project's own packages ([`rookery`]).
 //!
 //! Modules follow the proto packages: `yandex.cloud.iot.devices.v1.Device` is
-//! [`yandex::cloud::iot::devices::v1::Device`]. The crate knows nothing of the server.
+//! [`yandex::cloud::iot::devices::v1::Device`]. [`Services`] and [`transport`] run the generated servers. The
+//! crate knows nothing of the product.
 
 mod redact;
 mod server;
 mod services;
+pub mod transport;
 
 #[allow(missing_docs, clippy::all, clippy::wildcard_imports, clippy::too_many_lines, clippy::large_futures)]
 mod packages {

@@ -35,6 +35,18 @@ impl MessageLimits {
     }
 }
 
+/// Decodes the requests of a unary method, and encodes its responses.
+pub struct UnaryCodec<Input, Output> {
+    decode: fn(Bytes) -> Result<Input, prost::DecodeError>,
+    encode: fn(Output) -> Bytes,
+}
+
+impl<Input: Message + Default, Output: Message> UnaryCodec<Input, Output> {
+    pub fn new() -> Self {
+        Self { decode: Input::decode, encode: |output| output.encode_to_vec().into() }
+    }
+}
+
 /// A call that has reached its service.
 pub struct ServiceCall<Service> {
     pub service: Arc<Service>,
@@ -45,21 +57,22 @@ pub struct ServiceCall<Service> {
 impl<Service: Send + Sync + 'static> ServiceCall<Service> {
     pub fn unary<Input, Output, Answer>(
         self,
+        UnaryCodec { decode, encode }: UnaryCodec<Input, Output>,
         method: fn(Arc<Service>, Request<Input>) -> Answer,
     ) -> HttpAnswer
     where
-        Input: Message + Default + 'static,
-        Output: Message,
+        Input: 'static,
+        Output: 'static,
         Answer: Future<Output = Result<Response<Output>, Status>> + Send + 'static,
     {
         let Self { service, limits, request } = self;
         let encoded = move |request: Request<Bytes>| -> EncodedAnswer {
             let (metadata, extensions, bytes) = request.into_parts();
-            let answer = match Input::decode(bytes) {
+            let answer = match decode(bytes) {
                 Ok(input) => method(Arc::clone(&service), Request::from_parts(metadata, extensions, input)),
                 Err(error) => return unreadable(&error),
             };
-            Box::pin(async move { Ok(answer.await?.map(|output| output.encode_to_vec().into())) })
+            Box::pin(async move { Ok(answer.await?.map(encode)) })
         };
         unary_of_bytes(limits, request, EncodedMethod(Box::new(encoded)))
     }

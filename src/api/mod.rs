@@ -8,7 +8,6 @@
 pub mod access;
 pub mod audit;
 mod body;
-pub mod connection;
 mod consistency;
 pub mod convert;
 pub mod credential;
@@ -18,6 +17,7 @@ pub mod grpc;
 pub mod iam;
 pub mod operators;
 pub mod packed;
+pub mod peer;
 pub mod publish;
 mod rest;
 pub mod server;

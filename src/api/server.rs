@@ -1,10 +1,9 @@
 //! The gRPC server: all services behind one access check, with every limit set.
 
-use std::future::Future;
-use std::io;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
+use futures::FutureExt as _;
+use futures::stream::BoxStream;
 use rookery_engine::observe::health::Checks;
 use rookery_proto::rookery::admin::v1::access_service_server::AccessServiceServer;
 use rookery_proto::rookery::admin::v1::audit_service_server::AuditServiceServer;
@@ -20,6 +19,7 @@ use rookery_proto::rookery::fleet::v1::retained_service_server::RetainedServiceS
 use rookery_proto::rookery::fleet::v1::rule_service_server::RuleServiceServer;
 use rookery_proto::rookery::fleet::v1::status_service_server::StatusServiceServer;
 use rookery_proto::rookery::messages::v1::message_service_server::MessageServiceServer;
+use rookery_proto::transport::{self, Connection, HttpService};
 use rookery_proto::yandex::cloud::endpoint::api_endpoint_service_server::ApiEndpointServiceServer;
 use rookery_proto::yandex::cloud::iam::v1::iam_token_service_server::IamTokenServiceServer;
 use rookery_proto::yandex::cloud::iot::broker::v1::broker_data_service_server::BrokerDataServiceServer;
@@ -30,13 +30,12 @@ use rookery_proto::yandex::cloud::iot::devices::v1::registry_data_service_server
 use rookery_proto::yandex::cloud::iot::devices::v1::registry_service_server::RegistryServiceServer;
 use rookery_proto::yandex::cloud::operation::operation_service_server::OperationServiceServer;
 use rookery_proto::{FILE_DESCRIPTOR_SET, Services};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 use tonic::transport::Server;
 use tonic_health::pb::health_server::HealthServer;
+use tower::ServiceBuilder;
 
 use super::access::{ANONYMOUS_REQUEST_BYTES_MAX, AccessLayer};
-use super::connection::Connection;
 use super::grpc::access::AccessApi;
 use super::grpc::audit::AuditApi;
 use super::grpc::backup::BackupApi;
@@ -117,20 +116,17 @@ pub enum ServeError {
 }
 
 /// Serves the API on the given byte streams until `shutdown` completes; then no more streams are taken, and calls in
-/// progress have [`ServerLimits::shutdown_grace`] to end. A stream that failed to be accepted is skipped.
+/// progress have [`ServerLimits::shutdown_grace`] to end.
 ///
 /// # Errors
 /// [`ServeError`] if the server cannot be built or its transport fails.
-pub async fn serve<S>(
-    incoming: impl Stream<Item = io::Result<Connection<S>>>,
+pub async fn serve(
+    incoming: BoxStream<'static, Connection>,
     backend: Backend,
     ready: Checks,
     limits: ServerLimits,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), ServeError>
-where
-    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
+    shutdown: impl Future<Output = ()> + Send + 'static,
+) -> Result<(), ServeError> {
     let (ending, end) = tokio::sync::oneshot::channel::<()>();
     let services = services(&backend, HealthApi::start(ready, end), &limits)?;
     let rest = RestLayer {
@@ -147,17 +143,18 @@ where
         .http2_keepalive_interval(Some(limits.keep_alive_interval))
         .http2_keepalive_timeout(Some(limits.keep_alive_timeout))
         .http2_max_header_list_size(limits.header_bytes_max)
-        .http2_max_pending_accept_reset_streams(Some(limits.reset_streams_max))
+        .http2_max_pending_accept_reset_streams(Some(limits.reset_streams_max));
+    let service = ServiceBuilder::new()
         .layer(rest)
         .layer(AccessLayer::new(bearers, backend.auditor, limits.request_bytes_max))
-        .layer(TraceLayer);
-    let incoming = incoming.filter_map(async |connection| connection.ok().map(io::Result::Ok));
+        .layer(TraceLayer)
+        .service(services);
     let (stopping, stopped) = tokio::sync::oneshot::channel::<()>();
-    let serving = server.serve_with_incoming_shutdown(services, incoming, async move {
+    let shutdown = async move {
         shutdown.await;
         drop((stopping, ending));
-    });
-    tokio::pin!(serving);
+    };
+    let mut serving = transport::serve(server, HttpService::new(service), incoming, shutdown.boxed());
     tokio::select! {
         result = &mut serving => return Ok(result?),
         _ = stopped => {}

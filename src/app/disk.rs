@@ -1,7 +1,13 @@
 //! Logs a full disk. The node then refuses changes but goes on serving, so operators need to see it in the log.
 
+use std::time::Duration;
+
 use rookery_engine::store::NodeStatus;
 use tokio::sync::watch;
+use tokio::time::sleep;
+
+/// The status changes with every commit, the free space hardly ever.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Describes the shortage if the free disk space is below the reserve.
 pub fn shortage(status: &NodeStatus) -> Option<String> {
@@ -42,17 +48,18 @@ impl DiskWarning {
 
 /// Logs when the disk becomes full, and when it has space again. Ends with the storage.
 pub async fn watch(mut status: watch::Receiver<NodeStatus>) {
-    let mut told = DiskWarning::default();
+    let mut warning = DiskWarning::default();
     loop {
         let (free, reserve) = {
             let status = status.borrow_and_update();
             (status.disk_free_bytes, status.disk_reserve_bytes)
         };
-        match told.next(free, reserve) {
+        match warning.next(free, reserve) {
             Some(Err(shortage)) => tracing::error!("{shortage}"),
             Some(Ok(relief)) => tracing::info!("{relief}"),
             None => {}
         }
+        sleep(CHECK_INTERVAL).await;
         if status.changed().await.is_err() {
             return;
         }

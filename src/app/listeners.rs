@@ -21,6 +21,7 @@ use rookery_engine::net::websocket::WebSockets;
 use rookery_engine::observe::audit_log::AuditLog;
 use rookery_engine::observe::health::Checks;
 use rookery_engine::verify::certificate;
+use rookery_proto::transport::{Connection, ConnectionInfo};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::sync::{Notify, mpsc, watch};
@@ -33,7 +34,7 @@ use super::parts::ListenerParts;
 use super::publisher::MessagePath;
 use super::{NodeStartError, descriptors, first_start, health, samples};
 use crate::api::audit::Auditor;
-use crate::api::connection::Connection;
+use crate::api::peer::Peer;
 use crate::api::{self, Backend, ServerLimits};
 use crate::config::Config;
 use crate::ops;
@@ -236,8 +237,13 @@ fn serve_api(
         auditor: Arc::new(Auditor::new(parts.audit_log.clone())),
     };
     let streams = stream::unfold(receiver, async |mut receiver| {
-        let (transport, peer) = receiver.recv().await?;
-        Some((transport.attach().map(|stream| Connection::new(stream, peer)), receiver))
+        loop {
+            let (transport, peer) = receiver.recv().await?;
+            // A connection that cannot be attached is closed.
+            if let Ok(stream) = transport.attach() {
+                return Some((Connection::new(stream, ConnectionInfo::new(Peer(peer))), receiver));
+            }
+        }
     });
     listeners.others.push(service.spawn(async move {
         let limits = ServerLimits::default();

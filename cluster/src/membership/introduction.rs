@@ -11,6 +11,7 @@ use rookery_proto::rookery::cluster::v1::introduction_server::{Introduction, Int
 use rookery_proto::rookery::cluster::v1::{
     Candidate, HelloRequest, HelloResponse, JoinRequest, JoinResponse,
 };
+use rookery_proto::transport::ConnectionInfo;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status};
@@ -204,7 +205,7 @@ impl Introduction for Introducer {
 }
 
 fn connection<T>(request: &Request<T>) -> Result<(SessionBinding, SocketAddr), Status> {
-    let info = request.extensions().get::<PeerInfo>();
+    let info = ConnectionInfo::get::<PeerInfo>(request.extensions());
     let info = info.ok_or_else(|| Status::internal("the connection is not known"))?;
     Ok((info.binding, info.remote))
 }

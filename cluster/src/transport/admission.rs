@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_proto::transport::ConnectionInfo;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Request, Status};
@@ -31,7 +32,7 @@ struct State {
     closed: bool,
 }
 
-/// What is known about the connection that a call came over; in the extensions of every request.
+/// What is known about the connection that a call came over: its [`ConnectionInfo`].
 #[derive(Debug, Clone)]
 pub(crate) struct PeerInfo {
     /// The node that the client's certificate names; `None` if it came without one.
@@ -48,7 +49,7 @@ pub(crate) struct PeerInfo {
 /// # Errors
 /// `UNAUTHENTICATED` without a certificate; `PERMISSION_DENIED` for another cluster or a removed node.
 pub(crate) fn authenticated<T>(request: &Request<T>) -> Result<u64, Status> {
-    let info = request.extensions().get::<PeerInfo>();
+    let info = ConnectionInfo::get::<PeerInfo>(request.extensions());
     let identity = info.and_then(|info| Some((&info.admission, info.identity.as_ref()?)));
     let (admission, identity) =
         identity.ok_or_else(|| Status::unauthenticated("a certificate of this cluster is required"))?;
@@ -119,12 +120,12 @@ mod tests {
         let identity =
             identity.map(|(cluster_id, node_id)| PeerIdentity { cluster_id: cluster_id.to_owned(), node_id });
         let mut request = Request::new(());
-        request.extensions_mut().insert(PeerInfo {
+        request.extensions_mut().insert(ConnectionInfo::new(PeerInfo {
             identity,
             binding: [0; 32],
             remote: "127.0.0.1:1".parse().unwrap(),
             admission: Arc::clone(admission),
-        });
+        }));
         request
     }
 

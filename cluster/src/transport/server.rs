@@ -1,5 +1,6 @@
 //! The peer listener: accepts TLS connections, identifies the caller, and hands them to the gRPC services.
 
+use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -10,16 +11,15 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use parking_lot::RwLock;
 use rookery_proto::Services;
+use rookery_proto::transport::{self, Connection, ConnectionInfo, HttpService};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
-use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
-use tonic::transport::server::Connected;
 
 use super::admission::{PeerAdmission, PeerInfo};
 use super::{
@@ -82,12 +82,16 @@ impl PeerServer {
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_frame_size(FRAME_BYTES_MAX)
             .max_concurrent_streams(CALLS_MAX);
-        let incoming = ReceiverStream::new(incoming).map(Ok::<PeerStream, io::Error>);
-        let serving = tokio::spawn(async move {
-            if let Err(error) = server.serve_with_incoming(services, incoming).await {
-                tracing::error!(%error, "the peer listener ended");
+        let incoming = Box::pin(ReceiverStream::new(incoming));
+        let serving = transport::serve(server, HttpService::new(services), incoming, pending().boxed());
+        let serving = tokio::spawn(
+            async move {
+                if let Err(error) = serving.await {
+                    tracing::error!(%error, "the peer listener ended");
+                }
             }
-        });
+            .boxed(),
+        );
         let accepting = tokio::spawn(accept(listener, Arc::new(acceptor)).boxed());
         Ok(PeerServer { tls, admission, address, tasks: [accepting, serving] })
     }
@@ -113,7 +117,7 @@ impl Drop for PeerServer {
 struct Acceptor {
     tls: Arc<RwLock<ServerTls>>,
     admission: Arc<PeerAdmission>,
-    accepted: mpsc::Sender<PeerStream>,
+    accepted: mpsc::Sender<Connection>,
     handshakes: Arc<Semaphore>,
     members: Arc<Semaphore>,
     unknown: Arc<Semaphore>,
@@ -148,7 +152,7 @@ async fn greet(acceptor: Arc<Acceptor>, stream: TcpStream, remote: SocketAddr, s
 }
 
 impl Acceptor {
-    async fn handshake(&self, stream: TcpStream, remote: SocketAddr) -> io::Result<PeerStream> {
+    async fn handshake(&self, stream: TcpStream, remote: SocketAddr) -> io::Result<Connection> {
         stream.set_nodelay(true)?;
         let tls = self.tls.read().clone();
         let stream = TlsAcceptor::from(tls).accept(stream).await?;
@@ -164,24 +168,15 @@ impl Acceptor {
         });
         let binding = session_binding(stream.get_ref().1).map_err(io::Error::other)?;
         let info = PeerInfo { identity, binding, remote, admission: Arc::clone(&self.admission) };
-        Ok(PeerStream { stream, info, refused, _slot: slot })
+        Ok(Connection::new(PeerStream { stream, refused, _slot: slot }, ConnectionInfo::new(info)))
     }
 }
 
 /// A connection of a peer. It breaks when the peer is removed or the node ends.
 struct PeerStream {
     stream: TlsStream<TcpStream>,
-    info: PeerInfo,
     refused: Pin<Box<dyn Future<Output = ()> + Send>>,
     _slot: OwnedSemaphorePermit,
-}
-
-impl Connected for PeerStream {
-    type ConnectInfo = PeerInfo;
-
-    fn connect_info(&self) -> PeerInfo {
-        self.info.clone()
-    }
 }
 
 impl AsyncRead for PeerStream {

@@ -28,6 +28,7 @@ fn server(service: &Service) -> String {
     let full_name = format!("{}.{}", service.package, service.proto_name);
     let declarations: String = service.methods.iter().map(declaration).collect();
     let routes: String = service.methods.iter().map(|method| route(&full_name, method)).collect();
+    let codecs: String = service.methods.iter().map(codec).collect();
     let mut comments = String::new();
     service.comments.append_with_indent(0, &mut comments);
     format!(
@@ -39,6 +40,8 @@ fn server(service: &Service) -> String {
             use tonic::codegen::{{Service, http}};
             use tonic::{{Request, Response, Status}};
             use crate::server::{{HttpAnswer, MessageLimits, ServiceCall, unknown_method}};
+
+            {codecs}
 
             {comments} pub trait {name}: Send + Sync + 'static {{ {declarations} }}
 
@@ -99,16 +102,30 @@ fn declaration(method: &Method) -> String {
     format!("{before} fn {name}(&self, request: Request<{input}>) -> {answer};\n")
 }
 
+/// A function that is not generic, so that the messages of a unary method are decoded and encoded by code of this
+/// package, which is optimized for speed.
+fn codec(method: &Method) -> String {
+    if method.client_streaming || method.server_streaming {
+        return String::new();
+    }
+    let (input, output) = (from_submodule(&method.input_type), from_submodule(&method.output_type));
+    let codec = "crate::server::UnaryCodec";
+    format!(
+        "#[inline(never)] fn {}_codec() -> {codec}<{input}, {output}> {{ {codec}::new() }}\n",
+        method.name
+    )
+}
+
 fn route(service: &str, method: &Method) -> String {
     let Method { name, proto_name, .. } = method;
-    let kind = match (method.client_streaming, method.server_streaming) {
-        (false, false) => "unary",
-        (false, true) => "server_streaming",
-        (true, false) => "client_streaming",
-        (true, true) => "streaming",
+    let call = match (method.client_streaming, method.server_streaming) {
+        (false, false) => format!("unary({name}_codec(), "),
+        (false, true) => "server_streaming(".to_owned(),
+        (true, false) => "client_streaming(".to_owned(),
+        (true, true) => "streaming(".to_owned(),
     };
     format!(
-        "\"/{service}/{proto_name}\" => call.{kind}(|it, request| async move {{ it.{name}(request).await }}),"
+        "\"/{service}/{proto_name}\" => call.{call}|it, request| async move {{ it.{name}(request).await }}),"
     )
 }
 

@@ -463,6 +463,34 @@ pub mod token_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn create_codec() -> crate::server::UnaryCodec<
+        super::CreateTokenRequest,
+        super::CreateTokenResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn add_key_codec() -> crate::server::UnaryCodec<
+        super::AddKeyRequest,
+        super::AddKeyResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_codec() -> crate::server::UnaryCodec<
+        super::ListTokensRequest,
+        super::ListTokensResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn revoke_codec() -> crate::server::UnaryCodec<
+        super::RevokeTokenRequest,
+        super::RevokeTokenResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Access tokens. Every method needs the role ADMIN.
     pub trait TokenService: Send + Sync + 'static {
         /// Makes a token and answers with its secret, this once.
@@ -543,16 +571,28 @@ pub mod token_service_server {
             };
             match call.request.uri().path() {
                 "/rookery.admin.v1.TokenService/Create" => {
-                    call.unary(|it, request| async move { it.create(request).await })
+                    call.unary(
+                        create_codec(),
+                        |it, request| async move { it.create(request).await },
+                    )
                 }
                 "/rookery.admin.v1.TokenService/AddKey" => {
-                    call.unary(|it, request| async move { it.add_key(request).await })
+                    call.unary(
+                        add_key_codec(),
+                        |it, request| async move { it.add_key(request).await },
+                    )
                 }
                 "/rookery.admin.v1.TokenService/List" => {
-                    call.unary(|it, request| async move { it.list(request).await })
+                    call.unary(
+                        list_codec(),
+                        |it, request| async move { it.list(request).await },
+                    )
                 }
                 "/rookery.admin.v1.TokenService/Revoke" => {
-                    call.unary(|it, request| async move { it.revoke(request).await })
+                    call.unary(
+                        revoke_codec(),
+                        |it, request| async move { it.revoke(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }
@@ -809,6 +849,13 @@ pub mod access_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn get_caller_codec() -> crate::server::UnaryCodec<
+        super::GetCallerRequest,
+        super::CallerDetails,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Every caller may ask about itself.
     pub trait AccessService: Send + Sync + 'static {
         /// What the token of this call is and may do.
@@ -865,7 +912,10 @@ pub mod access_service_server {
             };
             match call.request.uri().path() {
                 "/rookery.admin.v1.AccessService/GetCaller" => {
-                    call.unary(|it, request| async move { it.get_caller(request).await })
+                    call.unary(
+                        get_caller_codec(),
+                        |it, request| async move { it.get_caller(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }
@@ -1001,6 +1051,13 @@ pub mod audit_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn list_codec() -> crate::server::UnaryCodec<
+        super::ListAuditRecordsRequest,
+        super::ListAuditRecordsResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Needs the role ADMIN.
     pub trait AuditService: Send + Sync + 'static {
         /// Calls that were refused for lack of rights, and all others but reads (Get, List, Watch) and publishes, the last one
@@ -1060,7 +1117,10 @@ pub mod audit_service_server {
             };
             match call.request.uri().path() {
                 "/rookery.admin.v1.AuditService/List" => {
-                    call.unary(|it, request| async move { it.list(request).await })
+                    call.unary(
+                        list_codec(),
+                        |it, request| async move { it.list(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }
@@ -2005,6 +2065,55 @@ pub mod cluster_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn get_status_codec() -> crate::server::UnaryCodec<
+        super::GetClusterStatusRequest,
+        super::ClusterStatus,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn get_fleet_codec() -> crate::server::UnaryCodec<
+        super::GetFleetRequest,
+        super::Fleet,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_members_codec() -> crate::server::UnaryCodec<
+        super::ListMembersRequest,
+        super::ListMembersResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn remove_member_codec() -> crate::server::UnaryCodec<
+        super::RemoveMemberRequest,
+        super::RemoveMemberResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn promote_member_codec() -> crate::server::UnaryCodec<
+        super::PromoteMemberRequest,
+        super::PromoteMemberResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn transfer_leadership_codec() -> crate::server::UnaryCodec<
+        super::TransferLeadershipRequest,
+        super::TransferLeadershipResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn set_lease_codec() -> crate::server::UnaryCodec<
+        super::SetLeaseRequest,
+        super::SetLeaseResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Members, their condition, and changes of who they are. Reading needs the role VIEWER, changing ADMIN. Any node answers.
     pub trait ClusterService: Send + Sync + 'static {
         /// The condition of every node. Nodes that do not answer within five seconds are shown as unreachable.
@@ -2114,33 +2223,48 @@ pub mod cluster_service_server {
             };
             match call.request.uri().path() {
                 "/rookery.admin.v1.ClusterService/GetStatus" => {
-                    call.unary(|it, request| async move { it.get_status(request).await })
+                    call.unary(
+                        get_status_codec(),
+                        |it, request| async move { it.get_status(request).await },
+                    )
                 }
                 "/rookery.admin.v1.ClusterService/GetFleet" => {
-                    call.unary(|it, request| async move { it.get_fleet(request).await })
+                    call.unary(
+                        get_fleet_codec(),
+                        |it, request| async move { it.get_fleet(request).await },
+                    )
                 }
                 "/rookery.admin.v1.ClusterService/ListMembers" => {
-                    call.unary(|it, request| async move {
-                        it.list_members(request).await
-                    })
+                    call.unary(
+                        list_members_codec(),
+                        |it, request| async move { it.list_members(request).await },
+                    )
                 }
                 "/rookery.admin.v1.ClusterService/RemoveMember" => {
-                    call.unary(|it, request| async move {
-                        it.remove_member(request).await
-                    })
+                    call.unary(
+                        remove_member_codec(),
+                        |it, request| async move { it.remove_member(request).await },
+                    )
                 }
                 "/rookery.admin.v1.ClusterService/PromoteMember" => {
-                    call.unary(|it, request| async move {
-                        it.promote_member(request).await
-                    })
+                    call.unary(
+                        promote_member_codec(),
+                        |it, request| async move { it.promote_member(request).await },
+                    )
                 }
                 "/rookery.admin.v1.ClusterService/TransferLeadership" => {
-                    call.unary(|it, request| async move {
-                        it.transfer_leadership(request).await
-                    })
+                    call.unary(
+                        transfer_leadership_codec(),
+                        |it, request| async move {
+                            it.transfer_leadership(request).await
+                        },
+                    )
                 }
                 "/rookery.admin.v1.ClusterService/SetLease" => {
-                    call.unary(|it, request| async move { it.set_lease(request).await })
+                    call.unary(
+                        set_lease_codec(),
+                        |it, request| async move { it.set_lease(request).await },
+                    )
                 }
                 "/rookery.admin.v1.ClusterService/WatchEvents" => {
                     call.server_streaming(|it, request| async move {
@@ -2402,6 +2526,13 @@ pub mod connection_log_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn list_codec() -> crate::server::UnaryCodec<
+        super::ListConnectionLogRequest,
+        super::ListConnectionLogResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// The connection log. Reading needs the role VIEWER. Any node answers for all.
     pub trait ConnectionLogService: Send + Sync + 'static {
         /// The newest records of one registry, device or broker, oldest first. Each node keeps what happened on it, up to 64 MiB.
@@ -2461,7 +2592,10 @@ pub mod connection_log_service_server {
             };
             match call.request.uri().path() {
                 "/rookery.admin.v1.ConnectionLogService/List" => {
-                    call.unary(|it, request| async move { it.list(request).await })
+                    call.unary(
+                        list_codec(),
+                        |it, request| async move { it.list(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }
@@ -2972,6 +3106,48 @@ pub mod node_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn get_status_codec() -> crate::server::UnaryCodec<
+        super::GetNodeStatusRequest,
+        super::NodeDetails,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn drain_codec() -> crate::server::UnaryCodec<
+        super::DrainNodeRequest,
+        super::DrainNodeResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn undrain_codec() -> crate::server::UnaryCodec<
+        super::UndrainNodeRequest,
+        super::UndrainNodeResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn shed_codec() -> crate::server::UnaryCodec<
+        super::ShedNodeRequest,
+        super::ShedNodeResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn create_snapshot_codec() -> crate::server::UnaryCodec<
+        super::CreateSnapshotRequest,
+        super::CreateSnapshotResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn set_log_filter_codec() -> crate::server::UnaryCodec<
+        super::SetLogFilterRequest,
+        super::SetLogFilterResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Acts on any node through any node. Reading needs the role VIEWER, changing ADMIN.
     pub trait NodeService: Send + Sync + 'static {
         /// The condition of one node.
@@ -3065,26 +3241,40 @@ pub mod node_service_server {
             };
             match call.request.uri().path() {
                 "/rookery.admin.v1.NodeService/GetStatus" => {
-                    call.unary(|it, request| async move { it.get_status(request).await })
+                    call.unary(
+                        get_status_codec(),
+                        |it, request| async move { it.get_status(request).await },
+                    )
                 }
                 "/rookery.admin.v1.NodeService/Drain" => {
-                    call.unary(|it, request| async move { it.drain(request).await })
+                    call.unary(
+                        drain_codec(),
+                        |it, request| async move { it.drain(request).await },
+                    )
                 }
                 "/rookery.admin.v1.NodeService/Undrain" => {
-                    call.unary(|it, request| async move { it.undrain(request).await })
+                    call.unary(
+                        undrain_codec(),
+                        |it, request| async move { it.undrain(request).await },
+                    )
                 }
                 "/rookery.admin.v1.NodeService/Shed" => {
-                    call.unary(|it, request| async move { it.shed(request).await })
+                    call.unary(
+                        shed_codec(),
+                        |it, request| async move { it.shed(request).await },
+                    )
                 }
                 "/rookery.admin.v1.NodeService/CreateSnapshot" => {
-                    call.unary(|it, request| async move {
-                        it.create_snapshot(request).await
-                    })
+                    call.unary(
+                        create_snapshot_codec(),
+                        |it, request| async move { it.create_snapshot(request).await },
+                    )
                 }
                 "/rookery.admin.v1.NodeService/SetLogFilter" => {
-                    call.unary(|it, request| async move {
-                        it.set_log_filter(request).await
-                    })
+                    call.unary(
+                        set_log_filter_codec(),
+                        |it, request| async move { it.set_log_filter(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }
@@ -3617,6 +3807,27 @@ pub mod session_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn list_codec() -> crate::server::UnaryCodec<
+        super::ListSessionsRequest,
+        super::ListSessionsResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn get_codec() -> crate::server::UnaryCodec<
+        super::GetSessionRequest,
+        super::SessionDetails,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn kick_codec() -> crate::server::UnaryCodec<
+        super::KickSessionRequest,
+        super::KickSessionResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// The sessions of all nodes. Reading needs the role VIEWER, changing ADMIN. Any node answers.
     pub trait SessionService: Send + Sync + 'static {
         /// Lists sessions by identifier.
@@ -3689,13 +3900,22 @@ pub mod session_service_server {
             };
             match call.request.uri().path() {
                 "/rookery.admin.v1.SessionService/List" => {
-                    call.unary(|it, request| async move { it.list(request).await })
+                    call.unary(
+                        list_codec(),
+                        |it, request| async move { it.list(request).await },
+                    )
                 }
                 "/rookery.admin.v1.SessionService/Get" => {
-                    call.unary(|it, request| async move { it.get(request).await })
+                    call.unary(
+                        get_codec(),
+                        |it, request| async move { it.get(request).await },
+                    )
                 }
                 "/rookery.admin.v1.SessionService/Kick" => {
-                    call.unary(|it, request| async move { it.kick(request).await })
+                    call.unary(
+                        kick_codec(),
+                        |it, request| async move { it.kick(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }
@@ -3855,6 +4075,20 @@ pub mod space_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn list_codec() -> crate::server::UnaryCodec<
+        super::ListSpacesRequest,
+        super::ListSpacesResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn get_routes_codec() -> crate::server::UnaryCodec<
+        super::GetRoutesRequest,
+        super::GetRoutesResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Registries and brokers in use, and routes. Needs the role VIEWER.
     pub trait SpaceService: Send + Sync + 'static {
         /// Registries and brokers with sessions, by identifier.
@@ -3920,10 +4154,16 @@ pub mod space_service_server {
             };
             match call.request.uri().path() {
                 "/rookery.admin.v1.SpaceService/List" => {
-                    call.unary(|it, request| async move { it.list(request).await })
+                    call.unary(
+                        list_codec(),
+                        |it, request| async move { it.list(request).await },
+                    )
                 }
                 "/rookery.admin.v1.SpaceService/GetRoutes" => {
-                    call.unary(|it, request| async move { it.get_routes(request).await })
+                    call.unary(
+                        get_routes_codec(),
+                        |it, request| async move { it.get_routes(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }

@@ -993,6 +993,34 @@ pub mod raft_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn append_entries_codec() -> crate::server::UnaryCodec<
+        super::AppendEntriesRequest,
+        super::AppendEntriesResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn vote_codec() -> crate::server::UnaryCodec<
+        super::VoteRequest,
+        super::VoteResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn renew_lease_codec() -> crate::server::UnaryCodec<
+        super::RenewLeaseRequest,
+        super::RenewLeaseResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn read_index_codec() -> crate::server::UnaryCodec<
+        super::ReadIndexRequest,
+        super::ReadIndexResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Replication. Its own connection, so that bulk traffic never delays a heartbeat.
     pub trait Raft: Send + Sync + 'static {
         fn append_entries(
@@ -1088,12 +1116,16 @@ pub mod raft_server {
             };
             match call.request.uri().path() {
                 "/rookery.cluster.v1.Raft/AppendEntries" => {
-                    call.unary(|it, request| async move {
-                        it.append_entries(request).await
-                    })
+                    call.unary(
+                        append_entries_codec(),
+                        |it, request| async move { it.append_entries(request).await },
+                    )
                 }
                 "/rookery.cluster.v1.Raft/Vote" => {
-                    call.unary(|it, request| async move { it.vote(request).await })
+                    call.unary(
+                        vote_codec(),
+                        |it, request| async move { it.vote(request).await },
+                    )
                 }
                 "/rookery.cluster.v1.Raft/InstallSnapshot" => {
                     call.client_streaming(|it, request| async move {
@@ -1106,12 +1138,16 @@ pub mod raft_server {
                     })
                 }
                 "/rookery.cluster.v1.Raft/RenewLease" => {
-                    call.unary(|it, request| async move {
-                        it.renew_lease(request).await
-                    })
+                    call.unary(
+                        renew_lease_codec(),
+                        |it, request| async move { it.renew_lease(request).await },
+                    )
                 }
                 "/rookery.cluster.v1.Raft/ReadIndex" => {
-                    call.unary(|it, request| async move { it.read_index(request).await })
+                    call.unary(
+                        read_index_codec(),
+                        |it, request| async move { it.read_index(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }
@@ -1267,6 +1303,10 @@ pub mod link_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn ask_codec() -> crate::server::UnaryCodec<super::AskRequest, super::AskResponse> {
+        crate::server::UnaryCodec::new()
+    }
     /// Deliveries and reports between two nodes. Its own connection.
     pub trait Link: Send + Sync + 'static {
         type DeliverStream: tonic::codegen::tokio_stream::Stream<
@@ -1338,7 +1378,10 @@ pub mod link_server {
                     })
                 }
                 "/rookery.cluster.v1.Link/Ask" => {
-                    call.unary(|it, request| async move { it.ask(request).await })
+                    call.unary(
+                        ask_codec(),
+                        |it, request| async move { it.ask(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }
@@ -1494,6 +1537,20 @@ pub mod membership_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn change_codec() -> crate::server::UnaryCodec<
+        super::ChangeRequest,
+        super::ChangeResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn take_over_codec() -> crate::server::UnaryCodec<
+        super::TakeOverRequest,
+        super::TakeOverResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Membership.
     pub trait Membership: Send + Sync + 'static {
         /// Changes that only the leader makes, sent on by the node that was asked.
@@ -1559,10 +1616,16 @@ pub mod membership_server {
             };
             match call.request.uri().path() {
                 "/rookery.cluster.v1.Membership/Change" => {
-                    call.unary(|it, request| async move { it.change(request).await })
+                    call.unary(
+                        change_codec(),
+                        |it, request| async move { it.change(request).await },
+                    )
                 }
                 "/rookery.cluster.v1.Membership/TakeOver" => {
-                    call.unary(|it, request| async move { it.take_over(request).await })
+                    call.unary(
+                        take_over_codec(),
+                        |it, request| async move { it.take_over(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }
@@ -1715,6 +1778,20 @@ pub mod introduction_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn hello_codec() -> crate::server::UnaryCodec<
+        super::HelloRequest,
+        super::HelloResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn join_codec() -> crate::server::UnaryCodec<
+        super::JoinRequest,
+        super::JoinResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// For nodes that are not (yet) members: authenticated by the join secret instead of a certificate.
     pub trait Introduction: Send + Sync + 'static {
         /// Who is there: before a cluster exists, and to find one.
@@ -1776,10 +1853,16 @@ pub mod introduction_server {
             };
             match call.request.uri().path() {
                 "/rookery.cluster.v1.Introduction/Hello" => {
-                    call.unary(|it, request| async move { it.hello(request).await })
+                    call.unary(
+                        hello_codec(),
+                        |it, request| async move { it.hello(request).await },
+                    )
                 }
                 "/rookery.cluster.v1.Introduction/Join" => {
-                    call.unary(|it, request| async move { it.join(request).await })
+                    call.unary(
+                        join_codec(),
+                        |it, request| async move { it.join(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }

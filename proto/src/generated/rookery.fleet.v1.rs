@@ -332,6 +332,24 @@ pub mod rule_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn get_rules_codec() -> crate::server::UnaryCodec<
+        super::GetRulesRequest,
+        super::Rules,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn set_rules_codec() -> crate::server::UnaryCodec<super::Rules, super::Rules> {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn get_rights_codec() -> crate::server::UnaryCodec<
+        super::GetRightsRequest,
+        super::Rights,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// The rules of registries, and what they mean for a device. Reading needs the role VIEWER, changing EDITOR.
     pub trait RuleService: Send + Sync + 'static {
         /// All rules of a registry.
@@ -399,13 +417,22 @@ pub mod rule_service_server {
             };
             match call.request.uri().path() {
                 "/rookery.fleet.v1.RuleService/GetRules" => {
-                    call.unary(|it, request| async move { it.get_rules(request).await })
+                    call.unary(
+                        get_rules_codec(),
+                        |it, request| async move { it.get_rules(request).await },
+                    )
                 }
                 "/rookery.fleet.v1.RuleService/SetRules" => {
-                    call.unary(|it, request| async move { it.set_rules(request).await })
+                    call.unary(
+                        set_rules_codec(),
+                        |it, request| async move { it.set_rules(request).await },
+                    )
                 }
                 "/rookery.fleet.v1.RuleService/GetRights" => {
-                    call.unary(|it, request| async move { it.get_rights(request).await })
+                    call.unary(
+                        get_rights_codec(),
+                        |it, request| async move { it.get_rights(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }
@@ -1248,6 +1275,20 @@ pub mod retained_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn get_retained_codec() -> crate::server::UnaryCodec<
+        super::GetRetainedRequest,
+        super::Retained,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn set_retained_codec() -> crate::server::UnaryCodec<
+        super::Retained,
+        super::Retained,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Whether brokers keep retained messages. Reading needs the role VIEWER, changing EDITOR.
     pub trait RetainedService: Send + Sync + 'static {
         /// Whether a broker does.
@@ -1309,14 +1350,16 @@ pub mod retained_service_server {
             };
             match call.request.uri().path() {
                 "/rookery.fleet.v1.RetainedService/GetRetained" => {
-                    call.unary(|it, request| async move {
-                        it.get_retained(request).await
-                    })
+                    call.unary(
+                        get_retained_codec(),
+                        |it, request| async move { it.get_retained(request).await },
+                    )
                 }
                 "/rookery.fleet.v1.RetainedService/SetRetained" => {
-                    call.unary(|it, request| async move {
-                        it.set_retained(request).await
-                    })
+                    call.unary(
+                        set_retained_codec(),
+                        |it, request| async move { it.set_retained(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }
@@ -1976,6 +2019,34 @@ pub mod status_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn list_devices_codec() -> crate::server::UnaryCodec<
+        super::ListDeviceSummariesRequest,
+        super::ListDeviceSummariesResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn get_device_status_codec() -> crate::server::UnaryCodec<
+        super::GetDeviceStatusRequest,
+        super::DeviceStatus,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_backlogs_codec() -> crate::server::UnaryCodec<
+        super::ListBacklogsRequest,
+        super::ListBacklogsResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_refused_clients_codec() -> crate::server::UnaryCodec<
+        super::ListRefusedClientsRequest,
+        super::ListRefusedClientsResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// For those who look after a fleet. Needs the role VIEWER. Any node answers for all.
     pub trait StatusService: Send + Sync + 'static {
         /// Devices by name, and whether they are online.
@@ -2054,24 +2125,30 @@ pub mod status_service_server {
             };
             match call.request.uri().path() {
                 "/rookery.fleet.v1.StatusService/ListDevices" => {
-                    call.unary(|it, request| async move {
-                        it.list_devices(request).await
-                    })
+                    call.unary(
+                        list_devices_codec(),
+                        |it, request| async move { it.list_devices(request).await },
+                    )
                 }
                 "/rookery.fleet.v1.StatusService/GetDeviceStatus" => {
-                    call.unary(|it, request| async move {
-                        it.get_device_status(request).await
-                    })
+                    call.unary(
+                        get_device_status_codec(),
+                        |it, request| async move { it.get_device_status(request).await },
+                    )
                 }
                 "/rookery.fleet.v1.StatusService/ListBacklogs" => {
-                    call.unary(|it, request| async move {
-                        it.list_backlogs(request).await
-                    })
+                    call.unary(
+                        list_backlogs_codec(),
+                        |it, request| async move { it.list_backlogs(request).await },
+                    )
                 }
                 "/rookery.fleet.v1.StatusService/ListRefusedClients" => {
-                    call.unary(|it, request| async move {
-                        it.list_refused_clients(request).await
-                    })
+                    call.unary(
+                        list_refused_clients_codec(),
+                        |it, request| async move {
+                            it.list_refused_clients(request).await
+                        },
+                    )
                 }
                 _ => unknown_method(),
             }

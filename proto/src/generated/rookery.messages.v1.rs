@@ -435,6 +435,27 @@ pub mod message_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn publish_codec() -> crate::server::UnaryCodec<
+        super::PublishRequest,
+        super::PublishResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn read_stored_codec() -> crate::server::UnaryCodec<
+        super::ReadStoredRequest,
+        super::ReadStoredResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn delete_stored_codec() -> crate::server::UnaryCodec<
+        super::DeleteStoredRequest,
+        super::DeleteStoredResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Messages of registries and brokers. All methods need the role EDITOR: contents are not for viewers.
     pub trait MessageService: Send + Sync + 'static {
         /// Publishes on behalf of a registry, device or broker, by the rules of an MQTT publish. Answered when the sessions of
@@ -519,7 +540,10 @@ pub mod message_service_server {
             };
             match call.request.uri().path() {
                 "/rookery.messages.v1.MessageService/Publish" => {
-                    call.unary(|it, request| async move { it.publish(request).await })
+                    call.unary(
+                        publish_codec(),
+                        |it, request| async move { it.publish(request).await },
+                    )
                 }
                 "/rookery.messages.v1.MessageService/Follow" => {
                     call.server_streaming(|it, request| async move {
@@ -527,14 +551,16 @@ pub mod message_service_server {
                     })
                 }
                 "/rookery.messages.v1.MessageService/ReadStored" => {
-                    call.unary(|it, request| async move {
-                        it.read_stored(request).await
-                    })
+                    call.unary(
+                        read_stored_codec(),
+                        |it, request| async move { it.read_stored(request).await },
+                    )
                 }
                 "/rookery.messages.v1.MessageService/DeleteStored" => {
-                    call.unary(|it, request| async move {
-                        it.delete_stored(request).await
-                    })
+                    call.unary(
+                        delete_stored_codec(),
+                        |it, request| async move { it.delete_stored(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }

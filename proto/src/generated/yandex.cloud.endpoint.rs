@@ -228,6 +228,20 @@ pub mod api_endpoint_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn get_codec() -> crate::server::UnaryCodec<
+        super::GetApiEndpointRequest,
+        super::ApiEndpoint,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_codec() -> crate::server::UnaryCodec<
+        super::ListApiEndpointsRequest,
+        super::ListApiEndpointsResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Says where the services are. Needs no token.
     pub trait ApiEndpointService: Send + Sync + 'static {
         /// Returns the address of one service.
@@ -292,10 +306,16 @@ pub mod api_endpoint_service_server {
             };
             match call.request.uri().path() {
                 "/yandex.cloud.endpoint.ApiEndpointService/Get" => {
-                    call.unary(|it, request| async move { it.get(request).await })
+                    call.unary(
+                        get_codec(),
+                        |it, request| async move { it.get(request).await },
+                    )
                 }
                 "/yandex.cloud.endpoint.ApiEndpointService/List" => {
-                    call.unary(|it, request| async move { it.list(request).await })
+                    call.unary(
+                        list_codec(),
+                        |it, request| async move { it.list(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }

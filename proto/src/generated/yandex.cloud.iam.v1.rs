@@ -179,6 +179,13 @@ pub mod iam_token_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn create_codec() -> crate::server::UnaryCodec<
+        super::CreateIamTokenRequest,
+        super::CreateIamTokenResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Gives out bearer tokens. Of the published methods only this one exists here.
     pub trait IamTokenService: Send + Sync + 'static {
         /// Gives a token to whom the request shows to be entitled. Needs no token itself.
@@ -237,7 +244,10 @@ pub mod iam_token_service_server {
             };
             match call.request.uri().path() {
                 "/yandex.cloud.iam.v1.IamTokenService/Create" => {
-                    call.unary(|it, request| async move { it.create(request).await })
+                    call.unary(
+                        create_codec(),
+                        |it, request| async move { it.create(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }

@@ -328,6 +328,13 @@ pub mod broker_data_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn publish_codec() -> crate::server::UnaryCodec<
+        super::PublishBrokerDataRequest,
+        super::PublishBrokerDataResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Messages to the clients of brokers.
     pub trait BrokerDataService: Send + Sync + 'static {
         /// Publishes with QoS 1 semantics: answered once the message is accepted.
@@ -387,7 +394,10 @@ pub mod broker_data_service_server {
             };
             match call.request.uri().path() {
                 "/yandex.cloud.iot.broker.v1.BrokerDataService/Publish" => {
-                    call.unary(|it, request| async move { it.publish(request).await })
+                    call.unary(
+                        publish_codec(),
+                        |it, request| async move { it.publish(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }
@@ -1319,6 +1329,87 @@ pub mod broker_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn get_codec() -> crate::server::UnaryCodec<super::GetBrokerRequest, super::Broker> {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_codec() -> crate::server::UnaryCodec<
+        super::ListBrokersRequest,
+        super::ListBrokersResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn create_codec() -> crate::server::UnaryCodec<
+        super::CreateBrokerRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn update_codec() -> crate::server::UnaryCodec<
+        super::UpdateBrokerRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn delete_codec() -> crate::server::UnaryCodec<
+        super::DeleteBrokerRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_certificates_codec() -> crate::server::UnaryCodec<
+        super::ListBrokerCertificatesRequest,
+        super::ListBrokerCertificatesResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn add_certificate_codec() -> crate::server::UnaryCodec<
+        super::AddBrokerCertificateRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn delete_certificate_codec() -> crate::server::UnaryCodec<
+        super::DeleteBrokerCertificateRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_passwords_codec() -> crate::server::UnaryCodec<
+        super::ListBrokerPasswordsRequest,
+        super::ListBrokerPasswordsResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn add_password_codec() -> crate::server::UnaryCodec<
+        super::AddBrokerPasswordRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn delete_password_codec() -> crate::server::UnaryCodec<
+        super::DeleteBrokerPasswordRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_operations_codec() -> crate::server::UnaryCodec<
+        super::ListBrokerOperationsRequest,
+        super::ListBrokerOperationsResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Brokers and their credentials.
     pub trait BrokerService: Send + Sync + 'static {
         /// Returns one broker.
@@ -1473,54 +1564,76 @@ pub mod broker_service_server {
             };
             match call.request.uri().path() {
                 "/yandex.cloud.iot.broker.v1.BrokerService/Get" => {
-                    call.unary(|it, request| async move { it.get(request).await })
+                    call.unary(
+                        get_codec(),
+                        |it, request| async move { it.get(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.broker.v1.BrokerService/List" => {
-                    call.unary(|it, request| async move { it.list(request).await })
+                    call.unary(
+                        list_codec(),
+                        |it, request| async move { it.list(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.broker.v1.BrokerService/Create" => {
-                    call.unary(|it, request| async move { it.create(request).await })
+                    call.unary(
+                        create_codec(),
+                        |it, request| async move { it.create(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.broker.v1.BrokerService/Update" => {
-                    call.unary(|it, request| async move { it.update(request).await })
+                    call.unary(
+                        update_codec(),
+                        |it, request| async move { it.update(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.broker.v1.BrokerService/Delete" => {
-                    call.unary(|it, request| async move { it.delete(request).await })
+                    call.unary(
+                        delete_codec(),
+                        |it, request| async move { it.delete(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.broker.v1.BrokerService/ListCertificates" => {
-                    call.unary(|it, request| async move {
-                        it.list_certificates(request).await
-                    })
+                    call.unary(
+                        list_certificates_codec(),
+                        |it, request| async move { it.list_certificates(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.broker.v1.BrokerService/AddCertificate" => {
-                    call.unary(|it, request| async move {
-                        it.add_certificate(request).await
-                    })
+                    call.unary(
+                        add_certificate_codec(),
+                        |it, request| async move { it.add_certificate(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.broker.v1.BrokerService/DeleteCertificate" => {
-                    call.unary(|it, request| async move {
-                        it.delete_certificate(request).await
-                    })
+                    call.unary(
+                        delete_certificate_codec(),
+                        |it, request| async move { it.delete_certificate(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.broker.v1.BrokerService/ListPasswords" => {
-                    call.unary(|it, request| async move {
-                        it.list_passwords(request).await
-                    })
+                    call.unary(
+                        list_passwords_codec(),
+                        |it, request| async move { it.list_passwords(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.broker.v1.BrokerService/AddPassword" => {
-                    call.unary(|it, request| async move {
-                        it.add_password(request).await
-                    })
+                    call.unary(
+                        add_password_codec(),
+                        |it, request| async move { it.add_password(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.broker.v1.BrokerService/DeletePassword" => {
-                    call.unary(|it, request| async move {
-                        it.delete_password(request).await
-                    })
+                    call.unary(
+                        delete_password_codec(),
+                        |it, request| async move { it.delete_password(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.broker.v1.BrokerService/ListOperations" => {
-                    call.unary(|it, request| async move {
-                        it.list_operations(request).await
-                    })
+                    call.unary(
+                        list_operations_codec(),
+                        |it, request| async move { it.list_operations(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }

@@ -358,6 +358,13 @@ pub mod device_data_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn publish_codec() -> crate::server::UnaryCodec<
+        super::PublishDeviceDataRequest,
+        super::PublishDeviceDataResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Messages on behalf of devices.
     pub trait DeviceDataService: Send + Sync + 'static {
         /// Publishes with QoS 1 semantics: answered once the message is accepted.
@@ -417,7 +424,10 @@ pub mod device_data_service_server {
             };
             match call.request.uri().path() {
                 "/yandex.cloud.iot.devices.v1.DeviceDataService/Publish" => {
-                    call.unary(|it, request| async move { it.publish(request).await })
+                    call.unary(
+                        publish_codec(),
+                        |it, request| async move { it.publish(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }
@@ -1431,6 +1441,94 @@ pub mod device_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn get_codec() -> crate::server::UnaryCodec<super::GetDeviceRequest, super::Device> {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn get_by_name_codec() -> crate::server::UnaryCodec<
+        super::GetByNameDeviceRequest,
+        super::Device,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_codec() -> crate::server::UnaryCodec<
+        super::ListDevicesRequest,
+        super::ListDevicesResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn create_codec() -> crate::server::UnaryCodec<
+        super::CreateDeviceRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn update_codec() -> crate::server::UnaryCodec<
+        super::UpdateDeviceRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn delete_codec() -> crate::server::UnaryCodec<
+        super::DeleteDeviceRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_certificates_codec() -> crate::server::UnaryCodec<
+        super::ListDeviceCertificatesRequest,
+        super::ListDeviceCertificatesResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn add_certificate_codec() -> crate::server::UnaryCodec<
+        super::AddDeviceCertificateRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn delete_certificate_codec() -> crate::server::UnaryCodec<
+        super::DeleteDeviceCertificateRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_passwords_codec() -> crate::server::UnaryCodec<
+        super::ListDevicePasswordsRequest,
+        super::ListDevicePasswordsResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn add_password_codec() -> crate::server::UnaryCodec<
+        super::AddDevicePasswordRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn delete_password_codec() -> crate::server::UnaryCodec<
+        super::DeleteDevicePasswordRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_operations_codec() -> crate::server::UnaryCodec<
+        super::ListDeviceOperationsRequest,
+        super::ListDeviceOperationsResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Devices and their credentials.
     pub trait DeviceService: Send + Sync + 'static {
         /// Returns one device.
@@ -1590,59 +1688,82 @@ pub mod device_service_server {
             };
             match call.request.uri().path() {
                 "/yandex.cloud.iot.devices.v1.DeviceService/Get" => {
-                    call.unary(|it, request| async move { it.get(request).await })
+                    call.unary(
+                        get_codec(),
+                        |it, request| async move { it.get(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.DeviceService/GetByName" => {
-                    call.unary(|it, request| async move {
-                        it.get_by_name(request).await
-                    })
+                    call.unary(
+                        get_by_name_codec(),
+                        |it, request| async move { it.get_by_name(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.DeviceService/List" => {
-                    call.unary(|it, request| async move { it.list(request).await })
+                    call.unary(
+                        list_codec(),
+                        |it, request| async move { it.list(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.DeviceService/Create" => {
-                    call.unary(|it, request| async move { it.create(request).await })
+                    call.unary(
+                        create_codec(),
+                        |it, request| async move { it.create(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.DeviceService/Update" => {
-                    call.unary(|it, request| async move { it.update(request).await })
+                    call.unary(
+                        update_codec(),
+                        |it, request| async move { it.update(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.DeviceService/Delete" => {
-                    call.unary(|it, request| async move { it.delete(request).await })
+                    call.unary(
+                        delete_codec(),
+                        |it, request| async move { it.delete(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.DeviceService/ListCertificates" => {
-                    call.unary(|it, request| async move {
-                        it.list_certificates(request).await
-                    })
+                    call.unary(
+                        list_certificates_codec(),
+                        |it, request| async move { it.list_certificates(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.DeviceService/AddCertificate" => {
-                    call.unary(|it, request| async move {
-                        it.add_certificate(request).await
-                    })
+                    call.unary(
+                        add_certificate_codec(),
+                        |it, request| async move { it.add_certificate(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.DeviceService/DeleteCertificate" => {
-                    call.unary(|it, request| async move {
-                        it.delete_certificate(request).await
-                    })
+                    call.unary(
+                        delete_certificate_codec(),
+                        |it, request| async move { it.delete_certificate(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.DeviceService/ListPasswords" => {
-                    call.unary(|it, request| async move {
-                        it.list_passwords(request).await
-                    })
+                    call.unary(
+                        list_passwords_codec(),
+                        |it, request| async move { it.list_passwords(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.DeviceService/AddPassword" => {
-                    call.unary(|it, request| async move {
-                        it.add_password(request).await
-                    })
+                    call.unary(
+                        add_password_codec(),
+                        |it, request| async move { it.add_password(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.DeviceService/DeletePassword" => {
-                    call.unary(|it, request| async move {
-                        it.delete_password(request).await
-                    })
+                    call.unary(
+                        delete_password_codec(),
+                        |it, request| async move { it.delete_password(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.DeviceService/ListOperations" => {
-                    call.unary(|it, request| async move {
-                        it.list_operations(request).await
-                    })
+                    call.unary(
+                        list_operations_codec(),
+                        |it, request| async move { it.list_operations(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }
@@ -2038,6 +2159,13 @@ pub mod registry_data_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn publish_codec() -> crate::server::UnaryCodec<
+        super::PublishRegistryDataRequest,
+        super::PublishRegistryDataResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Messages on behalf of registries.
     pub trait RegistryDataService: Send + Sync + 'static {
         /// Publishes with QoS 1 semantics: answered once the message is accepted.
@@ -2097,7 +2225,10 @@ pub mod registry_data_service_server {
             };
             match call.request.uri().path() {
                 "/yandex.cloud.iot.devices.v1.RegistryDataService/Publish" => {
-                    call.unary(|it, request| async move { it.publish(request).await })
+                    call.unary(
+                        publish_codec(),
+                        |it, request| async move { it.publish(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }
@@ -3495,6 +3626,139 @@ pub mod registry_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn get_codec() -> crate::server::UnaryCodec<
+        super::GetRegistryRequest,
+        super::Registry,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn get_by_name_codec() -> crate::server::UnaryCodec<
+        super::GetByNameRegistryRequest,
+        super::Registry,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_codec() -> crate::server::UnaryCodec<
+        super::ListRegistriesRequest,
+        super::ListRegistriesResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn create_codec() -> crate::server::UnaryCodec<
+        super::CreateRegistryRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn update_codec() -> crate::server::UnaryCodec<
+        super::UpdateRegistryRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn delete_codec() -> crate::server::UnaryCodec<
+        super::DeleteRegistryRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_certificates_codec() -> crate::server::UnaryCodec<
+        super::ListRegistryCertificatesRequest,
+        super::ListRegistryCertificatesResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn add_certificate_codec() -> crate::server::UnaryCodec<
+        super::AddRegistryCertificateRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn delete_certificate_codec() -> crate::server::UnaryCodec<
+        super::DeleteRegistryCertificateRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_passwords_codec() -> crate::server::UnaryCodec<
+        super::ListRegistryPasswordsRequest,
+        super::ListRegistryPasswordsResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn add_password_codec() -> crate::server::UnaryCodec<
+        super::AddRegistryPasswordRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn delete_password_codec() -> crate::server::UnaryCodec<
+        super::DeleteRegistryPasswordRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_device_topic_aliases_codec() -> crate::server::UnaryCodec<
+        super::ListDeviceTopicAliasesRequest,
+        super::ListDeviceTopicAliasesResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_operations_codec() -> crate::server::UnaryCodec<
+        super::ListRegistryOperationsRequest,
+        super::ListRegistryOperationsResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn list_data_stream_exports_codec() -> crate::server::UnaryCodec<
+        super::ListDataStreamExportsRequest,
+        super::ListDataStreamExportsResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn add_data_stream_export_codec() -> crate::server::UnaryCodec<
+        super::AddDataStreamExportRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn delete_data_stream_export_codec() -> crate::server::UnaryCodec<
+        super::DeleteDataStreamExportRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn disable_codec() -> crate::server::UnaryCodec<
+        super::DisableRegistryRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn enable_codec() -> crate::server::UnaryCodec<
+        super::EnableRegistryRequest,
+        super::super::super::super::operation::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Registries, their credentials and exports.
     pub trait RegistryService: Send + Sync + 'static {
         /// Returns one registry.
@@ -3708,85 +3972,126 @@ pub mod registry_service_server {
             };
             match call.request.uri().path() {
                 "/yandex.cloud.iot.devices.v1.RegistryService/Get" => {
-                    call.unary(|it, request| async move { it.get(request).await })
+                    call.unary(
+                        get_codec(),
+                        |it, request| async move { it.get(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.RegistryService/GetByName" => {
-                    call.unary(|it, request| async move {
-                        it.get_by_name(request).await
-                    })
+                    call.unary(
+                        get_by_name_codec(),
+                        |it, request| async move { it.get_by_name(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.RegistryService/List" => {
-                    call.unary(|it, request| async move { it.list(request).await })
+                    call.unary(
+                        list_codec(),
+                        |it, request| async move { it.list(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.RegistryService/Create" => {
-                    call.unary(|it, request| async move { it.create(request).await })
+                    call.unary(
+                        create_codec(),
+                        |it, request| async move { it.create(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.RegistryService/Update" => {
-                    call.unary(|it, request| async move { it.update(request).await })
+                    call.unary(
+                        update_codec(),
+                        |it, request| async move { it.update(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.RegistryService/Delete" => {
-                    call.unary(|it, request| async move { it.delete(request).await })
+                    call.unary(
+                        delete_codec(),
+                        |it, request| async move { it.delete(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.RegistryService/ListCertificates" => {
-                    call.unary(|it, request| async move {
-                        it.list_certificates(request).await
-                    })
+                    call.unary(
+                        list_certificates_codec(),
+                        |it, request| async move { it.list_certificates(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.RegistryService/AddCertificate" => {
-                    call.unary(|it, request| async move {
-                        it.add_certificate(request).await
-                    })
+                    call.unary(
+                        add_certificate_codec(),
+                        |it, request| async move { it.add_certificate(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.RegistryService/DeleteCertificate" => {
-                    call.unary(|it, request| async move {
-                        it.delete_certificate(request).await
-                    })
+                    call.unary(
+                        delete_certificate_codec(),
+                        |it, request| async move { it.delete_certificate(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.RegistryService/ListPasswords" => {
-                    call.unary(|it, request| async move {
-                        it.list_passwords(request).await
-                    })
+                    call.unary(
+                        list_passwords_codec(),
+                        |it, request| async move { it.list_passwords(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.RegistryService/AddPassword" => {
-                    call.unary(|it, request| async move {
-                        it.add_password(request).await
-                    })
+                    call.unary(
+                        add_password_codec(),
+                        |it, request| async move { it.add_password(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.RegistryService/DeletePassword" => {
-                    call.unary(|it, request| async move {
-                        it.delete_password(request).await
-                    })
+                    call.unary(
+                        delete_password_codec(),
+                        |it, request| async move { it.delete_password(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.RegistryService/ListDeviceTopicAliases" => {
-                    call.unary(|it, request| async move {
-                        it.list_device_topic_aliases(request).await
-                    })
+                    call.unary(
+                        list_device_topic_aliases_codec(),
+                        |it, request| async move {
+                            it.list_device_topic_aliases(request).await
+                        },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.RegistryService/ListOperations" => {
-                    call.unary(|it, request| async move {
-                        it.list_operations(request).await
-                    })
+                    call.unary(
+                        list_operations_codec(),
+                        |it, request| async move { it.list_operations(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.RegistryService/ListDataStreamExports" => {
-                    call.unary(|it, request| async move {
-                        it.list_data_stream_exports(request).await
-                    })
+                    call.unary(
+                        list_data_stream_exports_codec(),
+                        |it, request| async move {
+                            it.list_data_stream_exports(request).await
+                        },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.RegistryService/AddDataStreamExport" => {
-                    call.unary(|it, request| async move {
-                        it.add_data_stream_export(request).await
-                    })
+                    call.unary(
+                        add_data_stream_export_codec(),
+                        |it, request| async move {
+                            it.add_data_stream_export(request).await
+                        },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.RegistryService/DeleteDataStreamExport" => {
-                    call.unary(|it, request| async move {
-                        it.delete_data_stream_export(request).await
-                    })
+                    call.unary(
+                        delete_data_stream_export_codec(),
+                        |it, request| async move {
+                            it.delete_data_stream_export(request).await
+                        },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.RegistryService/Disable" => {
-                    call.unary(|it, request| async move { it.disable(request).await })
+                    call.unary(
+                        disable_codec(),
+                        |it, request| async move { it.disable(request).await },
+                    )
                 }
                 "/yandex.cloud.iot.devices.v1.RegistryService/Enable" => {
-                    call.unary(|it, request| async move { it.enable(request).await })
+                    call.unary(
+                        enable_codec(),
+                        |it, request| async move { it.enable(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }

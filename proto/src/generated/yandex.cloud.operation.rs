@@ -227,6 +227,20 @@ pub mod operation_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn get_codec() -> crate::server::UnaryCodec<
+        super::GetOperationRequest,
+        super::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn cancel_codec() -> crate::server::UnaryCodec<
+        super::CancelOperationRequest,
+        super::Operation,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Reads operations.
     pub trait OperationService: Send + Sync + 'static {
         /// Returns one operation.
@@ -289,10 +303,16 @@ pub mod operation_service_server {
             };
             match call.request.uri().path() {
                 "/yandex.cloud.operation.OperationService/Get" => {
-                    call.unary(|it, request| async move { it.get(request).await })
+                    call.unary(
+                        get_codec(),
+                        |it, request| async move { it.get(request).await },
+                    )
                 }
                 "/yandex.cloud.operation.OperationService/Cancel" => {
-                    call.unary(|it, request| async move { it.cancel(request).await })
+                    call.unary(
+                        cancel_codec(),
+                        |it, request| async move { it.cancel(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }

@@ -38,9 +38,9 @@ use self::decision::{AccessRefusal, Verdict};
 use self::method::{Method, Needed};
 use self::named::{names_of, resource_of};
 use super::audit::{AffectedResource, AuditedCall, Auditor};
-use super::connection::Peer;
 use super::consistency::Consistency;
 use super::error::ApiError;
+use super::peer::Peer;
 
 /// Longest secret that is checked, in bytes; longer ones are refused unread.
 pub const SECRET_BYTES_MAX: usize = 4096;
@@ -283,7 +283,7 @@ where
         let gate = Arc::clone(&self.gate);
         Box::pin(async move {
             let method = Method::of(request.uri().path());
-            let address = request.extensions().get::<Peer>().map(|peer| peer.0.ip());
+            let address = Peer::of(request.extensions()).map(|peer| peer.0.ip());
             let call = AuditedCall { event_type: &method.event_type, address, ..AuditedCall::default() };
             let mut noted = PendingAudit { auditor: &gate.auditor, method, call, has_ended: false };
             let response = match gate.admit(method, &mut noted.call, request).await {

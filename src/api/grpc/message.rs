@@ -21,10 +21,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
-use crate::api::connection::Peer;
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::follow::{ViewSender, Viewer};
+use crate::api::peer::Peer;
 use crate::api::validate::FieldViolation;
 
 /// Most stored messages of one answer, and most that one call deletes.
@@ -132,8 +132,7 @@ impl MessageService for MessageApi {
         &self,
         request: Request<pb::FollowRequest>,
     ) -> Result<Response<Self::FollowStream>, Status> {
-        let peer =
-            request.extensions().get::<Peer>().copied().ok_or_else(|| Status::internal("no address"))?;
+        let peer = Peer::of(request.extensions()).ok_or_else(|| Status::internal("no address"))?;
         let (call, request) = accept(request)?;
         let principal = self.space(&request.space_id)?;
         let options = self.backend.operators.topic_options();

@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status, Streaming};
 use self::author::Author;
 use super::call::{Backend, accept};
 use crate::api::access::Caller;
-use crate::api::connection::Peer;
+use crate::api::peer::Peer;
 
 /// Most answers that wait for a slow client; then the work pauses.
 const ANSWERS_MAX: usize = 256;
@@ -49,7 +49,7 @@ impl FleetService for FleetApi {
         };
         let author = Author {
             token: Arc::clone(&caller.token),
-            address: request.extensions().get::<Peer>().map(|peer| peer.0.ip()),
+            address: Peer::of(request.extensions()).map(|peer| peer.0.ip()),
             auditor: Arc::clone(&self.backend.auditor),
         };
         let (answers, answered) = mpsc::channel(ANSWERS_MAX);
