@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use rookery_engine::input;
 use serde::Deserialize as _;
+use serde::de::Error as _;
 use serde_json::{Value, json};
 
 use super::settings::{Raw, Texts};
@@ -111,6 +112,12 @@ fn read_file(file: &Path, given: &mut GivenValues, problems: &mut Vec<Problem>) 
     for (section, content) in sections.as_object().into_iter().flatten() {
         if let Some(keys) = content.as_object().filter(|keys| !keys.is_empty()) {
             for (key, value) in keys {
+                // TOML has no null. These become one, and would pass for an optional key that is not set.
+                if value.is_null() {
+                    let error = serde_json::Error::custom("must not be nan or inf");
+                    problems.push(problem(&format!("{section}.{key}"), FILE, &error));
+                    continue;
+                }
                 let value = GivenValue { readings: vec![value.clone()], source: FILE.into() };
                 given.insert((section.clone(), key.clone()), value);
             }

@@ -66,6 +66,16 @@ fn variables_win_over_the_file_and_take_the_type_of_their_key() {
     assert_eq!(problem.value, "in the environment variable ROOKERY_CLUSTER__VOTE");
 }
 
+/// They were read as a key that is not set.
+#[test]
+fn nan_and_inf_are_mistakes() {
+    for line in ["lease_ms = nan", "voters = inf", "advertise_peer = -inf"] {
+        let problems = with_file(&format!("[cluster]\n{line}\n")).expect_err(line);
+        let [problem] = &problems.0[..] else { panic!("{problems}") };
+        assert!(problem.key.starts_with("cluster.") && problem.rule.contains("nan or inf"), "{problems}");
+    }
+}
+
 #[test]
 fn unknown_keys_and_wrong_types_are_mistakes() {
     let unknown = with_file("[listen]\nmqttz = \"off\"\n").expect_err("unknown key");
