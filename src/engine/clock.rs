@@ -1,4 +1,4 @@
-//! The clock: the only module that reads the time.
+//! The clock: the only module that reads the time, but for the monotonic clock of leases (`store::now_ns`).
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
