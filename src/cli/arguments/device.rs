@@ -6,7 +6,7 @@ use super::credential::{CertificateCommand, CredentialArguments, PasswordCommand
 use super::logs::LogsArguments;
 use super::presence::{FindDevices, WhyArguments};
 use super::rule::RightsArguments;
-use super::target::{DeviceOwner, Reference, RegistryOwner, Target, Targets};
+use super::target::{DeviceOwner, MaybeRegistry, RegistryOwner, Target, Targets};
 use super::{AsyncArgument, LimitArgument};
 use crate::arguments::registry::DeleteResources;
 
@@ -113,24 +113,4 @@ pub struct ChangeAliases {
     pub topic_aliases: Vec<String>,
     #[command(flatten)]
     pub wait: AsyncArgument,
-}
-
-/// A registry or none.
-#[derive(Args, Clone, Debug)]
-#[group(multiple = false)]
-pub struct MaybeRegistry {
-    /// Id of the registry
-    #[arg(long)]
-    pub registry_id: Option<String>,
-    /// Name of the registry
-    #[arg(long, alias = "registry")]
-    pub registry_name: Option<String>,
-}
-
-impl MaybeRegistry {
-    /// The registry, if one is given.
-    pub fn reference(&self) -> Option<Reference> {
-        let by_id = self.registry_id.clone().map(Reference::Id);
-        by_id.or_else(|| self.registry_name.clone().map(Reference::Name))
-    }
 }

@@ -3,8 +3,7 @@
 use clap::{Args, ValueEnum};
 
 use super::LimitArgument;
-use super::device::MaybeRegistry;
-use super::target::Target;
+use super::target::{MaybeRegistry, Target};
 
 /// The device to diagnose.
 #[derive(Args, Clone, Debug)]

@@ -134,3 +134,23 @@ impl OwnerArguments for BrokerOwner {
         one_of(self.broker_id.as_ref(), self.broker_name.as_ref())
     }
 }
+
+/// A registry or none.
+#[derive(Args, Clone, Debug)]
+#[group(multiple = false)]
+pub struct MaybeRegistry {
+    /// Id of the registry
+    #[arg(long)]
+    pub registry_id: Option<String>,
+    /// Name of the registry
+    #[arg(long, alias = "registry")]
+    pub registry_name: Option<String>,
+}
+
+impl MaybeRegistry {
+    /// The registry, if one is given.
+    pub fn reference(&self) -> Option<Reference> {
+        let by_id = self.registry_id.clone().map(Reference::Id);
+        by_id.or_else(|| self.registry_name.clone().map(Reference::Name))
+    }
+}

@@ -4,8 +4,8 @@ use serde_json::{Map, json};
 
 use super::CommandContext;
 use super::change::{Changes, insert};
-use crate::arguments::device::{CreateDeviceArguments, DeviceCommand, MaybeRegistry, UpdateDeviceArguments};
-use crate::arguments::target::OwnerArguments as _;
+use crate::arguments::device::{CreateDeviceArguments, DeviceCommand, UpdateDeviceArguments};
+use crate::arguments::target::{MaybeRegistry, OwnerArguments as _};
 use crate::error::CliError;
 use crate::output::table::ID_AND_NAME;
 use crate::pairs;
