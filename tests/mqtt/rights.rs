@@ -47,17 +47,14 @@ fn devices_use_what_the_rules_give_them_and_the_registry_uses_all() {
         let mut first = fixture.subscriber(Role::D1, "#").await;
         first.publish("dt/pump-1/temp", b"21").await;
         first.publish("chat", b"hello").await;
+        // Read before the registry publishes: there is no order between publishers.
+        assert_eq!(texts(&mut registry, 2).await, [pair("dt/pump-1/temp", "21"), pair("chat", "hello")]);
         registry.publish("do/pump-1/reboot", b"now").await;
         registry.publish("anything/else", b"x").await;
         let expected = [pair("chat", "hello"), pair("do/pump-1/reboot", "now")];
         assert_eq!(texts(&mut first, 2).await, expected, "its own message as well, as in plain MQTT");
-        let expected = [
-            pair("dt/pump-1/temp", "21"),
-            pair("chat", "hello"),
-            pair("do/pump-1/reboot", "now"),
-            pair("anything/else", "x"),
-        ];
-        assert_eq!(texts(&mut registry, 4).await, expected);
+        let expected = [pair("do/pump-1/reboot", "now"), pair("anything/else", "x")];
+        assert_eq!(texts(&mut registry, 2).await, expected);
         let mut other = fixture.connect(Role::R2).await;
         assert_eq!(other.subscribe_one("chat").await, 0x80, "a registry without rules has no free topics");
         assert_eq!(other.try_publish("chat", b"x").await, Outcome::Closed);
