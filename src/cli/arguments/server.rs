@@ -32,7 +32,7 @@ pub struct ServeArguments {
     /// Metrics and health over HTTP [default: 127.0.0.1:8080]
     #[arg(long, value_name = "ADDR")]
     pub ops: Option<String>,
-    /// Traffic between nodes, mutual TLS [default: 127.0.0.1:8550; a single node runs without if that is in use]
+    /// Traffic between nodes, mutual TLS [default: 127.0.0.1:8550; a node alone does without if that is taken]
     #[arg(long, value_name = "ADDR")]
     pub peer: Option<String>,
     /// Address at which other nodes reach this one [default: the address of --peer]
