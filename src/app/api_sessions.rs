@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use actix_rt::{Arbiter, ArbiterHandle};
 use futures::future::BoxFuture;
-use rookery_engine::actors::authenticator::TokenLogin;
 use rookery_engine::actors::connection;
 use rookery_engine::actors::environment::Environment;
+use rookery_engine::actors::session::authenticator::TokenLogin;
 use rookery_engine::domain::id::TokenId;
 use rookery_engine::domain::principal::Principal;
 use tokio::io::DuplexStream;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_engine::actors::address::slot::OutboxSlot;
 use rookery_engine::actors::close::CloseReason;
 use rookery_engine::actors::environment::Environment;
 use rookery_engine::actors::shard::Control;
-use rookery_engine::actors::slot::OutboxSlot;
 use rookery_engine::domain::catalog::{PageRequest, SessionFilter};
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::store::{ClusterMember, MemberRole, Store};

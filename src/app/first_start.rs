@@ -7,7 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use futures::FutureExt as _;
-use rookery_engine::actors::own_node::OwnNode;
+use rookery_engine::actors::address::own_node::OwnNode;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::token::TokenHash;

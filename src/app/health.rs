@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_engine::actors::fence;
-use rookery_engine::actors::gate::ConnectGate;
-use rookery_engine::actors::own_node::OwnNode;
+use rookery_engine::actors::address::own_node::OwnNode;
+use rookery_engine::actors::session::fence;
+use rookery_engine::actors::session::gate::ConnectGate;
 use rookery_engine::actors::shard::Shards;
 use rookery_engine::clock;
 use rookery_engine::observe::health::{Check, Checks};

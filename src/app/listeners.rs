@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use actix_rt::{Arbiter, ArbiterHandle};
 use futures::{FutureExt as _, stream};
-use rookery_engine::actors::authenticator::PeerCertificate;
 use rookery_engine::actors::connection;
 use rookery_engine::actors::environment::Environment;
+use rookery_engine::actors::session::authenticator::PeerCertificate;
 use rookery_engine::domain::credential::Fingerprint;
 use rookery_engine::net::handover;
 use rookery_engine::net::listener::{

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use prost::Message as _;
-use rookery_engine::actors::spaces::Spaces;
+use rookery_engine::actors::space::table::Spaces;
 use rookery_engine::clock;
 use rookery_engine::domain::address::CanonicalTopic;
 use rookery_engine::domain::catalog::Catalog;

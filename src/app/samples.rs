@@ -7,7 +7,7 @@ use rookery_engine::actors::environment::Environment;
 use rookery_engine::actors::forward::ForwardingCounters;
 use rookery_engine::actors::shard::counters::CounterTotals;
 use rookery_engine::actors::shard::{ShardHandle, Shards};
-use rookery_engine::actors::traffic::Traffic;
+use rookery_engine::actors::space::traffic::Traffic;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::net::listener::ListenerCounters;
 use rookery_engine::net::websocket::WebSockets;

@@ -9,17 +9,17 @@ use std::time::Duration;
 
 use actix_rt::ArbiterHandle;
 
-use super::authenticator::Authenticator;
-use super::dispatcher::Dispatcher;
-use super::event_log::EventLog;
-use super::forward::Forwarding;
-use super::gate::ConnectGate;
-use super::observer::Observer;
-use super::own_node::OwnNode;
-use super::session_lease::SessionLeases;
-use super::shard::Shards;
-use super::space_actor::{SpaceActors, SpaceServices, SubscriptionSettings};
-use super::spaces::Spaces;
+use crate::actors::address::own_node::OwnNode;
+use crate::actors::forward::Forwarding;
+use crate::actors::observer::Observer;
+use crate::actors::routing::dispatcher::Dispatcher;
+use crate::actors::session::authenticator::Authenticator;
+use crate::actors::session::event_log::EventLog;
+use crate::actors::session::gate::ConnectGate;
+use crate::actors::session::lease::SessionLeases;
+use crate::actors::shard::Shards;
+use crate::actors::space::table::Spaces;
+use crate::actors::space_actor::{SpaceActors, SpaceServices, SubscriptionSettings};
 use crate::domain::rate::Rate;
 use crate::domain::resolve::TopicOptions;
 use crate::observe::connection_log::ConnectionLog;

@@ -11,22 +11,22 @@
 //!
 //! What a device may read of the free topics of its registry does change, with the rules. So the index remembers these
 //! patterns ([`Space::select_free`]), and those of all sessions concerned are recomputed in the entry that changes
-//! their rights, or in the background if they are many ([`super::reindex`]).
+//! their rights, or in the background if they are many ([`crate::actors::space::reindex`]).
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use super::close::CloseReason;
-use super::message::OutgoingMessage;
-use super::own_node::OwnNode;
-use super::post::post_always;
-use super::shard::{Control, Shards};
-use super::slot::OutboxSlot;
-use super::space::Space;
-use super::space_actor::SpaceActors;
-use super::space_actor::messages::{DeviceDeleted, MonitoringStored};
-use super::spaces::Spaces;
-use super::{fan_out, routes};
+use crate::actors::address::own_node::OwnNode;
+use crate::actors::address::post::post_always;
+use crate::actors::address::slot::OutboxSlot;
+use crate::actors::close::CloseReason;
+use crate::actors::message::OutgoingMessage;
+use crate::actors::routing::{fan_out, lookup};
+use crate::actors::shard::{Control, Shards};
+use crate::actors::space::Space;
+use crate::actors::space::table::Spaces;
+use crate::actors::space_actor::SpaceActors;
+use crate::actors::space_actor::messages::{DeviceDeleted, MonitoringStored};
 use crate::domain::catalog::Catalog;
 use crate::domain::catalog::event::Event;
 use crate::domain::id::{DeviceId, RegistryId};
@@ -64,7 +64,7 @@ impl ApplyObserver for Observer {
         match event {
             Event::PermanentSet { space, topic, payload, properties, qos, origin, .. } => {
                 let Some(space) = self.spaces.find(space) else { return };
-                let route = routes::matching(&space, topic.clone(), topic.as_str(), catalog);
+                let route = lookup::matching(&space, topic.clone(), topic.as_str(), catalog);
                 let message = OutgoingMessage {
                     retain: topic.is_free(),
                     publisher: origin.filter(|session| self.is_own(*session)).map(OutboxSlot::from),

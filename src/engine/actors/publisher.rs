@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::dispatcher::OwnedMessage;
-use super::environment::Environment;
-use super::message::OutgoingMessage;
-use super::route::Route;
-use super::routes;
+use crate::actors::environment::Environment;
+use crate::actors::message::OutgoingMessage;
+use crate::actors::message::route::Route;
+use crate::actors::routing::dispatcher::OwnedMessage;
+use crate::actors::routing::lookup;
 use crate::domain::principal::Principal;
 use crate::domain::resolve::PublishRefusal;
 use crate::mqtt::properties::Properties;
@@ -77,7 +77,7 @@ pub async fn publish(
     // Before the route is looked up: a route found without a lease may be stale.
     let epoch = epoch(environment).await.ok_or(PublisherError::Fenced)?;
     let space = environment.spaces.space(&principal.space());
-    let route = routes::compute(&environment.catalog, &space, principal, topic)?;
+    let route = lookup::compute(&environment.catalog, &space, principal, topic)?;
     if let (Principal::Broker(_), Some(rate)) = (principal, environment.settings.broker_rate)
         && !space.admits(rate, now_ns())
     {

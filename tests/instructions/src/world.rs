@@ -7,13 +7,14 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bytes::Bytes;
 use rookery_cluster::LinkLoad;
-use rookery_engine::actors::authenticator::{Authenticator, PeerCertificate};
+use rookery_engine::actors::connection;
 use rookery_engine::actors::environment::{ConnectionSettings, Environment, Foundation, StorageHandles};
 use rookery_engine::actors::forward::{Forwarding, PeerLinks};
 use rookery_engine::actors::peer::Peers;
+use rookery_engine::actors::session::authenticator::{Authenticator, PeerCertificate};
 use rookery_engine::actors::shard::{self, OutboxLimits};
 use rookery_engine::actors::space_actor::SubscriptionSettings;
-use rookery_engine::actors::{activity, connection};
+use rookery_engine::actors::space_actor::activity;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{
     Change, Command, CreateBroker, Mutation, NewCertificate, NewCredentials,

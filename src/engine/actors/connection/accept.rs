@@ -7,8 +7,8 @@ use std::sync::Arc;
 use actix::prelude::Actor;
 
 use super::{ConnectionActor, Phase};
-use crate::actors::authenticator::{PeerCertificate, TokenLogin};
 use crate::actors::environment::Environment;
+use crate::actors::session::authenticator::{PeerCertificate, TokenLogin};
 use crate::actors::shard;
 use crate::actors::shard::buffer::Transport;
 use crate::actors::shard::link::Link;

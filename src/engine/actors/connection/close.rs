@@ -8,10 +8,10 @@ use actix::prelude::{ActorContext, Context};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{ConnectionActor, Flow, LiveSession, Phase};
+use crate::actors::address::post::post_always;
 use crate::actors::close::CloseReason;
-use crate::actors::event_log;
-use crate::actors::post::post_always;
-use crate::actors::session_lease::SessionLease;
+use crate::actors::session::event_log;
+use crate::actors::session::lease::SessionLease;
 use crate::actors::shard::link::Link;
 use crate::actors::shard::wills::SentWill;
 use crate::actors::shard::{self, ShardState, flusher};

@@ -8,9 +8,9 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::shard::Control;
 use crate::actors::shard::inbox::ShardHandle;
-use crate::actors::slot::{LocalSlot, OutboxSlot};
 use crate::domain::address::CanonicalTopic;
 
 /// Maximum number of topics tracked individually; a client with more at once waits for all its retained messages.

@@ -7,18 +7,18 @@ use bytes::Bytes;
 
 use super::Flow;
 use super::session::{LiveSession, Will};
-use crate::actors::activity::Activity;
+use crate::actors::address::slot::{OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
-use crate::actors::dispatcher::OwnedMessage;
 use crate::actors::environment::Environment;
-use crate::actors::fan_out;
+use crate::actors::message::route::Route;
 use crate::actors::message::{COPIED_PAYLOAD_BYTES_MAX, OutgoingMessage, ReceivedPacket};
-use crate::actors::route::Route;
-use crate::actors::routes;
+use crate::actors::routing::dispatcher::OwnedMessage;
+use crate::actors::routing::fan_out;
+use crate::actors::routing::lookup;
 use crate::actors::shard::outbox::PublishAnswer;
 use crate::actors::shard::wills::SentWill;
 use crate::actors::shard::{Control, ShardState};
-use crate::actors::slot::{OutboxSlot, PendingSlot};
+use crate::actors::space_actor::activity::Activity;
 use crate::domain::resolve::PublishRefusal;
 use crate::mqtt::frame::FrameLimits;
 use crate::mqtt::packet::burst::{Burst, BurstPattern};
@@ -182,7 +182,7 @@ impl LiveSession {
         if let Some(route) = self.last_route.as_ref().filter(|route| route.is_current(topic, &self.space)) {
             return Ok(Rc::clone(route));
         }
-        let route = routes::find(&environment.catalog, shard, &self.space, &self.identity.principal, topic)?;
+        let route = lookup::find(&environment.catalog, shard, &self.space, &self.identity.principal, topic)?;
         self.last_route = Some(Rc::clone(&route));
         Ok(route)
     }

@@ -3,14 +3,14 @@
 use super::ConnectionActor;
 use super::Phase;
 use super::session::LiveSession;
+use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::environment::Environment;
 use crate::actors::message::OutgoingMessage;
-use crate::actors::route::PacketOptions;
+use crate::actors::message::route::PacketOptions;
 use crate::actors::shard::delivery::Room;
 use crate::actors::shard::frame::{encode_acknowledged, encode_plain};
 use crate::actors::shard::link::RetainedTurn;
 use crate::actors::shard::{self, ShardState, flusher};
-use crate::actors::slot::{LocalSlot, OutboxSlot};
 use crate::actors::space_actor::messages::Subscribed;
 use crate::domain::catalog::{DueMessage, RetainedReader};
 use crate::domain::subscription::SubscriptionOptions;

@@ -12,10 +12,10 @@ use std::task::{Context, Poll};
 use futures::Stream;
 use tokio::io::ReadBuf;
 
+use crate::actors::address::slot::OutboxSlot;
 use crate::actors::close::CloseReason;
 use crate::actors::shard;
 use crate::actors::shard::link::{Link, RetainedTurn};
-use crate::actors::slot::OutboxSlot;
 
 /// Size of the read buffer of a thread, in bytes.
 const READ_BUFFER_BYTES: usize = 128 * 1024;

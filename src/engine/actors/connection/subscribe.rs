@@ -9,16 +9,16 @@ use actix::prelude::{AsyncContext, Context};
 
 use super::session::LiveSession;
 use super::{ConnectionActor, Flow};
-use crate::actors::activity::Activity;
+use crate::actors::address::post::{offer, post};
+use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::environment::Environment;
 use crate::actors::message::OutgoingMessage;
-use crate::actors::post::{offer, post};
-use crate::actors::reply::Reply;
-use crate::actors::route::PacketOptions;
+use crate::actors::message::route::PacketOptions;
+use crate::actors::session::reply::Reply;
 use crate::actors::shard::ShardState;
 use crate::actors::shard::frame::{encode_acknowledged, encode_plain};
-use crate::actors::slot::{LocalSlot, OutboxSlot};
+use crate::actors::space_actor::activity::Activity;
 use crate::actors::space_actor::messages::{
     FilterRequest, StoredDelivery, Subscribe, Subscribed, Unsubscribe, Unsubscribed,
 };

@@ -13,16 +13,16 @@ use crate::store::{self, Lease, StoreOptions};
 mod forwarding;
 mod sessions;
 
-use crate::actors::activity;
-use crate::actors::authenticator::Authenticator;
 use crate::actors::environment::{ConnectionSettings, Foundation, StorageHandles};
 use crate::actors::forward::BACKLOG_BYTES_MAX;
 use crate::actors::forward::fixture::FakeLinks;
 use crate::actors::forward::wire::ChunkWriter;
 use crate::actors::peer::Peers;
+use crate::actors::session::authenticator::Authenticator;
 use crate::actors::shard::OutboxLimits;
 use crate::actors::shard::buffer::Transport;
 use crate::actors::space_actor::SubscriptionSettings;
+use crate::actors::space_actor::activity;
 use crate::actors::space_actor::messages::StoredDelivery;
 use crate::clock;
 use crate::domain::catalog::{Change, Command, CreateBroker, Mutation, NewCertificate, NewCredentials};

@@ -1,7 +1,7 @@
 //! Messages for the sessions of other nodes: collected per node, sent in chunks, acknowledged on arrival.
 //!
 //! [`outgoing`] is a shard's side of sending, [`wire`] the bytes of a chunk. Here is what all threads of the node
-//! share: the links, the limit, and waiting outside of shards. What other nodes send is received by [`super::peer`].
+//! share: the links, the limit, and waiting outside of shards. What other nodes send is received by [`crate::actors::peer`].
 //!
 //! Invariants: a message crosses to a node once, however many of its sessions get it, and never leaves that node again;
 //! messages of one publisher keep their order; a PUBACK waits for every node that was sent the message, or for the end
@@ -22,8 +22,8 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use self::wire::ChunkWriter;
-use super::message::OutgoingMessage;
-use super::route::Route;
+use crate::actors::message::OutgoingMessage;
+use crate::actors::message::route::Route;
 use crate::mqtt::qos::QoS;
 use crate::store::{LinkLoad, Links};
 
@@ -49,7 +49,7 @@ impl PeerLinks for Links {
     }
 }
 
-/// Counters of threads that are not shards; the rest is in [`super::shard::counters`].
+/// Counters of threads that are not shards; the rest is in [`crate::actors::shard::counters`].
 #[derive(Debug, Default)]
 pub struct ForwardingCounters {
     /// Messages sent to other nodes, once for each node.

@@ -11,9 +11,9 @@ use std::time::Instant;
 
 use super::Forwarding;
 use super::wire::{CHUNK_BYTES, ChunkWriter};
+use crate::actors::address::slot::{LocalSlot, PendingSlot};
 use crate::actors::message::OutgoingMessage;
-use crate::actors::route::{NumberedTopic, Remote, Route};
-use crate::actors::slot::{LocalSlot, PendingSlot};
+use crate::actors::message::route::{NumberedTopic, Remote, Route};
 use crate::clock;
 use crate::mqtt::qos::QoS;
 use crate::observe::histogram::Histogram;

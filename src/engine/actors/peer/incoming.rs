@@ -7,11 +7,11 @@ use std::collections::HashMap;
 
 use crate::actors::forward::wire::{ChunkError, ChunkFrame, ChunkReader};
 use crate::actors::message::OutgoingMessage;
-use crate::actors::route::Route;
+use crate::actors::message::route::Route;
+use crate::actors::routing::{fan_out, lookup};
 use crate::actors::shard::inbox::ShardBatch;
 use crate::actors::space::Space;
-use crate::actors::spaces::Spaces;
-use crate::actors::{fan_out, routes};
+use crate::actors::space::table::Spaces;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::principal::SpaceId;
 use crate::mqtt::topic::validate_topic_name;
@@ -85,7 +85,7 @@ impl ChunkRouter {
             return Some(position);
         }
         let canonical = canonical(&space.id, topic)?;
-        let route = catalog.read(|catalog| routes::matching(space, canonical, topic, catalog));
+        let route = catalog.read(|catalog| lookup::matching(space, canonical, topic, catalog));
         if let Some(position) = known {
             self.routes[position] = route;
             return Some(position);

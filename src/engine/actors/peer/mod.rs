@@ -11,9 +11,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::dispatcher::Dispatcher;
-use super::forward::{Forwarding, Ticket};
-use super::shard::{Control, Shards};
+use crate::actors::forward::{Forwarding, Ticket};
+use crate::actors::routing::dispatcher::Dispatcher;
+use crate::actors::shard::{Control, Shards};
 use crate::store::{BoxFuture, LinkSource, PeerService};
 use incoming::{ChunkRouter, Unpacked};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::frame::AcknowledgedFrame;
 use super::outbox::{PendingAcknowledgement, PublishAnswer};
 use super::state::ShardState;
-use crate::actors::slot::{LocalSlot, OutboxSlot, PendingSlot};
+use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::domain::window::{Answer, Unexpected};
 use crate::mqtt::packet::acknowledge::acknowledgement;
 use crate::mqtt::packet_type::PacketType;

@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 
 use super::inbox::Inspection;
 use super::state::ShardState;
-use crate::actors::slot::OutboxSlot;
+use crate::actors::address::slot::OutboxSlot;
 
 /// Keeps the `count` largest of the items offered.
 struct Largest {

@@ -2,8 +2,8 @@
 
 use super::state::ShardState;
 use super::wheel::TICK_MS;
+use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::close::CloseReason;
-use crate::actors::slot::{LocalSlot, OutboxSlot};
 
 /// Longest time between two checks of a connection, in ticks.
 const CHECK_TICKS_MAX: u32 = 30;

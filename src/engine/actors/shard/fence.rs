@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use super::link::Link;
 use super::state::ShardState;
+use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::close::CloseReason;
-use crate::actors::slot::{LocalSlot, OutboxSlot};
 use crate::store::{EffectGuard, Lease};
 
 impl ShardState {

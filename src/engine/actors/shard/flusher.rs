@@ -11,8 +11,8 @@ use std::time::Duration;
 use super::inbox::Control;
 use super::state::ShardState;
 use super::wheel::TICK_MS;
+use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
-use crate::actors::slot::LocalSlot;
 
 /// Starts the flusher and the clock of the shard on the current thread. The clock calls `on_tick` at each tick.
 pub fn start(state: &Rc<RefCell<ShardState>>, on_tick: fn()) {
@@ -191,7 +191,7 @@ fn write_output(shard: &mut ShardState, index: u32) {
 
 /// Writes what the outbox of a connection holds, as far as its socket takes it now: for the last bytes before a
 /// connection is closed.
-pub fn write_now(shard: &mut ShardState, slot: crate::actors::slot::OutboxSlot) {
+pub fn write_now(shard: &mut ShardState, slot: crate::actors::address::slot::OutboxSlot) {
     let may_serve = shard.check_lease();
     if shard.get(LocalSlot::from(slot)).is_some_and(|outbox| may_serve || !outbox.is_live()) {
         write(shard, slot.index);

@@ -4,10 +4,10 @@
 use std::mem;
 
 use super::state::ShardState;
+use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::forward::Ticket;
 use crate::actors::message::OutgoingMessage;
-use crate::actors::route::Route;
-use crate::actors::slot::{LocalSlot, OutboxSlot, PendingSlot};
+use crate::actors::message::route::Route;
 use crate::mqtt::qos::QoS;
 
 impl ShardState {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::wheel::TICK_MS;
+use crate::actors::message::route::PacketOptions;
 use crate::actors::message::{OutgoingMessage, OutgoingPayload, ReceivedPacket};
-use crate::actors::route::PacketOptions;
 use crate::domain::window::WindowMessage;
 use crate::mqtt::packet::publish::{
     SentProperties, TemplateOffsets, encode_publish_head_template, encode_publish_template,

@@ -13,9 +13,9 @@ use tokio::sync::{Notify, oneshot};
 
 use super::counters::ShardCounters;
 use super::frame::{AcknowledgedFrame, SharedPayload};
+use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::forward::Ticket;
-use crate::actors::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::mqtt::packet::burst::Burst;
 use crate::observe::histogram::Histogram;
 use crate::store::EffectGuard;

@@ -30,7 +30,7 @@ use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::forward::Forwarding;
+use crate::actors::forward::Forwarding;
 
 pub use inbox::{Control, Inspection, ShardHandle, Shards};
 pub use state::{OutboxLimits, ShardState};

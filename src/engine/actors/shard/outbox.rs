@@ -8,7 +8,7 @@ use super::buffer::OutputBuffer;
 use super::frame::{AcknowledgedFrame, SharedPayload};
 use super::inbox::Inspection;
 use super::link::Link;
-use crate::actors::traffic::Presence;
+use crate::actors::space::traffic::Presence;
 use crate::domain::window::{Window, WindowLimits};
 use crate::mqtt::packet::acknowledge::acknowledgement;
 use crate::mqtt::packet_type::PacketType;

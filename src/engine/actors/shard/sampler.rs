@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use super::state::ShardState;
-use crate::actors::slot::LocalSlot;
+use crate::actors::address::slot::LocalSlot;
 use crate::clock;
 
 /// One in this many PUBLISH packets of a shard is followed, unless another one is being followed: reading the clock for

@@ -4,11 +4,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::*;
+use crate::actors::address::slot::OutboxSlot;
 use crate::actors::forward::fixture::FakeLinks;
 use crate::actors::shard::flusher::write_now;
 use crate::actors::shard::link::Link;
 use crate::actors::shard::{OutboxLimits, shards};
-use crate::actors::slot::OutboxSlot;
 use crate::domain::window::WindowLimits;
 
 const LIMITS: OutboxLimits = OutboxLimits {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::frame::{AcknowledgedFrame, SharedPayload};
 use super::inbox::{Control, Delivery, ShardBatch};
 use super::state::ShardState;
-use crate::actors::slot::LocalSlot;
+use crate::actors::address::slot::LocalSlot;
 use crate::mqtt::packet::burst::Burst;
 
 impl ShardState {

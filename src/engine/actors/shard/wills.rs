@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::state::ShardState;
-use crate::actors::slot::{LocalSlot, OutboxSlot, PendingSlot};
+use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::store::EffectGuard;
 
 /// Longest wait for a will, in ticks (five seconds): entries that are not in effect hold up the whole cluster, which

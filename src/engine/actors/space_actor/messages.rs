@@ -9,9 +9,9 @@ use bytes::Bytes;
 use smol_str::SmolStr;
 use tracing::Span;
 
-use crate::actors::authenticator::{ClientIdentity, LoginRefusal};
-use crate::actors::reply::Reply;
-use crate::actors::session_lease::SessionLease;
+use crate::actors::session::authenticator::{ClientIdentity, LoginRefusal};
+use crate::actors::session::lease::SessionLease;
+use crate::actors::session::reply::Reply;
 use crate::actors::space::Space;
 use crate::domain::catalog::LogPosition;
 use crate::domain::id::DeviceId;

@@ -2,11 +2,12 @@
 //!
 //! It has sessions opened and subscriptions changed in the log, answers the connections that asked for it, and sends
 //! the monitoring messages. It keeps no session and no subscription: those are the catalog's, and the space's index
-//! follows the catalog ([`super::observer`]). No message of a client ever passes through it.
+//! follows the catalog ([`crate::actors::observer`]). No message of a client ever passes through it.
 //!
 //! [`messages`] is what it is sent, `sessions` answers CONNECT, `subscriptions` SUBSCRIBE and UNSUBSCRIBE, `monitoring`
 //! notes when devices were last seen, `running` tracks which of these actors exist.
 
+pub mod activity;
 pub mod messages;
 mod monitoring;
 mod running;
@@ -18,13 +19,13 @@ use std::time::Duration;
 
 use actix::prelude::{Actor, AsyncContext, Context};
 
-use super::close::CloseReason;
-use super::dispatcher::Dispatcher;
-use super::event_log::EventLog;
-use super::session_lease::SessionLeases;
-use super::shard::Control;
-use super::slot::OutboxSlot;
-use super::space::Space;
+use crate::actors::address::slot::OutboxSlot;
+use crate::actors::close::CloseReason;
+use crate::actors::routing::dispatcher::Dispatcher;
+use crate::actors::session::event_log::EventLog;
+use crate::actors::session::lease::SessionLeases;
+use crate::actors::shard::Control;
+use crate::actors::space::Space;
 use crate::domain::catalog::{PageRequest, SessionFilter};
 use crate::domain::resolve::TopicOptions;
 use crate::store::{Barrier, CatalogHandle};

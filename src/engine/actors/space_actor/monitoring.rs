@@ -9,8 +9,8 @@ use bytes::Bytes;
 
 use super::SpaceActor;
 use super::messages::{ActivityReport, DeviceDeleted, MonitoringStored, StoredDelivery};
-use crate::actors::fan_out;
 use crate::actors::message::OutgoingMessage;
+use crate::actors::routing::fan_out;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::command::LastSeen;
 use crate::domain::catalog::page::PageRequest;

@@ -6,9 +6,9 @@ use actix::prelude::{AsyncContext, Context, Handler};
 
 use super::SpaceActor;
 use super::messages::{Attach, Attached, DeviceConnected, DeviceDisconnected, NotAttached};
-use crate::actors::authenticator::{ClientIdentity, LoginRefusal};
-use crate::actors::post::post_always;
-use crate::actors::takeovers::{TakeoverPermit, TooMany};
+use crate::actors::address::post::post_always;
+use crate::actors::session::authenticator::{ClientIdentity, LoginRefusal};
+use crate::actors::session::takeovers::{TakeoverPermit, TooMany};
 use crate::clock;
 use crate::domain::catalog::command::OpenSession;
 use crate::domain::catalog::{Limit, Rejection};

@@ -16,9 +16,9 @@ use actix::prelude::{AsyncContext, Context, Handler, Message};
 
 use super::SpaceActor;
 use super::messages::{StoredDelivery, Subscribe, Subscribed, Unsubscribe, Unsubscribed};
+use crate::actors::address::post::post_always;
 use crate::actors::close::CloseReason;
-use crate::actors::post::post_always;
-use crate::actors::reply::Reply;
+use crate::actors::session::reply::Reply;
 use crate::actors::space::SnapshotOfChange;
 use crate::clock;
 use crate::domain::address::CanonicalTopic;

@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
-use super::forward::{Forwarding, Ticket};
-use super::message::OutgoingMessage;
-use super::route::Route;
-use super::shard::Shards;
-use super::slot::OutboxSlot;
-use super::space::Space;
-use super::spaces::Spaces;
-use super::{fan_out, routes};
+use crate::actors::address::slot::OutboxSlot;
+use crate::actors::forward::{Forwarding, Ticket};
+use crate::actors::message::OutgoingMessage;
+use crate::actors::message::route::Route;
+use crate::actors::routing::{fan_out, lookup};
+use crate::actors::shard::Shards;
+use crate::actors::space::Space;
+use crate::actors::space::table::Spaces;
 use crate::clock;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::Catalog;
@@ -72,7 +72,7 @@ impl Dispatcher {
 
     /// The route of a canonical topic.
     pub fn route(&self, space: &Space, topic: &CanonicalTopic) -> Route {
-        self.catalog.read(|catalog| routes::matching(space, topic.clone(), topic.as_str(), catalog))
+        self.catalog.read(|catalog| lookup::matching(space, topic.clone(), topic.as_str(), catalog))
     }
 
     /// Proposes a message that is to be stored for its topic. `done` is called, on any thread, when the message is

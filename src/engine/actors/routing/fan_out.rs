@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use super::message::{OutgoingMessage, ReceivedPacket};
-use super::route::{NameTargets, PacketOptions, Route, ShardTargets};
-use super::shard::frame::{self, AcknowledgedFrame, SharedPayload};
-use super::shard::inbox::ShardBatch;
-use super::shard::{ShardState, Shards};
-use super::slot::{LocalSlot, PendingSlot};
+use crate::actors::address::slot::{LocalSlot, PendingSlot};
+use crate::actors::message::route::{NameTargets, PacketOptions, Route, ShardTargets};
+use crate::actors::message::{OutgoingMessage, ReceivedPacket};
+use crate::actors::shard::frame::{self, AcknowledgedFrame, SharedPayload};
+use crate::actors::shard::inbox::ShardBatch;
+use crate::actors::shard::{ShardState, Shards};
 use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::qos::QoS;
 
@@ -92,7 +92,7 @@ pub fn deliver(
 }
 
 /// Passes a burst on as it came, to the [`Route::verbatim_targets`].
-pub(super) fn deliver_burst(shard: &mut ShardState, shards: &[ShardTargets], burst: Burst<'_>) {
+pub(crate) fn deliver_burst(shard: &mut ShardState, shards: &[ShardTargets], burst: Burst<'_>) {
     for targets in shards {
         for (_, list) in &targets.by_qos {
             if targets.shard == shard.number {

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use actix::prelude::{Message, Recipient};
 
-use super::close::CloseReason;
-use super::post::answer;
-use super::shard::{Control, ShardHandle, Shards};
-use super::slot::{LocalSlot, OutboxSlot};
+use crate::actors::address::post::answer;
+use crate::actors::address::slot::{LocalSlot, OutboxSlot};
+use crate::actors::close::CloseReason;
+use crate::actors::shard::{Control, ShardHandle, Shards};
 
 /// The obligation to answer a connection, which reads nothing until then. Dropping this closes the connection, so it
 /// never waits for ever, whatever happens to its request: an actor may end because of a bug, and a node may stop.

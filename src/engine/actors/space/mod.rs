@@ -1,5 +1,11 @@
 //! The shared part of a topic space on this node: the subscriptions of the whole cluster in it, and the epochs by which
 //! cached routes are known to be current.
+//!
+//! [`table`] has the spaces in use, [`traffic`] the load of each, and [`reindex`] follows a change of topic rules.
+
+pub mod reindex;
+pub mod table;
+pub mod traffic;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -7,9 +13,9 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
 
-use super::own_node::OwnNode;
-use super::reindex::Reindexing;
-use super::traffic::Traffic;
+use crate::actors::address::own_node::OwnNode;
+use crate::actors::space::reindex::Reindexing;
+use crate::actors::space::traffic::Traffic;
 use crate::clock;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::Catalog;

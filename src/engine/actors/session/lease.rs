@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::spaces::Spaces;
-use super::takeovers::Takeovers;
+use crate::actors::session::takeovers::Takeovers;
+use crate::actors::space::table::Spaces;
 use crate::clock;
 use crate::domain::catalog::command::{CloseSession, OpenSession};
 use crate::domain::session::SessionId;

@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::route::{NameTargets, PacketOptions, Remote, Route, ShardTargets};
-use super::shard::ShardState;
-use super::slot::{LocalSlot, OutboxSlot};
-use super::space::Space;
+use crate::actors::address::slot::{LocalSlot, OutboxSlot};
+use crate::actors::message::route::{NameTargets, PacketOptions, Remote, Route, ShardTargets};
+use crate::actors::shard::ShardState;
+use crate::actors::space::Space;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::Catalog;
 use crate::domain::principal::Principal;

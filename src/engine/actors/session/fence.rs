@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::close::CloseReason;
-use super::gate::ConnectGate;
-use super::shard::{Control, Shards};
+use crate::actors::close::CloseReason;
+use crate::actors::session::gate::ConnectGate;
+use crate::actors::shard::{Control, Shards};
 use crate::clock;
 use crate::store::{Lease, LeaseState};
 

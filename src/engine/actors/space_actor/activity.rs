@@ -8,9 +8,9 @@ use std::rc::Rc;
 
 use actix::prelude::Addr;
 
-use super::post::post;
-use super::space_actor::SpaceActor;
-use super::space_actor::messages::{ActivityReport, DeviceActivity};
+use crate::actors::address::post::post;
+use crate::actors::space_actor::SpaceActor;
+use crate::actors::space_actor::messages::{ActivityReport, DeviceActivity};
 use crate::domain::id::DeviceId;
 use crate::domain::timestamp::Timestamp;
 

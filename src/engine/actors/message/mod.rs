@@ -1,8 +1,12 @@
 //! An outgoing message, before it is encoded into packets.
+//!
+//! Its [`route`] says where it goes.
+
+pub mod route;
 
 use std::sync::Arc;
 
-use super::slot::OutboxSlot;
+use crate::actors::address::slot::OutboxSlot;
 use crate::mqtt::frame::Frame;
 use crate::mqtt::packet::publish::PublishRef;
 use crate::mqtt::properties::Properties;

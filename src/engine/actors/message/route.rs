@@ -3,8 +3,8 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use super::slot::LocalSlot;
-use super::space::{Space, SpaceEpochs};
+use crate::actors::address::slot::LocalSlot;
+use crate::actors::space::{Space, SpaceEpochs};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::principal::SpaceId;
 use crate::domain::subscription::Grant;
@@ -12,21 +12,21 @@ use crate::mqtt::packet::publish::put_subscription_identifier;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
 
-/// The path of all messages to one topic. [`super::routes`] finds it, [`super::fan_out`] sends messages along it.
+/// The path of all messages to one topic. [`crate::actors::routing::lookup`] finds it, [`crate::actors::routing::fan_out`] sends messages along it.
 #[derive(Debug)]
 pub struct Route {
     /// The topic as the publisher wrote it.
-    pub(super) published_as: Box<str>,
-    pub(super) space: SpaceId,
-    pub(super) epochs: SpaceEpochs,
+    pub(crate) published_as: Box<str>,
+    pub(crate) space: SpaceId,
+    pub(crate) epochs: SpaceEpochs,
     /// What it stands for.
     pub topic: CanonicalTopic,
     /// Whether RETAIN counts: the topic is free, and its space keeps retained messages.
-    pub(super) retains: bool,
-    pub(super) names: Vec<NameTargets>,
+    pub(crate) retains: bool,
+    pub(crate) names: Vec<NameTargets>,
     /// The other nodes with sessions that subscribe, each once. A node is sent the canonical topic and finds the names
     /// itself.
-    pub(super) remotes: Box<[Remote]>,
+    pub(crate) remotes: Box<[Remote]>,
 }
 
 /// What the packets of a message differ in, beside its name and QoS: subscribers with the same options get the same
@@ -61,7 +61,7 @@ impl PacketOptions {
 
 /// The subscribers on this node that get a message under one name and with the same options.
 #[derive(Debug)]
-pub(super) struct NameTargets {
+pub(crate) struct NameTargets {
     pub name: Arc<str>,
     /// Whether it is the one that the publisher uses.
     pub is_as_published: bool,
@@ -81,7 +81,7 @@ impl NameTargets {
 
 /// Those of them that one shard serves.
 #[derive(Debug, Default)]
-pub(super) struct ShardTargets {
+pub(crate) struct ShardTargets {
     pub shard: u16,
     /// By the QoS that they were granted, the lowest first.
     pub by_qos: Vec<(QoS, Arc<[LocalSlot]>)>,
@@ -110,12 +110,12 @@ pub struct Remote {
     /// The union of what its sessions were granted.
     pub granted: Grant,
     /// The number of the topic in the chunk in which it was last written.
-    pub(super) numbered: Cell<NumberedTopic>,
+    pub(crate) numbered: Cell<NumberedTopic>,
 }
 
 /// The number of a topic within one chunk.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct NumberedTopic {
+pub(crate) struct NumberedTopic {
     /// The chunk; 0 for none.
     pub serial: u64,
     pub number: u16,
@@ -155,7 +155,7 @@ impl Route {
 
     /// The subscribers, if all are on this node and get a plain packet of this version as its publisher has sent it.
     #[inline]
-    pub(super) fn verbatim_targets(&self, version: Version) -> Option<&[ShardTargets]> {
+    pub(crate) fn verbatim_targets(&self, version: Version) -> Option<&[ShardTargets]> {
         let [group] = self.names.as_slice() else { return None };
         let is_verbatim = group.takes_received(version.has_properties()) && !group.options.no_local;
         (is_verbatim && self.remotes.is_empty() && !self.is_stored(false)).then_some(&group.shards)

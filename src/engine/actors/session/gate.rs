@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use super::own_node::OwnNode;
+use crate::actors::address::own_node::OwnNode;
 use crate::store::Lease;
 
 /// Maximum number of bytes held for all waiting clients; beyond it CONNECT is answered with code 3.

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 
-use super::own_node::OwnNode;
-use super::space::Space;
+use crate::actors::address::own_node::OwnNode;
+use crate::actors::space::Space;
 use crate::domain::principal::SpaceId;
 
 /// The spaces. They are made when they are first used, by a session on any node, and stay: one without sessions costs

@@ -4,8 +4,8 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use super::authenticator::{ClientIdentity, LoginMethod, LoginRefusal};
-use super::close::CloseReason;
+use crate::actors::close::CloseReason;
+use crate::actors::session::authenticator::{ClientIdentity, LoginMethod, LoginRefusal};
 use crate::clock;
 use crate::domain::connection_event::{Cause, ConnectionEvent, Refusal};
 use crate::domain::log_options::LogLevel;

@@ -6,7 +6,7 @@ use crate::domain::session::SessionId;
 /// the position one after the other. A slot outlives its connection; a stale one is recognised by its generation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct OutboxSlot {
-    /// The shard, that is the arbiter thread; an index into [`super::shard::Shards`].
+    /// The shard, that is the arbiter thread; an index into [`crate::actors::shard::Shards`].
     pub shard: u16,
     /// The position within the shard's slab.
     pub index: u32,

@@ -1,0 +1,13 @@
+//! How sessions begin and end on this node.
+//!
+//! The [`authenticator`] says who a client is, and the [`gate`] whether this node lets anybody in. [`lease`] opens and
+//! closes sessions in the log, as often as [`takeovers`] allows, and the connection hears of it by a [`reply`]. The
+//! [`fence`] drops the clients of a node that has lost its cluster. [`event_log`] writes all of it down.
+
+pub mod authenticator;
+pub mod event_log;
+pub mod fence;
+pub mod gate;
+pub mod lease;
+pub mod reply;
+pub mod takeovers;
