@@ -5,6 +5,26 @@
 //! nodes, [`scenarios`] are the tests. Variables: `ROOKERY_CLUSTER_NETWORK` (`netns` or `proxy`), and of the random run
 //! `ROOKERY_CLUSTER_SEED`, `ROOKERY_CLUSTER_SECONDS`, `ROOKERY_CLUSTER_NODES`; of the subscribe-then-publish loop
 //! `ROOKERY_CLUSTER_ITERATIONS`.
+//!
+//! # Which test attacks which promise
+//!
+//! The promises are those of docs/guarantees.md. `random_faults_break_no_promise` and `five_nodes_keep_the_promises`
+//! apply all rules of the [`checker`] under overlapping faults. These tests aim at one promise:
+//!
+//! | Promise | Tests |
+//! | --- | --- |
+//! | SUBACK is a barrier | `p1_subscribe_then_publish_on_another_node_misses_nothing`, `p1_a_stored_message_is_seen_by_the_next_subscriber_on_another_node`, `p1_a_retained_message_is_seen_by_the_next_subscriber_on_another_node` |
+//! | PUBACK means delivered | `nothing_acknowledged_is_lost_when_the_leader_is_killed`, `a_rolling_restart_under_load_loses_nothing_acknowledged`, `stored_messages_and_monitoring_are_read_everywhere_also_without_their_writer` |
+//! | QoS 0 is never duplicated | `order_is_kept_between_nodes_and_nothing_comes_twice`; `link::tests::model` in the package `cluster` |
+//! | order | `order_is_kept_between_nodes_and_nothing_comes_twice` |
+//! | the catalog is linearizable | `what_one_node_has_acknowledged_every_node_knows_at_once`, `a_login_that_another_node_has_just_made_is_good`, `without_a_quorum_only_old_answers_are_left`, `a44_a_full_disk_on_one_node_stops_nothing_and_loses_nothing` |
+//! | QoS 2 arrives once | `with_qos_2_each_message_comes_once_although_the_link_breaks`, `with_qos_2_each_message_comes_once_although_the_link_is_silent_for_a_moment` |
+//! | one session per identifier | `a_newer_session_ends_the_older_one_on_another_node`, `a21_takeover_war_over_two_nodes_ends_with_one_session` |
+//! | offline never follows online | `a_will_is_out_before_its_client_says_anything_new` |
+//! | clients wait for the next leader | `clients_wait_for_the_next_leader`, `others_go_on_when_the_leader_is_killed_and_writes_resume` |
+//! | rights and revocation | `revocation_ends_sessions_on_every_node`, `a_rule_that_goes_and_comes_back_counts_on_every_node` |
+//! | a minority is fenced | `a_cut_off_follower_is_fenced`, `a_cut_off_leader_is_fenced`, `a_link_that_is_broken_one_way_counts_as_broken`, `of_two_nodes_that_cannot_reach_each_other_one_steps_back`, `a_node_that_slept_acknowledges_nothing_stale`; `liveness::simulation` in the package `cluster` |
+//! | memory is bounded | `hostile` in `tests/mqtt` |
 
 mod checker;
 mod history;

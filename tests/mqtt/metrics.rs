@@ -9,13 +9,15 @@ fn the_manual_lists_every_metric_with_its_own_help() {
     let (_, scraped) = ops::get(crate::node(), "/metrics");
     let row = |line: &str| {
         let (name, help) = line.strip_prefix("# HELP rookery_")?.split_once(' ')?;
-        let suffix = if scraped.contains(&format!("# TYPE rookery_{name} counter")) { "_total" } else { "" };
-        Some(format!("- `rookery_{name}{suffix}`: {help}"))
+        let declaration = format!("# TYPE rookery_{name} ");
+        let kind = scraped.lines().find_map(|line| line.strip_prefix(&declaration)).expect("it has a type");
+        let suffix = if kind == "counter" { "_total" } else { "" };
+        Some(format!("| `rookery_{name}{suffix}` | {kind} | {help} |"))
     };
     let served: BTreeSet<String> = scraped.lines().filter_map(row).collect();
     let manual = include_str!("../../docs/metrics.md").lines();
     let listed: BTreeSet<String> =
-        manual.filter(|it| it.starts_with("- `rookery_")).map(Into::into).collect();
+        manual.filter(|it| it.starts_with("| `rookery_")).map(Into::into).collect();
     let missing: Vec<_> = served.difference(&listed).collect();
     let outdated: Vec<_> = listed.difference(&served).collect();
     assert!(
