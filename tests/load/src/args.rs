@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 use rookery_test_packets::codec::Version;
 
+use crate::broker::Kind;
 use crate::run::Durations;
 
 /// Measures what an MQTT broker costs per delivered message and per connection.
@@ -266,6 +267,9 @@ pub struct SuiteArguments {
     /// The `rookery` program.
     #[arg(long)]
     pub rookery: Option<PathBuf>,
+    /// Another build of Rookery that takes turns with it; may be repeated.
+    #[arg(long, value_name = "NAME=PROGRAM", value_parser = baseline)]
+    pub baseline: Vec<Kind>,
     /// The `mosquitto` program.
     #[arg(long)]
     pub mosquitto: Option<PathBuf>,
@@ -304,4 +308,9 @@ pub struct SuiteArguments {
     pub cpu: Option<usize>,
     #[command(flatten)]
     pub durations: DurationArguments,
+}
+
+fn baseline(text: &str) -> Result<Kind, &'static str> {
+    let (name, program) = text.split_once('=').ok_or("must be NAME=PROGRAM")?;
+    Ok(Kind::Baseline { name: name.to_owned(), program: program.into() })
 }

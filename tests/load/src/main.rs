@@ -223,7 +223,7 @@ fn run_suite(arguments: &SuiteArguments) -> anyhow::Result<ExitCode> {
         arguments.rmqttd.clone().map(Kind::Rmqtt),
         arguments.relay.then_some(Kind::Relay),
     ];
-    let brokers: Vec<_> = brokers.into_iter().flatten().collect();
+    let brokers: Vec<_> = brokers.into_iter().flatten().chain(arguments.baseline.clone()).collect();
     ensure!(
         !brokers.is_empty(),
         "name a broker: --rookery PROGRAM, --mosquitto PROGRAM, --rmqttd PROGRAM or --relay"

@@ -61,6 +61,14 @@ impl Addressing {
         }
     }
 
+    /// What a publisher writes for its [`Self::topic`].
+    fn published_topic(&self, publisher: u32, topics: Topics) -> String {
+        match (self, topics) {
+            (Self::Fleet(_), Topics::Me) => "$me/device/events".to_owned(),
+            _ => self.topic(publisher, topics),
+        }
+    }
+
     fn everything(&self, topics: Topics) -> String {
         match self {
             Self::Free(_) => "bench/#".to_owned(),
@@ -205,7 +213,7 @@ impl Access {
 /// The level of a device's topic that says what its messages are.
 fn kind(topics: Topics) -> &'static str {
     match topics {
-        Topics::Free | Topics::Events => "events",
+        Topics::Free | Topics::Events | Topics::Me => "events",
         Topics::State => "state",
     }
 }
@@ -291,7 +299,7 @@ impl Plan {
                 filters: Vec::new(),
                 node: sender_node(index),
             },
-            template: template(&topic(index)),
+            template: template(&addressing.published_topic(index, scenario.topics)),
         };
         let subscriber = |index: u32| {
             let publishers = match scenario.shape {
@@ -357,6 +365,17 @@ mod tests {
         assert_eq!((access.sender(0), access.identity(7).unwrap().key.as_str()), (None, "some"));
         assert!(load(&(device("d0") + r#", {"id": "d1", "password": "p1"}"#)).is_err());
         assert!(load("").is_err());
+    }
+
+    #[test]
+    fn the_devices_of_a_fleet_have_logins_of_their_own_and_write_one_name() {
+        let login = |id: &str| Login { username: id.to_owned(), password: String::new() };
+        let fleet = Fleet { registry: login("r"), devices: vec![login("d0"), login("d1")] };
+        let access = Access::by_password(Addressing::Fleet(fleet));
+        let plan = Plan::new(&find(&built_in().unwrap(), "fleet").unwrap(), &access, 1, "");
+        assert_eq!(plan.publishers[1].client.login, Some(login("d1")));
+        assert!(String::from_utf8_lossy(&plan.publishers[1].template.bytes).contains("$me/device/events"));
+        assert_eq!(plan.subscribers[0].client.filters, ["$devices/+/events/#"]);
     }
 
     #[test]

@@ -46,6 +46,9 @@ pub enum Topics {
     /// `$devices/<id>/events`: publishers are devices, subscribers are back ends of their registry. A broker
     /// without devices runs the scenario with free topics.
     Events,
+    /// As `Events`, but devices write `$me/device/events`, as a fleet with one firmware does, so the broker must give
+    /// each message another name.
+    Me,
     /// `$devices/<id>/state`, which the broker must store before it acknowledges a message.
     State,
 }
@@ -221,7 +224,7 @@ impl Scenario {
         ensure!(self.tls || self.certificate.is_none(), "certificates need tls");
         ensure!(
             self.topics != Topics::Free || self.certificate.is_none(),
-            "only devices have certificates: topics must be events or state"
+            "only devices have certificates: topics must be events, me or state"
         );
         ensure!(matches!(self.nodes, 1 | 3 | 5), "nodes must be 1, 3 or 5 (got {})", self.nodes);
         match self.shape {
@@ -303,7 +306,7 @@ mod tests {
         names.sort();
         names.dedup();
         assert_eq!(names.len(), scenarios.len());
-        for name in ["pairs", "fanin", "fanout", "idle", "connect", "slow", "rate1"] {
+        for name in ["fleet", "pairs", "fanin", "fanout", "idle", "connect", "slow", "rate1"] {
             find(&scenarios, name).unwrap();
         }
     }

@@ -33,7 +33,7 @@ pub struct Suite {
 #[derive(Debug, Serialize)]
 pub struct Cell {
     /// Its name.
-    pub broker: &'static str,
+    pub broker: String,
     /// Name of the scenario.
     pub scenario: String,
     /// The finished runs.
@@ -63,7 +63,7 @@ impl Suite {
         for scenario in &self.scenarios {
             let brokers = self.brokers.iter().filter(|broker| takes_part(broker, scenario));
             cells.extend(brokers.map(|broker| Cell {
-                broker: broker.name(),
+                broker: broker.name().to_owned(),
                 scenario: scenario.name.clone(),
                 runs: Vec::new(),
                 faults: Vec::new(),
@@ -378,7 +378,7 @@ fn storm_cells(cell: &Cell, _: Option<&Cell>) -> Vec<String> {
 #[cfg(test)]
 impl Outcome {
     /// One scenario on one broker, at a cost.
-    pub fn fixed(scenario: &str, broker: &'static str, broker_us_per_message: f64) -> Self {
+    pub fn fixed(scenario: &str, broker: &str, broker_us_per_message: f64) -> Self {
         let known = crate::scenario::built_in().unwrap();
         let used = serde_json::json!({"on_cpu_ns": 1, "kernel_share": 0.5, "cores": 1.0, "threads_ended": 0});
         let report = serde_json::json!({
@@ -394,7 +394,7 @@ impl Outcome {
             "unacknowledged": 0, "never_sent": 0, "stalled_closed": 0,
         });
         let cell = Cell {
-            broker,
+            broker: broker.to_owned(),
             scenario: scenario.to_owned(),
             runs: vec![serde_json::from_value(report).unwrap()],
             faults: Vec::new(),

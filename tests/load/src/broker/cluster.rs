@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use serde_json::json;
 use tokio::runtime::Runtime;
 
 use crate::clock::{SECOND_NS, now_ns};
 use crate::growth::State;
-use crate::plan::{Addressing, Login};
+use crate::plan::{Addressing, Fleet, Login};
 use crate::process;
 use crate::scenario::{KeyKind, Scenario, Topics};
 use crate::tls::authority::{Authority, Identity};
@@ -23,6 +24,8 @@ use super::node::{LOOK, Node, START_MAX, free_port};
 
 /// Password of the resources that are made for a run. It guards nothing.
 const PASSWORD: &str = "Load-Test-Password-1";
+/// Its hash as Mosquitto writes it. With argon2id, making thousands of devices and logging them in would take minutes.
+const PASSWORD_HASH: &str = "$7$101$cm9va2VyeS1sb2Fk$1/8CzWw37Z0y5Tjc6INt1lyv5D5Di92IONrI6b3PND6b8/5qVIPCEp6VKsPJcucI/8PURjwhYmDnAomA5Qj6RA==";
 /// Token and join secret of the nodes. They guard nothing either.
 const SECRET: &str = "a-secret-of-the-load-test-that-guards-nothing";
 /// Longest wait for an answer of a health check.
@@ -137,7 +140,7 @@ impl<'a> Cluster<'a> {
     ) -> anyhow::Result<Addressing> {
         match scenario.topics {
             Topics::Free => self.free_topics(nodes),
-            Topics::Events | Topics::State => self.fleet(nodes, scenario, identities),
+            Topics::Events | Topics::Me | Topics::State => self.fleet(nodes, scenario, identities),
         }
     }
 
@@ -152,20 +155,37 @@ impl<'a> Cluster<'a> {
         let api = |node: &Node| Api::new(node.address("api")?, &authority, SECRET);
         Runtime::new()?.block_on(async {
             let (first, others) = nodes.split_first().context("a cluster has a node")?;
-            let devices: Vec<_> = match identities {
-                [] => {
-                    vec![Credential::Password; (scenario.publishers + scenario.connections).max(1) as usize]
+            let count = (scenario.publishers + scenario.connections).max(1) as usize;
+            let fleet = match identities {
+                [] if scenario.topics == Topics::Me => self.apply_fleet(first, count)?,
+                [] => api(first)?.create_fleet(vec![Credential::Password; count], PASSWORD).await?,
+                identities => {
+                    let devices = identities.iter().cloned().map(Credential::Certificate).collect();
+                    api(first)?.create_fleet(devices, PASSWORD).await?
                 }
-                identities => identities.iter().cloned().map(Credential::Certificate).collect(),
             };
-            let fleet = api(first)?.create_fleet(devices, PASSWORD).await?;
             for node in others {
+                let api = api(node)?;
                 for device in &fleet.devices {
-                    api(node)?.wait_for_device(&device.username).await?;
+                    api.wait_for_device(&device.username).await?;
                 }
             }
             Ok(Addressing::Fleet(fleet))
         })
+    }
+
+    /// Makes a registry and many devices with passwords from a fleet file, which can state their hash.
+    fn apply_fleet(&self, node: &Node, devices: usize) -> anyhow::Result<Fleet> {
+        let login = |id: String| Login { username: id, password: PASSWORD.to_owned() };
+        let devices: Vec<_> = (0..devices).map(|number| login(format!("device{number:014}"))).collect();
+        let entity =
+            |id: &str| json!({"id": id, "name": id, "passwords": {"password": {"hash": PASSWORD_HASH}}});
+        let mut registry = entity("load");
+        registry["devices"] = devices.iter().map(|device| entity(&device.username)).collect();
+        let file = self.directory.join("fleet.json");
+        fs::write(&file, json!({"registries": [registry]}).to_string())?;
+        self.call(node, &["apply", "-f", file.to_str().context("the directory's name is no text")?])?;
+        Ok(Fleet { registry: login("load".to_owned()), devices })
     }
 
     /// Makes a *broker* resource with a password; its topics are free.

@@ -61,16 +61,24 @@ pub enum Kind {
     Rmqtt(PathBuf),
     /// Rookery: its program.
     Rookery(PathBuf),
+    /// Another build of Rookery, to compare with.
+    Baseline {
+        /// Name in the report.
+        name: String,
+        /// Its program.
+        program: PathBuf,
+    },
 }
 
 impl Kind {
     /// Name in the report.
-    pub fn name(&self) -> &'static str {
+    pub fn name(&self) -> &str {
         match self {
             Self::Relay => "relay",
             Self::Mosquitto(_) => "mosquitto",
             Self::Rmqtt(_) => "rmqttd",
             Self::Rookery(_) => "rookery",
+            Self::Baseline { name, .. } => name,
         }
     }
 
@@ -79,7 +87,9 @@ impl Kind {
         let (program, argument) = match self {
             Self::Relay => return Ok(env!("CARGO_PKG_VERSION").to_owned()),
             Self::Mosquitto(program) => (program, "-h"),
-            Self::Rookery(program) | Self::Rmqtt(program) => (program, "--version"),
+            Self::Rookery(program) | Self::Baseline { program, .. } | Self::Rmqtt(program) => {
+                (program, "--version")
+            }
         };
         let output = Command::new(program).arg(argument).output();
         let output = output.with_context(|| format!("cannot run {}", program.display()))?;
@@ -89,12 +99,12 @@ impl Kind {
 
     /// Whether it has topics whose messages are stored before they are acknowledged.
     pub fn has_permanent_topics(&self) -> bool {
-        matches!(self, Self::Rookery(_))
+        matches!(self, Self::Rookery(_) | Self::Baseline { .. })
     }
 
     /// Whether several nodes of it can be started as one cluster.
     pub fn has_clusters(&self) -> bool {
-        matches!(self, Self::Rookery(_))
+        matches!(self, Self::Rookery(_) | Self::Baseline { .. })
     }
 }
 
@@ -138,7 +148,7 @@ impl Broker {
             }
             Kind::Mosquitto(program) => vec![peers::mosquitto(pinned(program, cpu), place)?],
             Kind::Rmqtt(program) => vec![peers::rmqtt(pinned(program, cpu), place)?],
-            Kind::Rookery(program) => {
+            Kind::Rookery(program) | Kind::Baseline { program, .. } => {
                 let cluster = cluster::Cluster::new(program, directory.path(), &authority);
                 let nodes = cluster.start(scenario.nodes as usize, || pinned(program, cpu))?;
                 access.addressing = cluster.resources(&nodes, scenario, &access.identities)?;
