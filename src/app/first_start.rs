@@ -7,6 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use futures::FutureExt as _;
+use rookery_background::task;
 use rookery_engine::actors::address::own_node::OwnNode;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::Catalog;
@@ -189,7 +190,7 @@ impl Administrator {
         match lease.is_valid() {
             true => self.ensure().await,
             false => {
-                service.spawn(self.ensure_later().boxed());
+                service.spawn(task::optional("administrator's token", self.ensure_later()).boxed());
                 Ok(())
             }
         }

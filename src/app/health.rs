@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_background::task::{self, FailurePolicy};
 use rookery_engine::actors::address::own_node::OwnNode;
 use rookery_engine::actors::session::fence;
 use rookery_engine::actors::session::gate::ConnectGate;
@@ -20,7 +21,7 @@ const SHARD_SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// Whether the process works: `/livez`.
 pub fn liveness(parts: &ListenerParts<'_>) -> Checks {
-    Checks(vec![shards_move(&parts.environment.shards)])
+    Checks(vec![shards_move(&parts.environment.shards), tasks_run()])
 }
 
 /// Whether the node should get traffic: `/readyz`, and the health service of the API.
@@ -32,6 +33,7 @@ pub fn readiness(parts: &ListenerParts<'_>, certificate: &Arc<CertificateState>)
         is_trusted(certificate),
         is_not_fenced(parts.environment.lease.clone()),
         storage_serves(parts),
+        tasks_run(),
     ])
 }
 
@@ -49,6 +51,19 @@ fn shards_move(shards: &Shards) -> Check {
         Ok(None)
     };
     Check { name: "connection threads", run: Arc::new(run) }
+}
+
+/// Names the background tasks that have failed, and fails if the node cannot do without one of them.
+fn tasks_run() -> Check {
+    let run = || {
+        let failures = task::failures();
+        let text = failures.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+        match failures.iter().any(|failure| failure.policy == FailurePolicy::Essential) {
+            true => Err(text),
+            false => Ok((!failures.is_empty()).then_some(text)),
+        }
+    };
+    Check { name: "background tasks", run: Arc::new(run) }
 }
 
 fn not_draining(gate: &Arc<ConnectGate>) -> Check {
@@ -98,4 +113,21 @@ fn storage_serves(parts: &ListenerParts<'_>) -> Check {
         }
     };
     Check { name: "storage", run: Arc::new(run) }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_dead_task_is_named_and_an_essential_one_fails_the_check() {
+        let check = tasks_run().run;
+        assert_eq!(check(), Ok(None));
+        task::optional("warnings", async { Err("no disk") }).now_or_never().unwrap();
+        assert_eq!(check(), Ok(Some("task `warnings` has failed: no disk".to_owned())));
+        task::essential("fence", async { Err("no lease") }).now_or_never().unwrap();
+        assert!(check().unwrap_err().contains("task `fence` has failed: no lease"));
+    }
 }

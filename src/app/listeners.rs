@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use actix_rt::{Arbiter, ArbiterHandle};
 use futures::{FutureExt as _, stream};
+use rookery_background::task;
 use rookery_engine::actors::connection;
 use rookery_engine::actors::environment::Environment;
 use rookery_engine::actors::session::authenticator::PeerCertificate;
@@ -127,7 +128,7 @@ pub async fn open(
 
     let (stop, stopped) = watch::channel(false);
     let reload = Arc::new(Notify::new());
-    service.spawn(watch.run(Arc::clone(&reload)).boxed());
+    service.spawn(task::essential("certificate renewal", watch.run(Arc::clone(&reload))).boxed());
     let audit_log = parts.audit_log.clone();
     let mut listeners =
         Listeners { addresses: Vec::new(), mqtt: Vec::new(), others: Vec::new(), stop, reload, audit_log };
@@ -141,9 +142,8 @@ pub async fn open(
         listeners.addresses.push((name, listener.local_address()));
         counters.push((name, listener.counters()));
         let accept = Arc::clone(&accept);
-        listeners
-            .mqtt
-            .push(acceptor.spawn(listener.run(Arc::new(move |accepted| accept.take(accepted))).boxed()));
+        let accepting = listener.run(Arc::new(move |accepted| accept.take(accepted)));
+        listeners.mqtt.push(acceptor.spawn(task::essential("MQTT listener", accepting).boxed()));
     }
     if let Some(listener) = api {
         listeners.addresses.push(("api", listener.local_address()));
@@ -155,9 +155,8 @@ pub async fn open(
             .addresses
             .push(("ops", listener.local_addr().map_err(NodeStartError::system("ops listener"))?));
         let operations = Arc::new(samples::operations(parts, counters, websockets, certificate_state));
-        listeners
-            .others
-            .push(service.spawn(ops::serve(listener, operations, until_stopped(stopped)).boxed()));
+        let serving = ops::serve(listener, operations, until_stopped(stopped));
+        listeners.others.push(service.spawn(task::essential("ops listener", serving).boxed()));
     }
     // Opened earlier, with the storage: peers are not clients.
     listeners.addresses.extend(parts.store.peer_address().map(|address| ("peer", address)));
@@ -220,14 +219,11 @@ fn serve_api(
     stopped: watch::Receiver<bool>,
 ) {
     let (sender, receiver) = mpsc::channel(API_BACKLOG);
-    let accepting = acceptor.spawn(
-        listener
-            .run(Arc::new(move |accepted: Accepted| {
-                // A full backlog means that the server is hopelessly behind: the connection is closed.
-                let _ = sender.try_send((accepted.transport, accepted.peer));
-            }))
-            .boxed(),
-    );
+    let accepting = listener.run(Arc::new(move |accepted: Accepted| {
+        // A full backlog means that the server is hopelessly behind: the connection is closed.
+        let _ = sender.try_send((accepted.transport, accepted.peer));
+    }));
+    let accepting = acceptor.spawn(task::essential("API listener", accepting).boxed());
     let backend = Backend {
         catalog: parts.store.catalog(),
         publisher: Arc::new(MessagePath(Arc::clone(parts.environment))),
@@ -245,14 +241,11 @@ fn serve_api(
             }
         }
     });
-    listeners.others.push(service.spawn(async move {
-        let limits = ServerLimits::default();
-        let serving = api::serve(Box::pin(streams), backend, ready, limits, until_stopped(stopped));
-        if let Err(error) = serving.await {
-            tracing::error!(%error, "the API server ended");
-        }
-        accepting.abort();
-    }));
+    let serving =
+        api::serve(Box::pin(streams), backend, ready, ServerLimits::default(), until_stopped(stopped));
+    listeners
+        .others
+        .push(service.spawn(task::essential("API server", serving).map(move |()| accepting.abort())));
 }
 
 /// Spreads new MQTT connections over the connection threads.

@@ -40,6 +40,7 @@ use futures::FutureExt as _;
 use operators::ClusterOperators;
 pub use release::release;
 pub use renewal::HangUps;
+use rookery_background::task;
 use rookery_engine::actors::address::own_node::OwnNode;
 use rookery_engine::actors::environment::{ConnectionSettings, Environment, Foundation, StorageHandles};
 use rookery_engine::actors::forward::Forwarding;
@@ -191,7 +192,7 @@ pub async fn start(config: &Config, release: &Release) -> Result<RunningNode, No
     let drain = Drain::new(Arc::clone(&store), Arc::clone(&environment), runtime, config.node.drain_rate);
     let drain = Arc::new(drain);
     let conditions = answer_questions(&peers, release, (&store, &environment, &drain), config)?;
-    watch(&service, &store, &environment, config);
+    watch(&service, &store, &environment, config, origin);
 
     let parts = parts::ListenerParts {
         environment: &environment,
@@ -203,8 +204,8 @@ pub async fn start(config: &Config, release: &Release) -> Result<RunningNode, No
         audit_log: &conditions.audit_log,
     };
     let listeners = listeners::open(config, &parts, &service, &acceptor).await?;
-    service.spawn(conditions.trust.run(listeners.certificates_wanted()).boxed());
-    service.spawn(astray::log_changes(Arc::clone(&store), config.clone(), origin).boxed());
+    let trust = conditions.trust.run(listeners.certificates_wanted());
+    service.spawn(task::essential("cluster CA", trust).boxed());
     Ok(RunningNode { environment, store, drain, listeners, arbiters, service, acceptor })
 }
 
@@ -272,12 +273,22 @@ fn answer_questions(
     Ok(conditions)
 }
 
-/// Starts the background tasks that watch sessions still to be ended, the lease and the disk.
-fn watch(service: &Threads, store: &store::Store, environment: &Arc<Environment>, config: &Config) {
-    service.spawn(Arc::clone(&environment.session_leases).retry().boxed());
+/// Starts the background tasks that watch sessions still to be ended, the lease, the disk and the membership.
+fn watch(
+    service: &Threads,
+    store: &Arc<store::Store>,
+    environment: &Arc<Environment>,
+    config: &Config,
+    origin: first_start::NodeOrigin,
+) {
+    service
+        .spawn(task::essential("session closing", Arc::clone(&environment.session_leases).retry()).boxed());
     let (lease, gate) = (environment.lease.clone(), Arc::clone(&environment.gate));
-    service.spawn(fence::watch(lease, environment.shards.clone(), gate, config.cluster.fenced_drop).boxed());
-    service.spawn(disk::watch(store.status()).boxed());
+    let fencing = fence::watch(lease, environment.shards.clone(), gate, config.cluster.fenced_drop);
+    service.spawn(task::essential("fence", fencing).boxed());
+    service.spawn(task::optional("disk warnings", disk::watch(store.status())).boxed());
+    let warnings = astray::log_changes(Arc::clone(store), config.clone(), origin);
+    service.spawn(task::optional("membership warnings", warnings).boxed());
 }
 
 /// Notes which node this is as soon as it is known: a node that has yet to join learns it later.
@@ -288,10 +299,10 @@ fn learn_own_node(own_node: OwnNode, mut status: watch::Receiver<NodeStatus>, se
         id != 0
     };
     if !learn(&status.borrow()) {
-        service.spawn(async move {
+        service.spawn(task::essential("node identifier", async move {
             // This fails only when the store is gone, and the identifier is not needed any more.
             let _ = status.wait_for(|status| learn(status)).await;
-        });
+        }));
     }
 }
 

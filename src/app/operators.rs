@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use prost::Message as _;
+use rookery_background::task;
 use rookery_engine::actors::space::table::Spaces;
 use rookery_engine::clock;
 use rookery_engine::domain::address::CanonicalTopic;
@@ -55,7 +56,7 @@ impl ClusterOperators {
         });
         let mut events = operators.store.events().subscribe();
         let passing_on = Arc::downgrade(&operators);
-        tokio::spawn(async move {
+        tokio::spawn(task::optional("cluster events", async move {
             loop {
                 match events.recv().await {
                     Ok(event) => {
@@ -67,7 +68,7 @@ impl ClusterOperators {
                     Err(broadcast::error::RecvError::Closed) => return,
                 }
             }
-        });
+        }));
         operators
     }
 

@@ -30,6 +30,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
+use rookery_background::task;
 use rookery_proto::rookery::cluster::v1::link_server::LinkServer;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -240,7 +241,8 @@ impl Links {
         for node_id in targets.keys().filter(|_| !changing.is_closed) {
             changing.tasks.entry(*node_id).or_insert_with(|| {
                 let peer = Arc::clone(self.inner.peers.get_or_add(*node_id));
-                context.runtime.spawn(sender::run(Arc::clone(context), peer).boxed()).abort_handle()
+                let sending = task::essential("link sender", sender::run(Arc::clone(context), peer));
+                context.runtime.spawn(sending.boxed()).abort_handle()
             });
         }
         for peer in self.inner.peers.iter() {

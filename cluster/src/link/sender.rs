@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, stream};
-use rand::RngExt;
+use rookery_background::Backoff;
 use rookery_proto::rookery::cluster::v1::{DeliverRequest, DeliverResponse, LinkOpening};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Request, Status};
@@ -22,10 +22,8 @@ use crate::transport::ChannelError;
 
 /// The method that carries a link.
 const DELIVER: &str = "/rookery.cluster.v1.Link/Deliver";
-/// First pause after a connection broke; doubles.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// Longest pause.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The pauses after a connection broke.
+const RECONNECT: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// Time to connect and to get the first sign of life.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 
@@ -51,7 +49,7 @@ enum LinkError {
 /// Keeps the link to one node going, whenever it is registered.
 pub(super) async fn run(context: Arc<LinkContext>, peer: Arc<LinkPeer>) {
     let mut targets = peer.targets();
-    let mut pause = PAUSE_MIN;
+    let mut backoff = RECONNECT;
     let mut is_reported = false;
     loop {
         let target = *targets.borrow_and_update();
@@ -70,11 +68,12 @@ pub(super) async fn run(context: Arc<LinkContext>, peer: Arc<LinkPeer>) {
         let was_open = peer.broken(number);
         if was_open {
             context.service.link_changed(peer.node_id);
-            pause = PAUSE_MIN;
+            backoff.reset();
         }
         match error {
             LinkError::Retargeted => {
-                (pause, is_reported) = (PAUSE_MIN, false);
+                backoff.reset();
+                is_reported = false;
                 continue;
             }
             // After a start the table of nodes is there before the members are known.
@@ -86,11 +85,9 @@ pub(super) async fn run(context: Arc<LinkContext>, peer: Arc<LinkPeer>) {
             _ => tracing::debug!(node = peer.node_id, %error, "still no link"),
         }
         is_reported |= !matches!(error, LinkError::Channel(ChannelError::UnknownNode(_)));
-        let until = Instant::now() + pause.mul_f64(rand::rng().random_range(0.5..1.0));
-        pause = (pause * 2).min(PAUSE_MAX);
         tokio::select! {
-            () = sleep_until(until) => {}
-            _ = targets.changed() => pause = PAUSE_MIN,
+            () = sleep(backoff.next_delay()) => {}
+            _ = targets.changed() => backoff.reset(),
         }
     }
 }

@@ -33,6 +33,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use rand::Rng;
+use rookery_background::task;
 use rookery_proto::rookery::cluster::v1::{RenewLeaseRequest, RenewLeaseResponse};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -50,7 +51,7 @@ use crate::machine::applied::Applied;
 use crate::storage::log_store::LogStore;
 use crate::transport::Channels;
 use grants::{AppliedState, GrantSettings, Grants, LeadershipStart, LeaseAnswer, LeaseRefusal, LeaseRequest};
-use registration::Backoff;
+use registration::FlapDamping;
 use renewal::RenewalState;
 
 /// The end of a lease is noticed within this time, and a node that serves alone renews its own lease this often.
@@ -89,7 +90,7 @@ struct Inner {
     unreachable: watch::Sender<BTreeSet<u64>>,
     core: Mutex<LivenessCore>,
     cores: AtomicU64,
-    backoff: Mutex<Backoff>,
+    damping: Mutex<FlapDamping>,
     /// Set when this node retires: it never serves again.
     is_retired: AtomicBool,
     was_serving: AtomicBool,
@@ -135,11 +136,11 @@ impl LivenessControl {
             unreachable: watch::channel(BTreeSet::new()).0,
             core: Mutex::new(LivenessCore::Down { reason, serves_alone: false }),
             cores: AtomicU64::new(0),
-            backoff: Mutex::default(),
+            damping: Mutex::default(),
             is_retired: AtomicBool::new(false),
             was_serving: AtomicBool::new(false),
         });
-        tokio::spawn(look(Arc::downgrade(&inner), state).boxed());
+        tokio::spawn(task::essential("lease expiry", look(Arc::downgrade(&inner), state)).boxed());
         LivenessControl { inner }
     }
 
@@ -168,9 +169,17 @@ impl LivenessControl {
         *inner.core.lock() = LivenessCore::Running(running.clone());
         inner.applied.events.open();
         let tasks = [
-            tokio::spawn(renewal::run(Arc::clone(inner), running, channels).boxed()),
-            tokio::spawn(registration::run(Arc::clone(inner), Arc::clone(&propose)).boxed()),
-            tokio::spawn(decisions::run(Arc::clone(inner), propose).boxed()),
+            tokio::spawn(
+                task::essential("lease renewal", renewal::run(Arc::clone(inner), running, channels)).boxed(),
+            ),
+            tokio::spawn(
+                task::essential(
+                    "node registration",
+                    registration::run(Arc::clone(inner), Arc::clone(&propose)),
+                )
+                .boxed(),
+            ),
+            tokio::spawn(task::essential("evictions", decisions::run(Arc::clone(inner), propose)).boxed()),
         ];
         LivenessTasks { inner: Arc::clone(inner), tasks }
     }

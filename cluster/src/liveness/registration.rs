@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_background::Backoff;
 use tokio::time::{sleep, timeout};
 
 use super::{Inner, Propose};
@@ -20,20 +21,25 @@ const APPLIED_MAX: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// An epoch that ended sooner counts as a failure.
 const EPOCH_MIN_NS: u64 = 60_000_000_000;
-/// The waiting time after the first such failure, and the longest.
-const BACKOFF_MIN_NS: u64 = 1_000_000_000;
-const BACKOFF_MAX_NS: u64 = 30_000_000_000;
+/// The waiting times after such failures.
+const AFTER_FAILURE: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// Keeps a node that is evicted again and again from disturbing the others each time.
-#[derive(Debug, Default)]
-pub(super) struct Backoff {
+#[derive(Debug)]
+pub(super) struct FlapDamping {
     /// The epoch that was seen last, and when it was seen first.
     epoch: Option<(u64, u64)>,
-    delay_ns: u64,
+    backoff: Backoff,
     not_before: u64,
 }
 
-impl Backoff {
+impl Default for FlapDamping {
+    fn default() -> Self {
+        Self { epoch: None, backoff: AFTER_FAILURE, not_before: 0 }
+    }
+}
+
+impl FlapDamping {
     /// Takes note of the epoch of this process.
     pub(super) fn note(&mut self, epoch: Option<u64>, now: u64) {
         match (self.epoch, epoch) {
@@ -41,10 +47,11 @@ impl Backoff {
             (_, Some(epoch)) => self.epoch = Some((epoch, now)),
             (Some((_, began)), None) => {
                 self.epoch = None;
-                let is_short = now.saturating_sub(began) < EPOCH_MIN_NS;
-                let longer = (self.delay_ns * 2).clamp(BACKOFF_MIN_NS, BACKOFF_MAX_NS);
-                self.delay_ns = if is_short { longer } else { 0 };
-                self.not_before = now + self.delay_ns;
+                if now.saturating_sub(began) < EPOCH_MIN_NS {
+                    self.not_before = now + self.backoff.next_delay().as_nanos() as u64;
+                } else {
+                    self.backoff.reset();
+                }
             }
             (None, None) => {}
         }
@@ -128,8 +135,8 @@ impl Inner {
     fn next(&self) -> Next {
         let now = now_ns();
         let own = self.applied.own_epoch();
-        let mut backoff = self.backoff.lock();
-        backoff.note(own, now);
+        let mut damping = self.damping.lock();
+        damping.note(own, now);
         let nodes = self.applied.nodes();
         let Some(origin) = self.applied.origin() else { return Next::Nothing };
         if self.applied.is_removed() {
@@ -180,7 +187,7 @@ impl Inner {
                 "the leader cannot admit it yet: a quorum is missing, or a node cannot reach this one",
             );
         }
-        if !backoff.is_over(now) {
+        if !damping.is_over(now) {
             return wait("it was given up soon after it began to serve, so it waits a while");
         }
         Next::Propose(RegisterNode { node_id: origin.node_id, incarnation: origin.incarnation, after_epoch })
@@ -193,24 +200,23 @@ mod tests {
 
     #[test]
     fn who_is_evicted_again_and_again_waits_longer() {
-        let mut backoff = Backoff::default();
+        let mut damping = FlapDamping::default();
         let mut now = 1;
-        assert!(backoff.is_over(now), "a process that starts does not wait");
-        let mut waited = Vec::new();
-        for epoch in 1..=7 {
-            backoff.note(Some(epoch), now);
+        assert!(damping.is_over(now), "a process that starts does not wait");
+        for (epoch, nominal_ms) in (1..).zip([1000, 2000, 4000, 8000, 16_000, 30_000, 30_000]) {
+            damping.note(Some(epoch), now);
             now += 5_000_000_000;
-            backoff.note(Some(epoch), now);
-            backoff.note(None, now);
-            backoff.note(None, now + 1);
-            waited.push((backoff.not_before - now) / 1_000_000_000);
-            assert!(!backoff.is_over(now));
-            now = backoff.not_before;
-            assert!(backoff.is_over(now));
+            damping.note(Some(epoch), now);
+            damping.note(None, now);
+            damping.note(None, now + 1);
+            let waited_ms = (damping.not_before - now) / 1_000_000;
+            assert!(waited_ms.abs_diff(nominal_ms) <= nominal_ms / 5, "{waited_ms} ms after epoch {epoch}");
+            assert!(!damping.is_over(now));
+            now = damping.not_before;
+            assert!(damping.is_over(now));
         }
-        assert_eq!(waited, [1, 2, 4, 8, 16, 30, 30]);
-        backoff.note(Some(8), now);
-        backoff.note(None, now + EPOCH_MIN_NS);
-        assert!(backoff.is_over(now + EPOCH_MIN_NS), "it served for a while");
+        damping.note(Some(8), now);
+        damping.note(None, now + EPOCH_MIN_NS);
+        assert!(damping.is_over(now + EPOCH_MIN_NS), "it served for a while");
     }
 }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
+use rookery_background::Backoff;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -25,10 +26,8 @@ use crate::storage::identity;
 use crate::transport::Channels;
 use crate::transport::dial::who_answers;
 
-/// The delay before the second check; it doubles with each check.
-const POLL_INTERVAL_MIN: Duration = Duration::from_millis(500);
-/// The longest time between two checks.
-const POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// The time between two checks.
+const POLL_INTERVALS: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
 /// The addresses to join that belong to another cluster, with its identifier.
 pub type Strangers = BTreeMap<String, String>;
@@ -51,7 +50,7 @@ impl StrangerWatch {
         if self.join.is_empty() {
             return;
         }
-        let mut pause = POLL_INTERVAL_MIN;
+        let mut intervals = POLL_INTERVALS;
         loop {
             let strangers = if self.may_be_astray() { self.look().await } else { Strangers::new() };
             self.found.send_if_modified(|known| {
@@ -59,8 +58,7 @@ impl StrangerWatch {
                 *known = Arc::new(strangers);
                 is_new
             });
-            sleep(pause).await;
-            pause = (pause * 2).min(POLL_INTERVAL_MAX);
+            sleep(intervals.next_delay()).await;
         }
     }
 

@@ -23,6 +23,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_background::task;
 use rookery_proto::rookery::cluster::v1::change_request::Change;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -335,8 +336,7 @@ impl<R: Replica> ClusterNode<R> {
 /// A started node, its supervisor, and the address of its peer listener.
 type Launched = (Arc<SharedNode>, JoinHandle<()>, Option<SocketAddr>);
 
-/// Opens the files and starts the tasks. The future is boxed so that Raft is compiled here and nowhere else: every
-/// package that awaits an `async fn` compiles it, and all that it awaits, again.
+/// Opens the files and starts the tasks.
 fn launch(
     options: NodeOptions,
     replica: Box<AnyReplica>,
@@ -356,8 +356,13 @@ fn launch(
             None => None,
         };
         let mut status = shared.view.status.subscribe();
-        let supervisor =
-            tokio::spawn(supervisor::run(Arc::clone(&shared), generation, requests, home).boxed());
+        let supervisor = tokio::spawn(
+            task::essential(
+                "storage supervisor",
+                supervisor::run(Arc::clone(&shared), generation, requests, home),
+            )
+            .boxed(),
+        );
         // The sender lives in `shared`, so this cannot fail.
         let _current = status.wait_for(|status| status.state != NodeState::Starting).await;
         Ok((shared, supervisor, peer_address))

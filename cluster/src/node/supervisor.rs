@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_background::Backoff;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
@@ -115,7 +116,7 @@ async fn join(
     requests: &mut mpsc::Receiver<SupervisorRequest>,
 ) -> Option<Generation> {
     shared.publish_down(NodeState::Joining, None);
-    let mut delay = shared.options.reopen_delay_min;
+    let mut backoff = Backoff::new(shared.options.reopen_delay_min, shared.options.reopen_delay_max);
     loop {
         let settled = async {
             let credentials = obtain_credentials(shared).await?;
@@ -133,10 +134,9 @@ async fn join(
             }
         }
         tokio::select! {
-            () = sleep(delay) => {}
+            () = sleep(backoff.next_delay()) => {}
             () = until_shutdown(requests) => return None,
         }
-        delay = (delay * 2).min(shared.options.reopen_delay_max);
     }
     shared.publish_down(NodeState::Starting, None);
     let generation = match Generation::open(shared).await {
@@ -268,13 +268,12 @@ async fn reopen(
     shared: &Arc<SharedNode>,
     requests: &mut mpsc::Receiver<SupervisorRequest>,
 ) -> Option<Generation> {
-    let mut delay = shared.options.reopen_delay_min;
+    let mut backoff = Backoff::new(shared.options.reopen_delay_min, shared.options.reopen_delay_max);
     loop {
         tokio::select! {
-            () = sleep(delay) => {}
+            () = sleep(backoff.next_delay()) => {}
             () = until_shutdown(requests) => return None,
         }
-        delay = (delay * 2).min(shared.options.reopen_delay_max);
         shared.guard.refresh();
         if let Err(below) = shared.guard.check() {
             tracing::debug!(free_bytes = below.free_bytes, "storage is not reopened while the disk is full");

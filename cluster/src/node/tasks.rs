@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use rookery_background::task;
 use rookery_proto::Services;
 use rookery_proto::rookery::cluster::v1::change_request::Change;
 use rookery_proto::rookery::cluster::v1::raft_server::RaftServer;
@@ -73,7 +74,7 @@ pub(crate) async fn start(
     shared.read_index.begin(raft, log, shared.local_member().node_id);
     let ElectionContext { applied, heard, channels, .. } = &shared.elections;
     let guard = ElectionGuard { voters: shared.elections.voters(raft), heard: Arc::clone(heard) };
-    tasks.spawn(guard.run().boxed());
+    tasks.spawn(task::essential("elections", guard.run()).boxed());
     if let (Some(settings), Some(credentials)) = (&shared.peer_settings, &shared.local_member().credentials) {
         let search = Search {
             raft: raft.clone(),
@@ -83,7 +84,7 @@ pub(crate) async fn start(
             identity: credentials.identity().clone(),
             join: settings.join.clone(),
         };
-        tasks.spawn(search.run().boxed());
+        tasks.spawn(task::essential("search for members", search.run()).boxed());
         let lookout = StrangerWatch {
             raft: raft.clone(),
             heard: Arc::clone(heard),
@@ -92,11 +93,17 @@ pub(crate) async fn start(
             join: settings.join.clone(),
             found: shared.view.strangers.clone(),
         };
-        tasks.spawn(lookout.run().boxed());
+        tasks.spawn(task::optional("search for other clusters", lookout.run()).boxed());
     }
-    tasks.spawn(report_unreachable(shared.links.clone(), shared.liveness.unreachable().clone()).boxed());
-    tasks.spawn(step_aside(Arc::clone(shared)).boxed());
-    tasks.spawn(upgrade::run(Arc::clone(shared)).boxed());
+    tasks.spawn(
+        task::essential(
+            "reachability",
+            report_unreachable(shared.links.clone(), shared.liveness.unreachable().clone()),
+        )
+        .boxed(),
+    );
+    tasks.spawn(task::optional("leader disk watch", step_aside(Arc::clone(shared))).boxed());
+    tasks.spawn(task::optional("format upgrade", upgrade::run(Arc::clone(shared))).boxed());
     let proposer = shared.system_proposer();
     let propose: Propose = Arc::new(move |change| {
         let proposer = proposer.clone();
@@ -107,7 +114,7 @@ pub(crate) async fn start(
         until_serving(shared, raft).await?;
     }
     if let Some(membership) = &shared.membership {
-        tasks.spawn(membership.controller().boxed());
+        tasks.spawn(task::essential("membership", membership.controller()).boxed());
     }
     Ok(NodeTasks { tasks, liveness: shared.liveness.clone(), _leases: leases })
 }

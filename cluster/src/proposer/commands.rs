@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use futures::FutureExt as _;
+use rookery_background::task;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -53,7 +54,7 @@ impl<T: Send + 'static> Commands<T> {
             channels.clone(),
             self.pause.clone(),
         );
-        tokio::spawn(driver.run().boxed())
+        tokio::spawn(task::essential("proposer", driver.run()).boxed())
     }
 
     /// Proposes changes of the table of nodes.

@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use rookery_background::Backoff;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
@@ -43,7 +44,7 @@ pub(crate) struct Driver<T> {
     /// When a link took batches last.
     last_open: Instant,
     retry_at: Instant,
-    retry_delay: Duration,
+    backoff: Backoff,
 }
 
 impl<T: Send + 'static> Driver<T> {
@@ -68,7 +69,7 @@ impl<T: Send + 'static> Driver<T> {
             is_open: false,
             last_open: now,
             retry_at: now,
-            retry_delay: RETRY_MIN,
+            backoff: Backoff::new(RETRY_MIN, RETRY_MAX),
         }
     }
 
@@ -170,7 +171,8 @@ impl<T: Send + 'static> Driver<T> {
     /// The leader has changed or is gone: the batches in flight follow the new route.
     fn follow_route(&mut self) {
         (self.link, self.is_open) = (None, false);
-        (self.retry_at, self.retry_delay) = (Instant::now(), RETRY_MIN);
+        self.retry_at = Instant::now();
+        self.backoff.reset();
     }
 
     fn take(&mut self, event: LeaderLinkEvent) {
@@ -181,7 +183,7 @@ impl<T: Send + 'static> Driver<T> {
             }
             LeaderLinkEvent::Committed { first_sequence } => {
                 self.window.committed(first_sequence);
-                self.retry_delay = RETRY_MIN;
+                self.backoff.reset();
             }
             LeaderLinkEvent::Full => {
                 let refused = self.window.refused();
@@ -195,8 +197,7 @@ impl<T: Send + 'static> Driver<T> {
     fn lose(&mut self, reason: &str) {
         tracing::debug!(reason, "commands must be sent to the leader again");
         (self.link, self.is_open) = (None, false);
-        self.retry_at = Instant::now() + self.retry_delay;
-        self.retry_delay = (self.retry_delay * 2).min(RETRY_MAX);
+        self.retry_at = Instant::now() + self.backoff.next_delay();
     }
 }
 

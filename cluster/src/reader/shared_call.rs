@@ -1,6 +1,7 @@
 //! Shares one call, and its answer, among all waiting callers.
 
 use futures::FutureExt as _;
+use rookery_background::task;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::interface::peer::BoxFuture;
@@ -27,7 +28,7 @@ impl<T: Clone + Send + 'static> SharedCall<T> {
     /// Must be called on the runtime on which the calls are to be made.
     pub(crate) fn new(call: impl FnMut() -> BoxFuture<T> + Send + 'static) -> SharedCall<T> {
         let (waiting, asked) = mpsc::channel(WAITING_MAX);
-        tokio::spawn(serve(asked, call).boxed());
+        tokio::spawn(task::essential("consistent reads", serve(asked, call)).boxed());
         SharedCall { waiting }
     }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use parking_lot::RwLock;
+use rookery_background::task;
 use rookery_proto::Services;
 use rookery_proto::transport::{self, Connection, ConnectionInfo, HttpService};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -84,15 +85,9 @@ impl PeerServer {
             .max_concurrent_streams(CALLS_MAX);
         let incoming = Box::pin(ReceiverStream::new(incoming));
         let serving = transport::serve(server, HttpService::new(services), incoming, pending().boxed());
-        let serving = tokio::spawn(
-            async move {
-                if let Err(error) = serving.await {
-                    tracing::error!(%error, "the peer listener ended");
-                }
-            }
-            .boxed(),
-        );
-        let accepting = tokio::spawn(accept(listener, Arc::new(acceptor)).boxed());
+        let serving = tokio::spawn(task::essential("peer server", serving).boxed());
+        let accepting =
+            tokio::spawn(task::essential("peer listener", accept(listener, Arc::new(acceptor))).boxed());
         Ok(PeerServer { tls, admission, address, tasks: [accepting, serving] })
     }
 

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use futures::{FutureExt as _, Stream, StreamExt as _, stream};
+use rookery_background::task;
 use rookery_engine::observe::health::Checks;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval};
@@ -27,7 +28,7 @@ impl HealthApi {
     /// end. Must be called on the runtime of the server.
     pub fn start(ready: Checks, stop: oneshot::Receiver<()>) -> Self {
         let (status, seen) = watch::channel(status(&ready));
-        tokio::spawn(look(ready.clone(), status, stop).boxed());
+        tokio::spawn(task::essential("gRPC health", look(ready.clone(), status, stop)).boxed());
         Self { ready, seen }
     }
 }

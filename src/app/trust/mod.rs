@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use prost::Message as _;
+use rookery_background::Backoff;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::token::Role;
@@ -107,17 +108,15 @@ impl SharedTrust {
             renewed.notify_one();
         }
         let mut members = self.store.members();
-        let mut pause = SOON;
+        let mut backoff = Backoff::new(SOON, REFRESH);
         loop {
             members.borrow_and_update();
-            if self.refresh().await {
-                pause = REFRESH;
-            }
+            let pause = if self.refresh().await { REFRESH } else { backoff.next_delay() };
             // A new member may have another CA, and an upgraded node can answer now.
             match timeout(pause, members.changed()).await {
-                Ok(Ok(())) => pause = SOON,
+                Ok(Ok(())) => backoff.reset(),
                 Ok(Err(_ended)) => return,
-                Err(_elapsed) => pause = (pause * 2).min(REFRESH),
+                Err(_elapsed) => {}
             }
         }
     }

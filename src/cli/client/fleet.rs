@@ -6,7 +6,7 @@ use rookery_proto::rookery::fleet::v1::fleet_service_client::FleetServiceClient;
 use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
-use super::{ANSWER_BYTES_MAX, Client, RETRY_PAUSE, RETRY_PAUSE_MAX, may_pass};
+use super::{ANSWER_BYTES_MAX, Client, RETRY, may_pass};
 use crate::error::CliError;
 use crate::output::remark;
 
@@ -39,7 +39,7 @@ impl Client {
 
     /// Connects, and retries while the server cannot be reached.
     async fn fleet_service(&mut self) -> Result<FleetServiceClient<Channel>, CliError> {
-        let mut pause = RETRY_PAUSE;
+        let mut backoff = RETRY;
         let mut attempt = 1;
         let channel = loop {
             let connected = match &self.channel {
@@ -52,8 +52,7 @@ impl Client {
                         remark(&format!("{error}; trying again"));
                     }
                     attempt += 1;
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(RETRY_PAUSE_MAX);
+                    tokio::time::sleep(backoff.next_delay()).await;
                 }
                 connected => break connected?,
             }

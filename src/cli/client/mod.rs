@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
 use rand::RngExt as _;
+use rookery_background::Backoff;
 use rookery_engine::input::file;
 use serde_json::Value as Json;
 use serde_path_to_error::Track;
@@ -49,11 +50,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for one attempt of a call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// First pause before trying again; it doubles up to [`RETRY_PAUSE_MAX`].
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
-
-/// Longest pause between attempts.
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The pauses between the attempts of a call.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
 
 /// Largest answer accepted, in bytes: a page of 1000 devices with long descriptions fits many times.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -135,15 +133,14 @@ impl Client {
         let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
         let path = PathAndQuery::try_from(path).expect("names of services are valid in a path");
         let key = idempotency_key();
-        let mut pause = RETRY_PAUSE;
+        let mut backoff = RETRY;
         for attempt in 1.. {
             match self.attempt(&method, &path, message.clone(), &key).await {
                 Err(error) if may_pass(&error) && attempt < self.attempts => {
                     if attempt == 1 {
                         remark(&format!("{error}; trying again"));
                     }
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(RETRY_PAUSE_MAX);
+                    tokio::time::sleep(backoff.next_delay()).await;
                 }
                 outcome => return outcome,
             }

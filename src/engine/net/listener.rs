@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use rookery_background::Backoff;
 use rustls::pki_types::CertificateDer;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -31,11 +32,8 @@ use crate::observe::refusals;
 
 const LOG_TARGET: &str = "rookery::net::listener";
 
-/// First pause after an accept error that will not pass by itself (out of descriptors or memory).
-const ACCEPT_PAUSE_MIN: Duration = Duration::from_millis(10);
-
-/// Longest pause between two such attempts; the pause doubles up to it.
-const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The pauses after accept errors that will not pass by themselves (out of descriptors or memory).
+const ACCEPT_RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
 
 /// A connection that is ready to be served.
 #[derive(Debug)]
@@ -189,7 +187,7 @@ impl Listener {
     /// handshake, and nothing else.
     pub async fn run(self, accept: Arc<dyn Accept>) {
         let mut handshakes = JoinSet::new();
-        let mut pause = ACCEPT_PAUSE_MIN;
+        let mut backoff = ACCEPT_RETRY;
         loop {
             // A connection that begins with TLS or a PROXY header needs a slot; waiting for one leaves new connections
             // in the kernel's backlog.
@@ -199,10 +197,10 @@ impl Listener {
             };
             match self.socket.accept().await {
                 Ok((stream, peer)) => {
-                    pause = ACCEPT_PAUSE_MIN;
+                    backoff.reset();
                     self.admit(stream, peer, slot.map(HandshakeSlot::begin), &accept, &mut handshakes);
                 }
-                Err(error) => self.recover(&error, &mut pause).await,
+                Err(error) => self.recover(&error, &mut backoff).await,
             }
             while handshakes.try_join_next().is_some() {}
         }
@@ -247,7 +245,7 @@ impl Listener {
     }
 
     /// Counts and logs an accept error, and pauses where trying again at once would only spin.
-    async fn recover(&self, error: &io::Error, pause: &mut Duration) {
+    async fn recover(&self, error: &io::Error, backoff: &mut Backoff) {
         self.counters.accept_errors.fetch_add(1, Ordering::Relaxed);
         let transient = matches!(
             error.kind(),
@@ -256,10 +254,10 @@ impl Listener {
         if transient {
             return;
         }
+        let pause = backoff.next_delay();
         tracing::warn!(target: LOG_TARGET, listener = self.settings.name, %error, pause_ms = pause.as_millis() as u64,
             "cannot accept connections; raise the limit of open files if this persists");
-        tokio::time::sleep(*pause).await;
-        *pause = (*pause * 2).min(ACCEPT_PAUSE_MAX);
+        tokio::time::sleep(pause).await;
     }
 }
 

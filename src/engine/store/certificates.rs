@@ -10,6 +10,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_background::task;
 use rookery_cluster::NodeStatus;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
@@ -46,7 +47,7 @@ pub(super) fn start_cleaning(
         return None;
     }
     let catalog = catalog.clone();
-    Some(Background(tokio::spawn(async move {
+    Some(Background(tokio::spawn(task::optional("certificate cleaning", async move {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !catalog.read(Catalog::certificates_are_clean) {
@@ -62,7 +63,7 @@ pub(super) fn start_cleaning(
                 tracing::debug!(target: LOG_TARGET, %error, "not all certificate texts are cleaned yet");
             }
         }
-    })))
+    }))))
 }
 
 async fn clean(catalog: &CatalogHandle) -> Result<(), StoreError> {

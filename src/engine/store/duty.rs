@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
+use rookery_background::Backoff;
 use rookery_cluster::{Lease, LeaseState};
 use tokio::task::JoinHandle;
 
@@ -10,11 +11,8 @@ use super::error::StoreError;
 
 const LOG_TARGET: &str = "rookery::store::duty";
 
-/// First pause before an attempt is repeated; doubles up to [`PAUSE_MAX`].
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-
-/// Longest pause between two attempts.
-const PAUSE_MAX: Duration = Duration::from_secs(15);
+/// The pauses between attempts.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(15));
 
 /// A task that ends with its owner.
 pub(super) struct Background(pub(super) JoinHandle<()>);
@@ -39,7 +37,7 @@ where
     Attempt: Future<Output = Result<T, StoreError>>,
 {
     let mut state = lease.state();
-    let mut pause = PAUSE_MIN;
+    let mut backoff = RETRY;
     let mut is_repeated = false;
     loop {
         // Then the state is not older than the node's registration, so that a comparison with it means something.
@@ -58,7 +56,6 @@ where
             }
         }
         is_repeated = true;
-        tokio::time::sleep(pause).await;
-        pause = PAUSE_MAX.min(pause * 2);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }

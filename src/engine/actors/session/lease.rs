@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_background::Backoff;
 
 use crate::actors::session::takeovers::Takeovers;
 use crate::actors::space::table::Spaces;
@@ -20,11 +21,8 @@ use crate::store::{Barrier, CatalogHandle, Lease, LeaseState, StoreError};
 
 const LOG_TARGET: &str = "rookery::actors::session_lease";
 
-/// First wait before sessions that could not be closed are tried again; it doubles up to [`RETRY_MAX`].
-const RETRY_MIN: Duration = Duration::from_millis(250);
-
-/// Longest wait between two attempts.
-const RETRY_MAX: Duration = Duration::from_secs(5);
+/// The waits before sessions that could not be closed are tried again.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 
 /// Maximum number of sessions retried at a time.
 const RETRY_SESSIONS_MAX: usize = 1000;
@@ -170,14 +168,15 @@ impl SessionLeases {
 
     /// Retries the closes that the log refused, for as long as the node runs.
     pub async fn retry(self: Arc<Self>) {
-        let (mut wait, mut before) = (RETRY_MIN, 0);
+        let (mut backoff, mut before) = (RETRY, 0);
         loop {
-            tokio::time::sleep(wait).await;
+            tokio::time::sleep(backoff.next_delay()).await;
             let left = self.closing_count();
             let refused = self.take_refused();
             // Back off only while the log accepts nothing.
-            let is_stuck = !refused.is_empty() && left >= before;
-            wait = if is_stuck { (wait * 2).min(RETRY_MAX) } else { RETRY_MIN };
+            if refused.is_empty() || left < before {
+                backoff.reset();
+            }
             before = left;
             for (id, epoch) in refused {
                 self.close(id, epoch);

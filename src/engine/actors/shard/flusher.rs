@@ -8,6 +8,8 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use rookery_background::task;
+
 use super::inbox::Control;
 use super::state::ShardState;
 use super::wheel::TICK_MS;
@@ -16,17 +18,18 @@ use crate::actors::close::CloseReason;
 
 /// Starts the flusher and the clock of the shard on the current thread. The clock calls `on_tick` at each tick.
 pub fn start(state: &Rc<RefCell<ShardState>>, on_tick: fn()) {
-    actix_rt::spawn(Flusher { state: Rc::clone(state) });
-    let state = Rc::clone(state);
-    actix_rt::spawn(async move {
-        let mut interval = tokio::time::interval(Duration::from_millis(TICK_MS));
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        loop {
-            interval.tick().await;
-            tick(&state);
-            on_tick();
-        }
-    });
+    actix_rt::spawn(task::essential("flusher", Flusher { state: Rc::clone(state) }));
+    actix_rt::spawn(task::essential("timers", run_clock(Rc::clone(state), on_tick)));
+}
+
+async fn run_clock(state: Rc<RefCell<ShardState>>, on_tick: fn()) {
+    let mut interval = tokio::time::interval(Duration::from_millis(TICK_MS));
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        interval.tick().await;
+        tick(&state);
+        on_tick();
+    }
 }
 
 fn tick(state: &Rc<RefCell<ShardState>>) {

@@ -1,0 +1,72 @@
+//! The delays between the attempts of a retry.
+
+use std::time::Duration;
+
+use rand::RngExt as _;
+
+/// A delay differs from its nominal length by up to this share, so that those who failed together do not return
+/// together. It is spread both ways: a number of attempts then takes as long, on average, as the nominal delays say.
+const JITTER: f64 = 0.2;
+
+/// Delays that double up to a limit, with jitter. Whoever retries decides when to give up.
+#[derive(Clone, Debug)]
+pub struct Backoff {
+    first: Duration,
+    max: Duration,
+    nominal: Duration,
+}
+
+impl Backoff {
+    /// Delays that begin at about `first` and never exceed `max`.
+    pub const fn new(first: Duration, max: Duration) -> Self {
+        Self { first, max, nominal: first }
+    }
+
+    /// How long to wait after the attempt that has just failed.
+    pub fn next_delay(&mut self) -> Duration {
+        let nominal = self.nominal.min(self.max);
+        self.nominal = nominal.saturating_mul(2);
+        let (shortest, longest) =
+            (nominal.mul_f64(1.0 - JITTER), nominal.mul_f64(1.0 + JITTER).min(self.max));
+        rand::rng().random_range(shortest..=longest)
+    }
+
+    /// After a success: the next failure is followed by the first delay again.
+    pub fn reset(&mut self) {
+        self.nominal = self.first;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    const BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(50));
+
+    #[test]
+    fn delays_double_up_to_the_limit_and_begin_anew_after_a_success() {
+        let mut backoff = BACKOFF;
+        for _ in 0..100 {
+            for expected in [8.0..=12.0, 16.0..=24.0, 32.0..=48.0, 40.0..=50.0, 40.0..=50.0] {
+                let delay = backoff.next_delay().as_secs_f64();
+                assert!(expected.contains(&delay), "{delay} is not in {expected:?}");
+            }
+            backoff.reset();
+        }
+    }
+
+    #[test]
+    fn those_who_fail_together_wait_differently_also_at_the_limit() {
+        let mut backoff = BACKOFF;
+        let delays: BTreeSet<_> = (0..1000).map(|_| backoff.next_delay()).collect();
+        assert!(delays.len() > 900, "{} different delays", delays.len());
+    }
+
+    #[test]
+    fn a_first_delay_above_the_limit_is_cut_to_it() {
+        let mut backoff = Backoff::new(Duration::from_secs(9), Duration::from_secs(1));
+        assert!(backoff.next_delay() <= Duration::from_secs(1));
+    }
+}
