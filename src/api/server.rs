@@ -17,6 +17,7 @@ use rookery_proto::rookery::admin::v1::token_service_server::TokenServiceServer;
 use rookery_proto::rookery::fleet::v1::fleet_service_server::FleetServiceServer;
 use rookery_proto::rookery::fleet::v1::retained_service_server::RetainedServiceServer;
 use rookery_proto::rookery::fleet::v1::rule_service_server::RuleServiceServer;
+use rookery_proto::rookery::fleet::v1::settings_service_server::SettingsServiceServer;
 use rookery_proto::rookery::fleet::v1::status_service_server::StatusServiceServer;
 use rookery_proto::rookery::messages::v1::message_service_server::MessageServiceServer;
 use rookery_proto::transport::{self, Connection, HttpService};
@@ -58,6 +59,7 @@ use super::grpc::registry_data::RegistryDataApi;
 use super::grpc::retained::RetainedApi;
 use super::grpc::rule::RuleApi;
 use super::grpc::session::SessionApi;
+use super::grpc::settings::SettingsApi;
 use super::grpc::space::SpaceApi;
 use super::grpc::status::StatusApi;
 use super::grpc::token::TokenApi;
@@ -194,6 +196,7 @@ fn services(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Resu
         .with(limited!(anonymous IamTokenServiceServer, IamTokenApi::new(backend.clone())))
         .with(limited!(RuleServiceServer, RuleApi::new(backend.clone())))
         .with(limited!(RetainedServiceServer, RetainedApi::new(backend.clone())))
+        .with(limited!(SettingsServiceServer, SettingsApi::new(backend.clone())))
         .with(limited!(MessageServiceServer, MessageApi::new(backend.clone())))
         .with(limited!(AccessServiceServer, AccessApi::new(backend.clone())))
         .with(limited!(AuditServiceServer, AuditApi::new(backend.clone())))

@@ -439,6 +439,315 @@ pub mod rule_service_server {
         }
     }
 }
+/// Names the registry or broker.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetSettingsRequest {
+    #[prost(string, tag = "1")]
+    pub space_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GetSettingsRequest {
+    const NAME: &'static str = "GetSettingsRequest";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.GetSettingsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.GetSettingsRequest".into()
+    }
+}
+/// The settings of a registry or broker.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Settings {
+    #[prost(string, tag = "1")]
+    pub space_id: ::prost::alloc::string::String,
+    #[prost(enumeration = "RefusedPublish", tag = "2")]
+    pub refused_publish: i32,
+}
+impl ::prost::Name for Settings {
+    const NAME: &'static str = "Settings";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.Settings".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.Settings".into()
+    }
+}
+/// What becomes of a message that is forbidden or over a quota, if its client speaks MQTT 3.1.1 or it has QoS 0. Others
+/// are answered with the reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RefusedPublish {
+    /// In a change: it stays as it is.
+    Unspecified = 0,
+    /// The connection ends. The default.
+    Disconnect = 1,
+    /// The message is acknowledged and dropped.
+    Drop = 2,
+}
+impl RefusedPublish {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "REFUSED_PUBLISH_UNSPECIFIED",
+            Self::Disconnect => "DISCONNECT",
+            Self::Drop => "DROP",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "REFUSED_PUBLISH_UNSPECIFIED" => Some(Self::Unspecified),
+            "DISCONNECT" => Some(Self::Disconnect),
+            "DROP" => Some(Self::Drop),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod settings_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// How a registry or broker treats its clients. Reading needs the role VIEWER, changing EDITOR.
+    #[derive(Debug, Clone)]
+    pub struct SettingsServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl SettingsServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> SettingsServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> SettingsServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            SettingsServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// The settings of a registry or broker.
+        pub async fn get_settings(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetSettingsRequest>,
+        ) -> std::result::Result<tonic::Response<super::Settings>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.fleet.v1.SettingsService/GetSettings",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("rookery.fleet.v1.SettingsService", "GetSettings"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Changes those that are specified, also for clients that are connected, and answers with all.
+        pub async fn update_settings(
+            &mut self,
+            request: impl tonic::IntoRequest<super::Settings>,
+        ) -> std::result::Result<tonic::Response<super::Settings>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.fleet.v1.SettingsService/UpdateSettings",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("rookery.fleet.v1.SettingsService", "UpdateSettings"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+pub mod settings_service_server {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn get_settings_codec() -> crate::server::UnaryCodec<
+        super::GetSettingsRequest,
+        super::Settings,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn update_settings_codec() -> crate::server::UnaryCodec<
+        super::Settings,
+        super::Settings,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    /// How a registry or broker treats its clients. Reading needs the role VIEWER, changing EDITOR.
+    pub trait SettingsService: Send + Sync + 'static {
+        /// The settings of a registry or broker.
+        fn get_settings(
+            &self,
+            request: Request<super::GetSettingsRequest>,
+        ) -> impl Future<Output = Result<Response<super::Settings>, Status>> + Send;
+        /// Changes those that are specified, also for clients that are connected, and answers with all.
+        fn update_settings(
+            &self,
+            request: Request<super::Settings>,
+        ) -> impl Future<Output = Result<Response<super::Settings>, Status>> + Send;
+    }
+    pub struct SettingsServiceServer<T> {
+        service: Arc<T>,
+        limits: MessageLimits,
+    }
+    impl<T> SettingsServiceServer<T> {
+        pub fn new(service: T) -> Self {
+            Self {
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
+            }
+        }
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
+            self
+        }
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
+            self
+        }
+    }
+    impl<T> Clone for SettingsServiceServer<T> {
+        fn clone(&self) -> Self {
+            Self {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+            }
+        }
+    }
+    impl<T> tonic::server::NamedService for SettingsServiceServer<T> {
+        const NAME: &str = "rookery.fleet.v1.SettingsService";
+    }
+    impl<T: SettingsService> Service<http::Request<Body>> for SettingsServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/rookery.fleet.v1.SettingsService/GetSettings" => {
+                    call.unary(
+                        get_settings_codec(),
+                        |it, request| async move { it.get_settings(request).await },
+                    )
+                }
+                "/rookery.fleet.v1.SettingsService/UpdateSettings" => {
+                    call.unary(
+                        update_settings_codec(),
+                        |it, request| async move { it.update_settings(request).await },
+                    )
+                }
+                _ => unknown_method(),
+            }
+        }
+    }
+}
 /// The options come first, then one object each.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ApplyRequest {
@@ -574,6 +883,8 @@ pub struct Registry {
     pub disabled: ::core::option::Option<bool>,
     #[prost(message, optional, tag = "11")]
     pub log: ::core::option::Option<LogOptions>,
+    #[prost(enumeration = "RefusedPublish", tag = "13")]
+    pub refused_publish: i32,
     /// All its topic rules.
     #[prost(message, optional, tag = "20")]
     pub rules: ::core::option::Option<RuleList>,
@@ -646,6 +957,8 @@ pub struct Broker {
     /// Whether it keeps retained messages. New brokers do unless told otherwise.
     #[prost(bool, optional, tag = "12")]
     pub retained: ::core::option::Option<bool>,
+    #[prost(enumeration = "RefusedPublish", tag = "13")]
+    pub refused_publish: i32,
 }
 impl ::prost::Name for Broker {
     const NAME: &'static str = "Broker";

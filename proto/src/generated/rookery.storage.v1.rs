@@ -137,6 +137,8 @@ pub struct Registry {
     pub disabled: bool,
     #[prost(message, optional, tag = "8")]
     pub log_options: ::core::option::Option<LogOptions>,
+    #[prost(enumeration = "RefusedPublish", tag = "9")]
+    pub refused_publish: i32,
 }
 impl ::prost::Name for Registry {
     const NAME: &'static str = "Registry";
@@ -196,6 +198,8 @@ pub struct Broker {
     /// From format 2 on.
     #[prost(bool, tag = "8")]
     pub retained: bool,
+    #[prost(enumeration = "RefusedPublish", tag = "9")]
+    pub refused_publish: i32,
 }
 impl ::prost::Name for Broker {
     const NAME: &'static str = "Broker";
@@ -812,6 +816,34 @@ impl ::prost::Name for Session {
         "type.googleapis.com/rookery.storage.v1.Session".into()
     }
 }
+/// What becomes of a refused message that cannot be answered with a reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RefusedPublish {
+    Disconnect = 0,
+    /// From format 3 on.
+    Drop = 1,
+}
+impl RefusedPublish {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Disconnect => "REFUSED_PUBLISH_DISCONNECT",
+            Self::Drop => "REFUSED_PUBLISH_DROP",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "REFUSED_PUBLISH_DISCONNECT" => Some(Self::Disconnect),
+            "REFUSED_PUBLISH_DROP" => Some(Self::Drop),
+            _ => None,
+        }
+    }
+}
 /// One step of the catalog. A node that does not know the version or the body must not go on.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Command {
@@ -1088,6 +1120,9 @@ pub struct AttributesPatch {
     /// From format 2 on.
     #[prost(message, optional, tag = "4")]
     pub entries: ::core::option::Option<EntriesPatch>,
+    /// Of a registry or broker.
+    #[prost(enumeration = "RefusedPublish", optional, tag = "5")]
+    pub refused_publish: ::core::option::Option<i32>,
 }
 impl ::prost::Name for AttributesPatch {
     const NAME: &'static str = "AttributesPatch";
@@ -1700,6 +1735,9 @@ pub struct PutAttributes {
     pub labels: ::core::option::Option<Pairs>,
     #[prost(fixed64, optional, tag = "6")]
     pub created_at: ::core::option::Option<u64>,
+    /// Of a registry or broker.
+    #[prost(enumeration = "RefusedPublish", optional, tag = "7")]
+    pub refused_publish: ::core::option::Option<i32>,
 }
 impl ::prost::Name for PutAttributes {
     const NAME: &'static str = "PutAttributes";

@@ -12,6 +12,7 @@ use rookery_engine::domain::id::{self, FolderId, PasswordId, RegistryId};
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::log_options::{LogDestination, LogLevel, LogOptions};
 use rookery_engine::domain::name::{check_description, check_name};
+use rookery_engine::domain::refused_publish::RefusedPublish;
 use rookery_engine::domain::rule::{Rule, check_rules};
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::store::fresh_id;
@@ -21,6 +22,7 @@ use smol_str::SmolStr;
 
 use super::attributes::{labels, labels_to_pb, topic_aliases, topic_aliases_to_pb};
 use super::rule::{rule, rules_of_request};
+use super::settings::{refused_publish, refused_publish_to_pb};
 use super::timestamp;
 use crate::api::credential::read_certificate;
 use crate::api::validate::FieldViolation;
@@ -55,6 +57,7 @@ struct ObjectFields<'a> {
     created_at: Option<prost_types::Timestamp>,
     certificates: Vec<pb::Certificate>,
     passwords: Vec<pb::Password>,
+    refused_publish: Option<RefusedPublish>,
 }
 
 impl Context {
@@ -92,6 +95,7 @@ impl Context {
             created_at: registry.created_at,
             certificates: registry.certificates,
             passwords: registry.passwords,
+            refused_publish: refused_publish(registry.refused_publish)?,
         })?;
         Ok((
             attributes,
@@ -116,6 +120,7 @@ impl Context {
             created_at: device.created_at,
             certificates: device.certificates,
             passwords: device.passwords,
+            refused_publish: None,
         })?;
         let topic_aliases = device.topic_aliases.map(|aliases| topic_aliases(aliases.pairs));
         Ok((attributes, credentials, PutEntity::Device { registry, topic_aliases }))
@@ -132,6 +137,7 @@ impl Context {
             created_at: broker.created_at,
             certificates: broker.certificates,
             passwords: broker.passwords,
+            refused_publish: refused_publish(broker.refused_publish)?,
         })?;
         Ok((attributes, credentials, PutEntity::Broker { folder_id, log_options, retained: broker.retained }))
     }
@@ -149,8 +155,16 @@ impl Context {
     }
 
     fn common(&self, common: ObjectFields<'_>) -> Result<(PutAttributes, PutCredentials), FieldViolation> {
-        let ObjectFields { id, name, description, labels: pairs, created_at, certificates, passwords } =
-            common;
+        let ObjectFields {
+            id,
+            name,
+            description,
+            labels: pairs,
+            created_at,
+            certificates,
+            passwords,
+            refused_publish,
+        } = common;
         if id.is_empty() && name.is_empty() {
             return Err(FieldViolation::new("name", "must not be empty, unless there is an id"));
         }
@@ -174,6 +188,7 @@ impl Context {
             description: description.map(Into::into),
             labels: pairs.map(|pairs| labels(&pairs.pairs)).transpose()?,
             created_at: created_at.map(time).transpose()?,
+            refused_publish,
         };
         let credentials = PutCredentials {
             certificates: certificates.into_iter().map(new_certificate).collect::<Result<_, _>>()?,
@@ -256,6 +271,7 @@ pub fn registry_to_pb(registry: &Registry, rules: &[Rule], credentials: Credenti
         created_at: Some(timestamp(registry.attributes.created_at)),
         disabled: (registry.status == RegistryStatus::Disabled).then_some(true),
         log: log_to_pb(&registry.attributes.log_options, &registry.attributes.folder_id),
+        refused_publish: refused_publish_to_pb(registry.attributes.refused_publish),
         rules: (!rules.is_empty()).then(|| pb::RuleList { rules: rules.iter().map(rule).collect() }),
     };
     pb::FleetObject { object: Some(Object::Registry(registry)) }
@@ -292,6 +308,7 @@ pub fn broker_to_pb(broker: &Broker, credentials: Credentials) -> pb::FleetObjec
         passwords,
         created_at: Some(timestamp(broker.attributes.created_at)),
         log: log_to_pb(&broker.attributes.log_options, &broker.attributes.folder_id),
+        refused_publish: refused_publish_to_pb(broker.attributes.refused_publish),
         retained: Some(broker.retained),
     };
     pb::FleetObject { object: Some(Object::Broker(broker)) }

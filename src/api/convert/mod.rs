@@ -9,6 +9,7 @@ pub mod message;
 pub mod operation;
 pub mod registry;
 pub mod rule;
+pub mod settings;
 pub mod token;
 
 use rookery_engine::domain::principal::Principal;

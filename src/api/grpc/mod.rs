@@ -25,6 +25,7 @@ pub mod registry_data;
 pub mod retained;
 pub mod rule;
 pub mod session;
+pub mod settings;
 pub mod space;
 pub mod status;
 pub mod token;

@@ -17,7 +17,7 @@ pub enum RegistryCommand {
         after_help = "Example:\n  rookery registry create plant-7 --labels site=north --generate-password"
     )]
     Create(CreateResource),
-    /// Change name, description, labels or logging
+    /// Change name, description, labels, logging, or what becomes of refused messages
     Update(UpdateResource),
     /// Show registries
     #[command(visible_aliases = ["describe", "show"])]
@@ -72,6 +72,9 @@ pub struct CreateResource {
     /// Labels
     #[arg(long, value_name = "KEY=VALUE,...", value_delimiter = ',')]
     pub labels: Vec<String>,
+    /// What a forbidden message does to a client that cannot be told the reason (MQTT 3.1.1, or QoS 0)
+    #[arg(long, value_enum, value_name = "ACTION", conflicts_with = "no_wait")]
+    pub refused_publish: Option<RefusedPublishArgument>,
     #[command(flatten)]
     pub credentials: CredentialArguments,
     #[command(flatten)]
@@ -94,10 +97,22 @@ pub struct UpdateResource {
     /// New labels; they replace all present ones
     #[arg(long, value_name = "KEY=VALUE,...", value_delimiter = ',')]
     pub labels: Option<Vec<String>>,
+    /// What a forbidden message does to a client that cannot be told the reason (MQTT 3.1.1, or QoS 0)
+    #[arg(long, value_enum, value_name = "ACTION")]
+    pub refused_publish: Option<RefusedPublishArgument>,
     #[command(flatten)]
     pub log: LogArguments,
     #[command(flatten)]
     pub wait: AsyncArgument,
+}
+
+/// What becomes of a refused message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum RefusedPublishArgument {
+    /// The connection ends; the default
+    Disconnect,
+    /// The message is acknowledged and dropped
+    Drop,
 }
 
 /// Where log records go.

@@ -183,7 +183,7 @@ impl CommandContext {
         &mut self,
         kind: &'static ResourceKind,
         arguments: &CreateResource,
-    ) -> Result<(), CliError> {
+    ) -> Result<DynamicMessage, CliError> {
         let mut request = Map::new();
         request.insert("folder_id".to_owned(), json!(self.client.folder_id()));
         let name = arguments.positional_name.as_ref().or(arguments.name.as_ref());
@@ -203,7 +203,7 @@ impl CommandContext {
         mut request: Map<String, Json>,
         credentials: &CredentialArguments,
         no_wait: bool,
-    ) -> Result<(), CliError> {
+    ) -> Result<DynamicMessage, CliError> {
         let mut certificates = Vec::new();
         for path in &credentials.certificate_files {
             certificates.push(json!({ "certificate_data": certificate::read(path)? }));
@@ -219,7 +219,7 @@ impl CommandContext {
             let created = Value::from_message(&result, Spelling::Snake)?;
             next::after_create(&self.arguments, kind, &created, password.as_ref());
         }
-        Ok(())
+        Ok(result)
     }
 
     /// Prints a result, with a generated password as its last field.
@@ -241,10 +241,10 @@ impl CommandContext {
         kind: &'static ResourceKind,
         arguments: &UpdateResource,
     ) -> Result<(), CliError> {
-        const FLAGS: &str = "--new-name, --description, --labels, --no-logging, --log-group-id, --log-folder-id, \
-                             --min-log-level";
-        const BROKER_FLAGS: &str = "--new-name, --description, --labels, --retained, --no-logging, --log-group-id, \
-                                    --log-folder-id, --min-log-level";
+        const FLAGS: &str = "--new-name, --description, --labels, --refused-publish, --no-logging, --log-group-id, \
+                             --log-folder-id, --min-log-level";
+        const BROKER_FLAGS: &str = "--new-name, --description, --labels, --retained, --refused-publish, --no-logging, \
+                                    --log-group-id, --log-folder-id, --min-log-level";
         let flags = if kind.id_field == "broker_id" { BROKER_FLAGS } else { FLAGS };
         let changes = folder_changes(arguments)?;
         self.update(kind, &arguments.target.reference(), changes, flags, arguments.wait.no_wait).await

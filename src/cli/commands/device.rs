@@ -49,7 +49,7 @@ impl CommandContext {
         insert(&mut request, "name", arguments.positional_name.as_ref().or(arguments.name.as_ref()));
         insert(&mut request, "description", arguments.description.as_ref());
         request.insert("topic_aliases".to_owned(), json!(aliases));
-        self.create(&DEVICE, request, &arguments.credentials, arguments.wait.no_wait).await
+        self.create(&DEVICE, request, &arguments.credentials, arguments.wait.no_wait).await.map(drop)
     }
 
     async fn update_device(&mut self, arguments: &UpdateDeviceArguments) -> Result<(), CliError> {

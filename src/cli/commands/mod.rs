@@ -21,6 +21,7 @@ pub mod registry;
 pub mod rule;
 mod series;
 pub mod session;
+mod space;
 mod status;
 mod top;
 

@@ -20,9 +20,9 @@ impl CommandContext {
     /// Runs one command.
     pub async fn registry(&mut self, command: &RegistryCommand) -> Result<(), CliError> {
         match command {
-            RegistryCommand::Create(arguments) => self.create_in_folder(&REGISTRY, arguments).await,
-            RegistryCommand::Update(arguments) => self.update_in_folder(&REGISTRY, arguments).await,
-            RegistryCommand::Get(targets) => self.get(&REGISTRY, targets).await,
+            RegistryCommand::Create(arguments) => self.create_space(&REGISTRY, arguments).await,
+            RegistryCommand::Update(arguments) => self.update_space(&REGISTRY, arguments, None).await,
+            RegistryCommand::Get(targets) => self.get_spaces(&REGISTRY, &targets.references()).await,
             RegistryCommand::List(limit) => {
                 let request = json!({ "folder_id": self.client.folder_id() });
                 self.list_resources(&REGISTRY, request, limit.limit, &[ID, NAME, STATUS]).await

@@ -193,6 +193,7 @@ fn registry_value(registry: pb::Registry) -> Value {
         time(registry.created_at),
         registry.disabled.filter(|disabled| *disabled).map(|_| ("disabled".to_owned(), Value::Bool(true))),
         registry.log.map(log),
+        refused_publish(registry.refused_publish),
         registry.rules.map(rules),
     ];
     fields.extend(credentials(registry.certificates, registry.passwords));
@@ -221,6 +222,7 @@ fn broker_value(broker: pb::Broker) -> Value {
         pairs("labels", broker.labels),
         time(broker.created_at),
         broker.log.map(log),
+        refused_publish(broker.refused_publish),
         // New brokers keep retained messages, so only `false` is written.
         broker.retained.filter(|retained| !retained).map(|_| ("retained".to_owned(), Value::Bool(false))),
     ];
@@ -239,6 +241,11 @@ fn pairs(name: &str, pairs: Option<pb::Pairs>) -> Field {
     let mut pairs: Vec<_> = pairs?.pairs.into_iter().map(|(key, value)| (key, Value::Text(value))).collect();
     pairs.sort_by(|(one, _), (other, _)| one.cmp(other));
     (!pairs.is_empty()).then(|| (name.to_owned(), Value::Object(pairs)))
+}
+
+/// The default is not written.
+fn refused_publish(value: i32) -> Field {
+    text("refused_publish", "drop".to_owned()).filter(|_| value == i32::from(pb::RefusedPublish::Drop))
 }
 
 fn time(at: Option<prost_types::Timestamp>) -> Field {

@@ -21,10 +21,11 @@ import { link, show } from '../router.js';
 export async function spacePage(kind, { id, signal }) {
   const entity = await get(pathOf(kind, id), {}, signal);
   const isRegistry = kind === 'registry';
-  const [access, log, special] = await Promise.all([
+  const [access, log, special, refusals] = await Promise.all([
     section(credentials(kind, entity, signal)),
     section(connectionLog(id, signal)),
     section(isRegistry ? rules(id, signal) : retained(id, signal)),
+    section(refusedPublish(id, signal)),
   ]);
   const isDisabled = entity.status === 'DISABLED';
   return make(
@@ -51,7 +52,7 @@ export async function spacePage(kind, { id, signal }) {
         ),
     ),
     isDisabled && make('p.failure', t('registry.disabled_text')),
-    make('div.columns.main', make('div', special, log), make('div', about(kind, entity), access)),
+    make('div.columns.main', make('div', special, refusals, log), make('div', about(kind, entity), access)),
   );
 }
 
@@ -98,6 +99,26 @@ async function retained(id, signal) {
     else stop();
   });
   return make('section.card', make('h2', t('retained')), make('label.check', box, t('retained.text')), trouble);
+}
+
+/** What becomes of a refused message of a client that cannot be told the reason. */
+async function refusedPublish(id, signal) {
+  const path = `/rookery/v1/spaces/${encodeURIComponent(id)}/settings`;
+  const drops = (settings) => settings.refusedPublish === 'DROP';
+  const checked = drops(await get(path, {}, signal));
+  const trouble = make('div');
+  const box = make('input', { type: 'checkbox', name: 'refusedPublish', checked, disabled: !mayEdit() });
+  const set = async (wanted) => {
+    await change('PATCH', path, { refusedPublish: wanted ? 'DROP' : 'DISCONNECT' });
+    box.checked = wanted;
+    trouble.replaceChildren();
+  };
+  box.addEventListener('click', (event) => {
+    event.preventDefault();
+    set(box.checked).catch((error) => fill(trouble, failure(error)));
+  });
+  const choice = make('label.check', box, t('refused_publish.drop'));
+  return make('section.card', make('h2', t('refused_publish')), choice, make('p.hint', t('refused_publish.hint')), trouble);
 }
 
 async function enable(registry) {

@@ -33,6 +33,7 @@ pub mod log_options;
 pub mod name;
 pub mod quota;
 pub mod rate;
+pub mod refused_publish;
 pub mod token;
 
 pub mod catalog;

@@ -8,6 +8,7 @@ use super::address::{
 };
 use super::id::{DeviceId, RegistryId};
 use super::interest::{Interest, Scope};
+use super::kind::Kind;
 use super::names::Names;
 use super::narrow::narrow;
 pub use super::narrow::{
@@ -181,14 +182,15 @@ fn session_topic(
 }
 
 /// Whether a topic without `$` is a further name of a built-in one (U-T24). With rules, `devices/…` is one only if a
-/// device of the registry follows: many fleets have topics of their own with that prefix.
+/// device of the registry and a kind follow: many fleets have topics of their own below `devices/NAME`.
 fn is_dollar_less(registry: &RegistryId, topic: &str, names: &impl Names) -> bool {
     let mut levels = topic.split('/');
     match (levels.next(), levels.next()) {
         (Some("registries"), _) => true,
         (Some("devices"), second) => {
             names.rules_of(registry).is_none()
-                || second.is_some_and(|id| names.device_in_registry(registry, id))
+                || levels.next().and_then(Kind::parse).is_some()
+                    && second.is_some_and(|id| names.device_in_registry(registry, id))
         }
         _ => false,
     }

@@ -30,6 +30,15 @@ pub const RULES_BYTES_MAX: usize = 256 * 1024;
 /// Longest pattern, in characters: as long as a free topic.
 pub const PATTERN_CHARACTERS_MAX: usize = 1024;
 
+/// Beginnings of patterns below which every topic is a further name of a built-in one.
+const BUILT_IN: [&str; 5] = [
+    "registries",
+    "devices/{id}/events",
+    "devices/{id}/state",
+    "devices/{id}/commands",
+    "devices/{id}/config",
+];
+
 const ID: &str = "id";
 const NAME: &str = "name";
 const LABEL: &str = "label.";
@@ -287,7 +296,7 @@ fn check_pattern(pattern: &str) -> Result<(), RuleError> {
     }
     text.push_str(rest);
     validate_topic_filter(&text)?;
-    for beginning in ["registries", "devices/{id}"] {
+    for beginning in BUILT_IN {
         if pattern.strip_prefix(beginning).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
             return Err(RuleError::BuiltIn { beginning });
         }
@@ -322,6 +331,8 @@ mod tests {
             "a-{id}-b",
             "/{id}",
             "devices/+/x",
+            "devices/{id}/#",
+            "devices/{id}/statement",
             "registriesx/a",
             "ж/#",
         ] {
@@ -342,7 +353,10 @@ mod tests {
             ("#/{id}", "wildcard # is not the last level"),
             ("$devices/{id}/events", "$ names built-in topics, for which there are no rules"),
             ("registries/+/x", "registries names built-in topics, for which there are no rules"),
-            ("devices/{id}/events", "devices/{id} names built-in topics, for which there are no rules"),
+            (
+                "devices/{id}/events",
+                "devices/{id}/events names built-in topics, for which there are no rules",
+            ),
         ] {
             assert_eq!(mistakes(&[publish("a"), publish(pattern)]), [format!("rules[1].publish[0]: {rule}")]);
         }

@@ -289,8 +289,11 @@ impl CatalogHandle {
         message: SetPermanent,
         on_done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
     ) {
-        let command = self.encode(&Command::SetPermanent(message));
-        self.proposer.try_submit(command, move |response| {
+        let command = Command::SetPermanent(message);
+        if let Err(error) = self.check_writable(&command) {
+            return on_done(Err(error));
+        }
+        self.proposer.try_submit(self.encode(&command), move |response| {
             on_done(match response {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(rejection)) => Err(rejection.into()),
@@ -317,6 +320,7 @@ impl CatalogHandle {
 
     /// Proposes a change that a caller waits for. While a leader is being replaced it waits for the next one.
     pub(super) async fn propose_for_people(&self, command: &Command) -> Result<Outcome, StoreError> {
+        self.until_writable(command).await?;
         let begun = clock::monotonic();
         loop {
             let left = self.leader_wait.saturating_sub(begun.elapsed());
@@ -376,7 +380,7 @@ impl CatalogHandle {
 
     /// Refuses what the cluster cannot write yet. A new cluster writes the oldest format briefly, until its leader has
     /// checked the members; this waits for that.
-    async fn until_format(&self, what: &'static str, needed: u32) -> Result<(), StoreError> {
+    pub(super) async fn until_format(&self, what: &'static str, needed: u32) -> Result<(), StoreError> {
         let begun = clock::monotonic();
         while self.proposer.format() < needed {
             if begun.elapsed() > FORMAT_WAIT {

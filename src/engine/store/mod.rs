@@ -15,6 +15,7 @@ pub mod departure;
 mod duty;
 pub mod error;
 mod fleet;
+mod formats;
 mod limits;
 pub mod open;
 pub mod rejoin;
@@ -37,7 +38,7 @@ pub use sessions::{ChangedSubscriptions, OpenedSession};
 /// What this source writes to the log, to snapshots and to other nodes, and reads. A release that adds a format raises
 /// the second number and writes the new one only where the cluster's format says so (`Proposer::format`); the release
 /// after it may raise the first one. See docs/operations/upgrade.md.
-pub const FORMATS: Formats = Formats::new(1, 2);
+pub const FORMATS: Formats = Formats::new(1, 3);
 
 #[cfg(test)]
 mod tests;

@@ -23,15 +23,15 @@ struct Release {
 }
 
 fn previous_release() -> Release {
-    Release { program: built("previous-release"), newest: 1, writes: "1" }
+    Release { program: built("previous-release"), newest: 2, writes: "1 to 2" }
 }
 
 fn this_release() -> Release {
-    Release { program: BINARY.to_owned(), newest: 2, writes: "1 to 2" }
+    Release { program: BINARY.to_owned(), newest: 3, writes: "1 to 3" }
 }
 
 fn next_release() -> Release {
-    Release { program: built("next-release"), newest: 3, writes: "2 to 3" }
+    Release { program: built("next-release"), newest: 4, writes: "3 to 4" }
 }
 
 /// The program of another release, built beside the one under test.
@@ -160,6 +160,6 @@ fn a_held_format_keeps_the_way_back_open() {
     let mut unknown = Node::command(Path::new(BINARY), &directory);
     let output = unknown.env("ROOKERY_CLUSTER__HOLD_FORMAT", "9").output().expect("the program runs");
     let text = String::from_utf8_lossy(&output.stderr);
-    assert!(text.contains("cluster.hold_format must be 1 to 2 (is 9)"), "{text}");
+    assert!(text.contains("cluster.hold_format must be 1 to 3 (is 9)"), "{text}");
     assert!(!output.status.success());
 }

@@ -85,6 +85,9 @@ rookery.fleet.v1.RetainedService
 rookery.fleet.v1.RuleService
   EA: SetRules
   vEA: GetRights GetRules
+rookery.fleet.v1.SettingsService
+  EA: UpdateSettings
+  vEA: GetSettings
 rookery.fleet.v1.StatusService
   -: ListBacklogs ListRefusedClients
   vEA: GetDeviceStatus ListDevices

@@ -81,6 +81,8 @@ enum PutTarget {
 #[derive(Clone)]
 struct ApplyContext {
     machine: PutTarget,
+    /// Says what the cluster can write, also in a dry run.
+    catalog: CatalogHandle,
     author: Author,
     /// Credentials that were removed so far, and how many may be.
     removals: Arc<AtomicUsize>,
@@ -142,6 +144,7 @@ impl ApplyContext {
         if let Command::Put(put) = command {
             self.machine.read(|catalog| self.author.check(&put.entity, catalog))?;
         }
+        self.catalog.until_writable(command).await?;
         self.check_removals(command)?;
         let mut overloads = 0;
         let result = loop {
@@ -195,11 +198,11 @@ impl Apply {
     fn new(catalog: CatalogHandle, author: Author, options: pb::ApplyOptions, answers: Answers) -> Self {
         let machine = match options.dry_run {
             true => PutTarget::Copy(Arc::new(Mutex::new(catalog.view()))),
-            false => PutTarget::Log(catalog),
+            false => PutTarget::Log(catalog.clone()),
         };
         let deletions_max = usize::try_from(options.deletions_max).unwrap_or(usize::MAX);
         Self {
-            shared: ApplyContext { machine, author, removals: Arc::default(), deletions_max },
+            shared: ApplyContext { machine, catalog, author, removals: Arc::default(), deletions_max },
             options,
             answers,
             postponed: Vec::new(),

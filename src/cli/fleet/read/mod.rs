@@ -32,7 +32,7 @@ use crate::tree::{json, yaml};
 const FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
 const FILE_KEYS: [&str; 3] = ["registries", "brokers", "outputs"];
-const REGISTRY_KEYS: [&str; 13] = [
+const REGISTRY_KEYS: [&str; 14] = [
     "id",
     "name",
     "folder",
@@ -46,10 +46,11 @@ const REGISTRY_KEYS: [&str; 13] = [
     "passwords",
     "devices",
     "devices_from",
+    "refused_publish",
 ];
 const DEVICE_KEYS: [&str; 8] =
     ["id", "name", "description", "labels", "topic_aliases", "certificates", "passwords", "created_at"];
-const BROKER_KEYS: [&str; 10] = [
+const BROKER_KEYS: [&str; 11] = [
     "id",
     "name",
     "folder",
@@ -60,6 +61,7 @@ const BROKER_KEYS: [&str; 10] = [
     "certificates",
     "passwords",
     "retained",
+    "refused_publish",
 ];
 const LOG_KEYS: [&str; 4] = ["level", "off", "group", "folder"];
 const LOG_LEVELS: [&str; 6] = ["trace", "debug", "info", "warn", "error", "fatal"];
@@ -198,6 +200,7 @@ impl FleetFile {
         let common = self.common(&mut fields, directory, path);
         let folder_id = self.text(&mut fields, "folder", path).unwrap_or_default();
         let log = self.log(&mut fields, path);
+        let refused_publish = self.refused_publish(&mut fields, path).unwrap_or_default().into();
         let disabled = fields.take("disabled");
         let disabled =
             disabled.and_then(|node| node.into_flag(&Path::Key(path, "disabled"), &mut self.mistakes));
@@ -217,6 +220,7 @@ impl FleetFile {
             created_at: common.created_at,
             disabled,
             log,
+            refused_publish,
             rules: rules.map(|rules| pb::RuleList { rules }),
         });
         self.push(location, format!("registry {word}"), locations, message, sources);
@@ -300,6 +304,7 @@ impl FleetFile {
         let common = self.common(&mut fields, directory, path);
         let folder_id = self.text(&mut fields, "folder", path).unwrap_or_default();
         let log = self.log(&mut fields, path);
+        let refused_publish = self.refused_publish(&mut fields, path).unwrap_or_default().into();
         let retained = fields.take("retained");
         let retained =
             retained.and_then(|node| node.into_flag(&Path::Key(path, "retained"), &mut self.mistakes));
@@ -317,6 +322,7 @@ impl FleetFile {
             created_at: common.created_at,
             log,
             retained,
+            refused_publish,
         });
         self.push(location, title, locations, message, sources);
     }
@@ -439,6 +445,19 @@ impl FleetFile {
             self.mistakes.add(location, path, rule);
         }
         pb::Pairs { pairs: pairs.into_iter().map(|(_, alias, target)| (alias, target)).collect() }
+    }
+
+    fn refused_publish(&mut self, fields: &mut Fields, path: &Path<'_>) -> Option<pb::RefusedPublish> {
+        let (node, path) = (fields.take("refused_publish")?, Path::Key(path, "refused_publish"));
+        let location = node.location;
+        match node.into_text(&path, &mut self.mistakes)?.to_ascii_lowercase().as_str() {
+            "disconnect" => Some(pb::RefusedPublish::Disconnect),
+            "drop" => Some(pb::RefusedPublish::Drop),
+            _ => {
+                self.mistakes.add(location, &path, "must be disconnect or drop");
+                None
+            }
+        }
     }
 
     fn log(&mut self, fields: &mut Fields, path: &Path<'_>) -> Option<pb::LogOptions> {

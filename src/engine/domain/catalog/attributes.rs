@@ -9,6 +9,8 @@ use super::state::{Catalog, NameScope};
 use crate::domain::id::FolderId;
 use crate::domain::labels::Labels;
 use crate::domain::log_options::LogOptions;
+use crate::domain::principal::SpaceId;
+use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::timestamp::Timestamp;
 
 impl SpaceAttributes {
@@ -16,11 +18,20 @@ impl SpaceAttributes {
     pub fn new(folder_id: FolderId, created_at: Timestamp) -> Self {
         let log_options = LogOptions::default_for(&folder_id);
         let (name, description) = (SmolStr::default(), SmolStr::default());
-        Self { folder_id, created_at, name, description, labels: Labels::default(), log_options }
+        let (labels, refused_publish) = (Labels::default(), RefusedPublish::default());
+        Self { folder_id, created_at, name, description, labels, log_options, refused_publish }
     }
 }
 
 impl Catalog {
+    /// What becomes of refused messages in a space; `None` if it does not exist.
+    pub fn refused_publish(&self, space: &SpaceId) -> Option<RefusedPublish> {
+        match space {
+            SpaceId::Registry(id) => self.registries.get(id).map(|it| it.attributes.refused_publish),
+            SpaceId::Broker(id) => self.brokers.get(id).map(|it| it.attributes.refused_publish),
+        }
+    }
+
     /// Changes the attributes of the registry or broker `id`, and the index of names with them. After an error nothing
     /// has changed.
     pub(super) fn patch_attributes(
@@ -47,6 +58,9 @@ impl Catalog {
         }
         if let Some(log_options) = log_options {
             attributes.log_options = log_options;
+        }
+        if let Some(refused_publish) = patch.refused_publish {
+            attributes.refused_publish = refused_publish;
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ use super::state::{Catalog, NameScope, not_found};
 use crate::domain::id::BrokerId;
 use crate::domain::log_options::LogOptions;
 use crate::domain::principal::{Principal, SpaceId};
+use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::timestamp::Timestamp;
 
 impl Catalog {
@@ -37,6 +38,7 @@ impl Catalog {
                 description: input.description,
                 labels: input.labels,
                 log_options,
+                refused_publish: RefusedPublish::default(),
             },
             retained: input.retained,
         });

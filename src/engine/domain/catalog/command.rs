@@ -23,6 +23,7 @@ use crate::domain::log_options::{LogOptions, LogOptionsEdit};
 use crate::domain::monitoring::MonitoringRecord;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::quota::CatalogLimits;
+use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rule::Rule;
 use crate::domain::session::SessionId;
 use crate::domain::subscription::SubscriptionOptions;
@@ -279,6 +280,8 @@ pub struct AttributesPatch {
     pub labels: Option<Labels>,
     /// Changes within fields that are not replaced as a whole.
     pub entries: EntriesPatch,
+    /// Of a registry or broker. From format 3 on.
+    pub refused_publish: Option<RefusedPublish>,
 }
 
 /// Entries of a map that are set or, without a value, removed; the others stay.

@@ -10,6 +10,7 @@ use smol_str::SmolStr;
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, RegistryId};
 use crate::domain::labels::Labels;
 use crate::domain::log_options::LogOptions;
+use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rights::Rules;
 use crate::domain::rule::Traits;
 use crate::domain::timestamp::Timestamp;
@@ -113,6 +114,8 @@ pub struct SpaceAttributes {
     pub labels: Labels,
     /// Where its log goes.
     pub log_options: LogOptions,
+    /// What becomes of refused messages of its clients.
+    pub refused_publish: RefusedPublish,
 }
 
 /// A registry.

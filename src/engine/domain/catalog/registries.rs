@@ -13,6 +13,7 @@ use super::state::{Catalog, NameScope, not_found};
 use crate::domain::id::{ExportId, RegistryId};
 use crate::domain::log_options::LogOptions;
 use crate::domain::principal::{Principal, SpaceId};
+use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::timestamp::Timestamp;
 
 /// What a change did and what came out.
@@ -45,6 +46,7 @@ impl Catalog {
                 description: input.description,
                 labels: input.labels,
                 log_options,
+                refused_publish: RefusedPublish::default(),
             },
             status: RegistryStatus::Active,
         });

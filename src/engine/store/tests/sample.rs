@@ -18,6 +18,7 @@ use crate::domain::log_options::{LogDestination, LogLevel, LogOptions, LogOption
 use crate::domain::monitoring::{Access, MonitoringRecord};
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::quota::CatalogLimits;
+use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rule::Rule;
 use crate::domain::session::SessionId;
 use crate::domain::subscription::SubscriptionOptions;
@@ -75,6 +76,7 @@ fn patch() -> AttributesPatch {
         description: Some("described".into()),
         labels: Some(labels()),
         entries: EntriesPatch::default(),
+        refused_publish: None,
     }
 }
 
@@ -405,6 +407,7 @@ pub(super) fn puts() -> [Command; 4] {
         description: Some("".into()),
         labels: Some(labels()),
         created_at: Some(at(0)),
+        refused_publish: Some(RefusedPublish::Drop),
     };
     let aliases = [("a".into(), "$devices/{id}/".into())].into();
     let by_name = RegistryReference::Name(FolderId::new("f"), "plant".into());

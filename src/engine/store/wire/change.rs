@@ -6,7 +6,7 @@ use smol_str::SmolStr;
 
 use super::resource::{
     aliases_from_wire, aliases_to_wire, digest, labels_from_wire, labels_to_wire, log_options_from_wire,
-    log_options_to_wire, owner_from_wire, owner_to_wire,
+    log_options_to_wire, owner_from_wire, owner_to_wire, refused_publish_from_wire, refused_publish_to_wire,
 };
 use super::rules::{rules_from_wire, rules_to_wire};
 use super::{WireError, required};
@@ -213,6 +213,7 @@ fn patch_to_wire(patch: &AttributesPatch) -> pb::AttributesPatch {
         description: patch.description.as_ref().map(ToString::to_string),
         labels: patch.labels.as_ref().map(|labels| pb::Pairs { pairs: labels_to_wire(labels) }),
         entries: (patch.entries != EntriesPatch::default()).then(|| entries_to_wire(&patch.entries)),
+        refused_publish: patch.refused_publish.map(refused_publish_to_wire),
     }
 }
 
@@ -222,6 +223,7 @@ fn patch_from_wire(patch: pb::AttributesPatch) -> Result<AttributesPatch, WireEr
         description: patch.description.map(Into::into),
         labels: patch.labels.map(|labels| labels_from_wire(labels.pairs)),
         entries: patch.entries.map(entries_from_wire).transpose()?.unwrap_or_default(),
+        refused_publish: patch.refused_publish.map(refused_publish_from_wire).transpose()?,
     })
 }
 

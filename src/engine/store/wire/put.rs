@@ -8,7 +8,7 @@ use super::change::{
 };
 use super::resource::{
     aliases_from_wire, aliases_to_wire, labels_from_wire, labels_to_wire, log_options_from_wire,
-    log_options_to_wire, time,
+    log_options_to_wire, refused_publish_from_wire, refused_publish_to_wire, time,
 };
 use super::rules::{list_to_wire, rules_from_wire};
 use super::{WireError, required};
@@ -39,7 +39,7 @@ pub(super) fn put_from_wire(put: pb::Put) -> Result<Put, WireError> {
         at: time(put.at),
         operation_id: OperationId::new(put.operation_id),
         subject: put.subject.into(),
-        attributes: attributes_from_wire(required(put.attributes, "attributes")?),
+        attributes: attributes_from_wire(required(put.attributes, "attributes")?)?,
         credentials: PutCredentials {
             certificates: certificates.collect::<Result<_, _>>()?,
             passwords: credentials.passwords.into_iter().map(new_password_from_wire).collect(),
@@ -58,18 +58,20 @@ fn attributes_to_wire(attributes: &PutAttributes) -> pb::PutAttributes {
         description: text(&attributes.description),
         labels: attributes.labels.as_ref().map(|labels| pb::Pairs { pairs: labels_to_wire(labels) }),
         created_at: attributes.created_at.map(|at| at.nanoseconds),
+        refused_publish: attributes.refused_publish.map(refused_publish_to_wire),
     }
 }
 
-fn attributes_from_wire(attributes: pb::PutAttributes) -> PutAttributes {
-    PutAttributes {
+fn attributes_from_wire(attributes: pb::PutAttributes) -> Result<PutAttributes, WireError> {
+    Ok(PutAttributes {
         id: attributes.id.map(Into::into),
         fresh_id: attributes.fresh_id.into(),
         name: attributes.name.map(Into::into),
         description: attributes.description.map(Into::into),
         labels: attributes.labels.map(|labels| labels_from_wire(labels.pairs)),
         created_at: attributes.created_at.map(time),
-    }
+        refused_publish: attributes.refused_publish.map(refused_publish_from_wire).transpose()?,
+    })
 }
 
 fn entity_to_wire(entity: &PutEntity) -> Entity {

@@ -20,6 +20,7 @@ use crate::domain::log_options::{LogDestination, LogLevel, LogOptions};
 use crate::domain::monitoring::MonitoringRecord;
 use crate::domain::principal::SpaceId;
 use crate::domain::quota::CatalogLimits;
+use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::{ApiToken, FolderGrant, Role, TokenProof};
 use crate::mqtt::qos::QoS;
@@ -111,6 +112,21 @@ pub(super) fn log_options_from_wire(options: pb::LogOptions) -> Result<LogOption
     Ok(LogOptions { disabled: options.disabled, destination, min_level })
 }
 
+pub(super) fn refused_publish_to_wire(refused_publish: RefusedPublish) -> i32 {
+    match refused_publish {
+        RefusedPublish::Disconnect => pb::RefusedPublish::Disconnect.into(),
+        RefusedPublish::Drop => pb::RefusedPublish::Drop.into(),
+    }
+}
+
+pub(super) fn refused_publish_from_wire(value: i32) -> Result<RefusedPublish, WireError> {
+    match pb::RefusedPublish::try_from(value) {
+        Ok(pb::RefusedPublish::Disconnect) => Ok(RefusedPublish::Disconnect),
+        Ok(pb::RefusedPublish::Drop) => Ok(RefusedPublish::Drop),
+        Err(_) => Err(WireError::UnknownValue { field: "refused_publish", value: value.into() }),
+    }
+}
+
 pub(super) fn registry_to_wire(registry: &Registry) -> pb::Registry {
     pb::Registry {
         id: registry.id.to_string(),
@@ -121,6 +137,7 @@ pub(super) fn registry_to_wire(registry: &Registry) -> pb::Registry {
         labels: labels_to_wire(&registry.attributes.labels),
         disabled: registry.status == RegistryStatus::Disabled,
         log_options: Some(log_options_to_wire(&registry.attributes.log_options)),
+        refused_publish: refused_publish_to_wire(registry.attributes.refused_publish),
     }
 }
 
@@ -135,6 +152,7 @@ pub(super) fn registry_from_wire(registry: pb::Registry) -> Result<Registry, Wir
             description: registry.description.into(),
             labels: labels_from_wire(registry.labels),
             log_options: log_options_from_wire(required(registry.log_options, "log_options")?)?,
+            refused_publish: refused_publish_from_wire(registry.refused_publish)?,
         },
         status,
     })
@@ -173,6 +191,7 @@ pub(super) fn broker_to_wire(broker: &Broker) -> pb::Broker {
         description: broker.attributes.description.to_string(),
         labels: labels_to_wire(&broker.attributes.labels),
         log_options: Some(log_options_to_wire(&broker.attributes.log_options)),
+        refused_publish: refused_publish_to_wire(broker.attributes.refused_publish),
         retained: broker.retained,
     }
 }
@@ -187,6 +206,7 @@ pub(super) fn broker_from_wire(broker: pb::Broker) -> Result<Broker, WireError> 
             description: broker.description.into(),
             labels: labels_from_wire(broker.labels),
             log_options: log_options_from_wire(required(broker.log_options, "log_options")?)?,
+            refused_publish: refused_publish_from_wire(broker.refused_publish)?,
         },
         retained: broker.retained,
     })

@@ -17,6 +17,7 @@ use super::entity::TopicAliases;
 use crate::domain::id::{FolderId, OperationId, RegistryId};
 use crate::domain::labels::Labels;
 use crate::domain::log_options::LogOptions;
+use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rule::Rule;
 use crate::domain::timestamp::Timestamp;
 
@@ -54,6 +55,8 @@ pub struct PutAttributes {
     pub labels: Option<Labels>,
     /// When it was created, if that was somewhere else; otherwise now.
     pub created_at: Option<Timestamp>,
+    /// Of a registry or broker. From format 3 on.
+    pub refused_publish: Option<RefusedPublish>,
 }
 
 /// Credentials to add unless they are there: certificates are known by their digest, passwords by their id.

@@ -170,6 +170,7 @@ impl Catalog {
             registry.status = status;
         }
         put_log_options(&mut registry.attributes.log_options, log_options, found);
+        attributes.put_refused_publish(&mut registry.attributes, found);
         Ok(Entity::Registry(before.cloned(), Arc::new(registry)))
     }
 
@@ -249,6 +250,7 @@ impl Catalog {
         attributes.put(name, description, labels, created_at, before.is_some(), found);
         self.check_name_is_free(NameScope::FolderBrokers(folder_id.clone()), &broker.attributes.name, &id)?;
         put_log_options(&mut broker.attributes.log_options, log_options, found);
+        attributes.put_refused_publish(&mut broker.attributes, found);
         if let Some(retained) = retained {
             Difference::of_value(found, "retained", broker.retained.to_string(), retained.to_string());
             broker.retained = retained;
@@ -362,6 +364,13 @@ impl Catalog {
 impl PutAttributes {
     fn id_of(&self, known: Option<&str>) -> SmolStr {
         known.map(SmolStr::new).or_else(|| self.id.clone()).unwrap_or_else(|| self.fresh_id.clone())
+    }
+
+    fn put_refused_publish(&self, present: &mut SpaceAttributes, found: &mut Vec<Difference>) {
+        if let Some(wanted) = self.refused_publish {
+            Difference::of_value(found, "refused_publish", present.refused_publish.as_str(), wanted.as_str());
+            present.refused_publish = wanted;
+        }
     }
 
     /// Puts the fields into an entity. For a new one, name and description are not listed as differences.

@@ -1,0 +1,76 @@
+//! What a command may hold only from format 3 on. A node of an older release would skip it or act on it in another way,
+//! so it is refused until all members write that format.
+
+use super::catalog::CatalogHandle;
+use super::error::StoreError;
+use crate::domain::catalog::{
+    Catalog, Change, Command, PutEntity, SetPermanent, UpdateBroker, UpdateRegistry,
+};
+use crate::domain::names::Names as _;
+use crate::domain::principal::SpaceId;
+use crate::domain::refused_publish::RefusedPublish;
+use crate::domain::rule::Rule;
+
+const THIRD_FORMAT: u32 = 3;
+
+impl CatalogHandle {
+    /// Waits briefly until the log can have everything that is in a command.
+    ///
+    /// # Errors
+    /// [`StoreError::OldFormat`], which names what it cannot have.
+    pub async fn until_writable(&self, command: &Command) -> Result<(), StoreError> {
+        match self.unwritable(command) {
+            Some(what) => self.until_format(what, THIRD_FORMAT).await,
+            None => Ok(()),
+        }
+    }
+
+    /// As [`Self::until_writable`], without waiting.
+    pub(super) fn check_writable(&self, command: &Command) -> Result<(), StoreError> {
+        let written = self.proposer().format();
+        self.unwritable(command)
+            .map_or(Ok(()), |what| Err(StoreError::OldFormat { what, needed: THIRD_FORMAT, written }))
+    }
+
+    fn unwritable(&self, command: &Command) -> Option<&'static str> {
+        let is_older = self.proposer().format() < THIRD_FORMAT;
+        is_older.then(|| self.read(|catalog| of_third_format(command, catalog))).flatten()
+    }
+}
+
+/// What a command has that only the third format does, as the subject of a sentence.
+fn of_third_format(command: &Command, catalog: &Catalog) -> Option<&'static str> {
+    match command {
+        Command::Mutate(mutation) => match &mutation.change {
+            Change::UpdateRegistry(UpdateRegistry { attributes, .. })
+            | Change::UpdateBroker(UpdateBroker { attributes, .. }) => of_choice(attributes.refused_publish),
+            Change::SetRules(input) => of_rules(&input.rules),
+            _ => None,
+        },
+        Command::Put(put) => of_choice(put.attributes.refused_publish).or_else(|| match &put.entity {
+            PutEntity::Registry { rules, .. } => of_rules(rules.as_deref()?),
+            _ => None,
+        }),
+        Command::SetPermanent(message) => of_message(message, catalog),
+        _ => None,
+    }
+}
+
+fn of_choice(refused_publish: Option<RefusedPublish>) -> Option<&'static str> {
+    (refused_publish == Some(RefusedPublish::Drop))
+        .then_some("registries and brokers with refused_publish: drop")
+}
+
+/// Older releases grant nothing by such a pattern, and refuse the next change of a list that has it.
+fn of_rules(rules: &[Rule]) -> Option<&'static str> {
+    let mut patterns = rules.iter().flat_map(|rule| rule.publish.iter().chain(&rule.subscribe));
+    let is_below = patterns.any(|pattern| pattern.split('/').take(2).eq(["devices", "{id}"]));
+    is_below.then_some("topic rules below devices/{id}")
+}
+
+/// Older releases would keep such a message from new subscribers.
+fn of_message(message: &SetPermanent, catalog: &Catalog) -> Option<&'static str> {
+    let SpaceId::Registry(registry) = &message.space else { return None };
+    let device = message.topic.strip_prefix("devices/")?.split('/').next()?;
+    catalog.device_in_registry(registry, device).then_some("retained messages below devices/ID")
+}
