@@ -1,8 +1,9 @@
 //! The wire definitions are the published ones: compared with the official SDK's own descriptors.
 
 use std::fs;
+use std::path::Path;
 
-use crate::python::Python;
+use rookery_harness::script;
 
 #[test]
 fn wire_definitions_equal_the_official_ones() {
@@ -10,9 +11,10 @@ fn wire_definitions_equal_the_official_ones() {
     let path = directory.path().join("descriptors.bin");
     fs::write(&path, rookery_proto::FILE_DESCRIPTOR_SET).expect("descriptor file");
 
-    let report = Python::script("compare_descriptors.py").argument(&path).run();
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let comparison = root.join("tests/api/compare_descriptors.py");
+    let report = script::finish(script::python(root).arg(comparison).arg(&path), "");
 
-    assert!(report.success, "{}", report.output);
     // 400 is well below the real number: a guard against comparing nothing.
     let compared =
         report.output.lines().last().and_then(|line| line.split(' ').next()).map(str::parse::<u32>);

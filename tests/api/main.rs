@@ -4,5 +4,4 @@ mod access;
 mod descriptors;
 mod management;
 mod messages;
-mod python;
 mod rules;

@@ -1,11 +1,10 @@
 //! Runs the Python cases beside this file against one node. Each case works in a folder of its own.
 
 use std::fs;
+use std::path::Path;
 use std::sync::OnceLock;
 
-use rookery_harness::node::Node;
-
-use crate::python::Python;
+use rookery_harness::{node::Node, script};
 
 pub fn node() -> &'static Node {
     static NODE: OnceLock<Node> = OnceLock::new();
@@ -22,21 +21,22 @@ fn run_over(transport: &str, module: &str) {
     let node = node();
     let descriptors = tempfile::NamedTempFile::new().expect("temporary file");
     fs::write(&descriptors, rookery_proto::FILE_DESCRIPTOR_SET).expect("descriptor file");
-    let report = Python::module("unittest")
-        .argument("--quiet")
-        .argument(module)
-        .directory("tests/api/cases")
-        .environment("ROOKERY_TEST_API", &node.address("api").to_string())
-        .environment("ROOKERY_TEST_CA", &node.ca_path().to_string_lossy())
-        .environment("ROOKERY_TEST_TOKEN", &node.admin_token())
-        .environment("ROOKERY_TEST_DESCRIPTORS", &descriptors.path().to_string_lossy())
-        .environment("ROOKERY_TEST_TRANSPORT", transport)
-        .environment("ROOKERY_TEST_OPS", &node.address("ops").to_string())
-        .environment("ROOKERY_TEST_DATA", &node.data_directory().to_string_lossy())
-        .environment("ROOKERY_TEST_PROGRAM", env!("CARGO_BIN_EXE_rookery"))
-        .run();
-    assert!(report.success, "by {transport}:\n{}", report.output);
-    assert!(!report.output.contains("Ran 0 tests"), "{}", report.output);
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut python = script::python(root);
+    python
+        .args(["-m", "unittest", "--quiet", module])
+        .current_dir(root.join("tests/api/cases"))
+        .env("ROOKERY_TEST_API", node.address("api").to_string())
+        .env("ROOKERY_TEST_CA", node.ca_path())
+        .env("ROOKERY_TEST_TOKEN", node.admin_token())
+        .env("ROOKERY_TEST_DESCRIPTORS", descriptors.path())
+        .env("ROOKERY_TEST_TRANSPORT", transport)
+        .env("ROOKERY_TEST_OPS", node.address("ops").to_string())
+        .env("ROOKERY_TEST_DATA", node.data_directory())
+        .env("ROOKERY_TEST_PROGRAM", env!("CARGO_BIN_EXE_rookery"));
+    println!("{module} by {transport}");
+    let report = script::finish(&mut python, "").errors;
+    assert!(!report.contains("Ran 0 tests"), "{report}");
 }
 
 #[test]

@@ -87,10 +87,7 @@ fn a_backup_that_is_cut_off_leaves_nothing_behind() {
 #[test]
 fn a_disk_that_is_full_while_a_backup_is_sealed_leaves_nothing_behind() {
     // Room for the backup, and not for a second, sealed copy beside it.
-    let Some(disk) = SmallDisk::mount(6) else {
-        eprintln!("not tested: file systems may not be mounted here");
-        return;
-    };
+    let Some(disk) = SmallDisk::mount(6) else { return };
     let node = node_with_messages();
     let key = janitor::new_directory("key-").join("key");
     fs::write(&key, "a key of more than thirty-two characters").expect("it can be written");

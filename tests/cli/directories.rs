@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rookery_harness::janitor;
 use rookery_harness::node::Node;
+use rookery_harness::skip;
 
 use crate::operators::{json, run};
 use crate::{BINARY, bare, failed, field, text};
@@ -104,8 +105,7 @@ fn what_root_writes_for_a_service_is_the_services() {
     let backup = backups.join("rookery-20261126T230405Z.backup");
     stopped(&data, "kept", &backup);
     if chown(&data, Some(SERVICE.0), Some(SERVICE.1)).is_err() {
-        eprintln!("not tested: only root writes for others");
-        return;
+        return skip::because("only root writes for others");
     }
     // As systemd has it with DynamicUser: the directory is reached by a link.
     let link = directory.join("link");

@@ -60,10 +60,7 @@ fn home_assistant_gets_each_message_once_with_all_its_identifiers() {
 
 fn mqttjs(transport: &str) {
     let clients = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients");
-    if !clients.join("node_modules/mqtt").exists() {
-        eprintln!("MQTT.js was left out: tests/run installs it where npm is");
-        return;
-    }
+    assert!(clients.join("node_modules/mqtt").exists(), "MQTT.js is missing: tests/run installs it");
     run_program(Path::new("node"), "version_5/mqttjs.js", &plan("mqttjs", transport));
 }
 

@@ -327,9 +327,7 @@ def mqttjs():
     """The bundle of MQTT.js as npm has it, in a page that is not ours, with the WebSocket of the browser."""
     here = pathlib.Path(__file__).resolve().parent
     bundle = here.parent / "clients/node_modules/mqtt/dist/mqtt.min.js"
-    if not bundle.exists():
-        print("MQTT.js was left out: tests/run installs it where npm is", file=sys.stderr)
-        return
+    assert bundle.exists(), "MQTT.js is missing: tests/run installs it"
     body = {"folderId": "default", "name": "page", "password": "Passw0rdForBroker"}
     broker = call("POST", "/iot-broker/v1/brokers", body)["response"]
     login = {"username": broker["id"], "password": body["password"], "reconnectPeriod": 0}

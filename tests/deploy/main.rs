@@ -5,24 +5,15 @@
 
 use std::env;
 use std::path::Path;
-use std::process::Command;
 
-use rookery_harness::janitor;
+use rookery_harness::{janitor, script};
 
 const REPOSITORY: &str = env!("CARGO_MANIFEST_DIR");
 
 fn python(program: &str, arguments: &[&str]) {
-    let Some(python) = env::var_os("ROOKERY_TEST_PYTHON") else {
-        panic!(
-            "ROOKERY_TEST_PYTHON must name a Python with the packages of tests/clients/requirements.txt: use ./tests/run"
-        );
-    };
-    let program = Path::new(REPOSITORY).join("tests/deploy").join(program);
-    let output = Command::new(python).arg(&program).args(arguments).output().expect("Python runs");
-    let text = String::from_utf8_lossy(&output.stdout);
-    println!("{text}");
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{}:\n{text}\n{complaint}", program.display());
+    let root = Path::new(REPOSITORY);
+    let program = root.join("tests/deploy").join(program);
+    println!("{}", script::finish(script::python(root).arg(program).args(arguments), "").output);
 }
 
 fn path(relative: &str) -> String {

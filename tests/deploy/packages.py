@@ -130,6 +130,8 @@ def a_device_sends_a_message(program, directory):
 def main(binary, repository, directory):
     directory = pathlib.Path(directory)
     directory.chmod(0o755)
+    if not IS_ROOT:
+        print("not checked, because only root runs the scripts of the package and enters the image")
     packages = directory / "packages"
     build = pathlib.Path(repository) / "deploy/packages/build"
     run(sys.executable, "-B", build, "--binary", binary, "--output", packages, "--quick")

@@ -72,9 +72,8 @@ fn stolen_certificate_without_its_key_fails() {
 }
 
 #[test]
-fn rsa_1024_is_refused_in_the_handshake_or_authenticates() {
-    // rustls as a client cannot use such a key; openssl can. U-A2 leaves the verdict to the TLS library, but the
-    // node must live on and the upload must be answered.
+fn a_certificate_with_rsa_1024_is_registered() {
+    // rustls as a client cannot use such a key, so the handshake (U-A2) is tested with openssl in `net/tls/tests.rs`.
     run(async {
         let fixture = fixture().await;
         let certificate = certificates::rsa(1024);

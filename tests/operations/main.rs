@@ -4,13 +4,11 @@
 //! The work is done by `guide.py` beside this file. Each page gets machines of its own, on which the package is
 //! installed as install.md says; so the node runs as another user than the one who types.
 
-use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::OnceLock;
 
-use rookery_harness::janitor;
+use rookery_harness::{janitor, script};
 
 const REPOSITORY: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -18,17 +16,8 @@ const PAGES: [&str; 9] =
     ["README", "install", "scale", "upgrade", "backup", "recover", "certificates", "metrics", "failures"];
 
 fn python(program: &str, arguments: &[&Path]) -> String {
-    let python = env::var_os("ROOKERY_TEST_PYTHON").unwrap_or_else(|| "python3".into());
-    let output = Command::new(python)
-        .arg("-B")
-        .arg(Path::new(REPOSITORY).join(program))
-        .args(arguments)
-        .output()
-        .expect("Python runs");
-    let told = String::from_utf8_lossy(&output.stdout).into_owned();
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{program} {arguments:?}:\n{told}\n{complaint}");
-    told
+    let root = Path::new(REPOSITORY);
+    script::finish(script::python(root).arg(root.join(program)).args(arguments), "").output
 }
 
 /// The `.deb` of this program, and one that apt takes for newer.

@@ -101,7 +101,9 @@ mod tests {
     #[test]
     fn what_root_writes_is_given_to_whose_directory_it_is() {
         if !rustix::process::geteuid().is_root() {
-            return;
+            // The line of `tests/harness/src/skip.rs`, which this package does not depend on.
+            let line = b"\nnot checked: storage::ownership, because only root writes for others\n";
+            return io::Write::write_all(&mut io::stderr(), line).unwrap();
         }
         let dir = tempfile::tempdir().unwrap();
         let (data_dir, outside) = (dir.path().join("data"), dir.path().join("outside"));

@@ -17,7 +17,6 @@ use crate::workload::Workload;
 #[test]
 fn a44_a_full_disk_on_one_node_stops_nothing_and_loses_nothing() {
     if SmallDisk::mount(1).is_none() {
-        eprintln!("not checked: mounting needs root");
         return;
     }
     let options = Options { disk_mebibytes: Some(256), ..Options::three(Way::of_choice()) };

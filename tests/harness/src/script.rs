@@ -9,29 +9,49 @@ use std::{
 
 use serde_json::Value;
 
-/// Runs a script with the Python that `tests/run` has set up. `root` is the folder of the repository.
-pub fn run_python(root: &Path, script: &Path, arguments: &[&str], plan: &Value) {
-    let interpreter =
-        env::var_os("ROOKERY_TEST_PYTHON").map_or_else(|| root.join("tests/.venv/bin/python"), PathBuf::from);
-    run(&interpreter, script, arguments, plan);
+use crate::skip;
+
+/// What a script has written.
+pub struct Printed {
+    /// To standard output.
+    pub output: String,
+    /// To standard error.
+    pub errors: String,
 }
 
-/// Runs a script with the plan on its standard input; it must exit with 0.
+/// The Python that `tests/run` has set up, or the one that `ROOKERY_TEST_PYTHON` names. `root` is the folder of the
+/// repository.
+pub fn python(root: &Path) -> Command {
+    let interpreter =
+        env::var_os("ROOKERY_TEST_PYTHON").map_or_else(|| root.join("tests/.venv/bin/python"), PathBuf::from);
+    let mut command = Command::new(interpreter);
+    command.env("PYTHONDONTWRITEBYTECODE", "1");
+    command
+}
+
+/// Runs a script of [`python`] with the plan on its standard input; it must exit with 0.
+pub fn run_python(root: &Path, script: &Path, arguments: &[&str], plan: &Value) {
+    finish(python(root).arg(script).args(arguments), &plan.to_string());
+}
+
+/// As [`run_python`], with any interpreter.
 pub fn run(interpreter: &Path, script: &Path, arguments: &[&str], plan: &Value) {
-    let mut child = Command::new(interpreter)
-        .arg(script)
-        .args(arguments)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap_or_else(|error| {
-            panic!("{} does not start ({error}); tests/run sets it up", interpreter.display())
-        });
-    let mut input = child.stdin.take().expect("standard input was asked for");
-    input.write_all(plan.to_string().as_bytes()).expect("the script reads its plan");
-    drop(input);
-    let output = child.wait_with_output().expect("the script ends");
-    let text = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{} {arguments:?} failed:\n{text}", script.display());
+    finish(Command::new(interpreter).arg(script).args(arguments), &plan.to_string());
+}
+
+/// Runs a command with `input` on its standard input; it must exit with 0. What it could not check goes to [`skip`].
+pub fn finish(command: &mut Command, input: &str) -> Printed {
+    let program = command.get_program().to_owned();
+    let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    let mut child =
+        started.unwrap_or_else(|error| panic!("{program:?} does not start ({error}); tests/run sets it up"));
+    let sent = child.stdin.take().expect("standard input was asked for").write_all(input.as_bytes());
+    let ended = child.wait_with_output().expect("the script ends");
+    let [output, errors] = [ended.stdout, ended.stderr].map(|it| String::from_utf8_lossy(&it).into_owned());
+    let arguments: Vec<_> = command.get_args().collect();
+    assert!(ended.status.success(), "{program:?} {arguments:?} failed:\n{output}\n{errors}");
+    sent.expect("the script reads its input");
+    let lines = output.lines().chain(errors.lines());
+    lines.filter_map(|line| line.strip_prefix(skip::SCRIPT_PREFIX)).for_each(skip::because);
+    Printed { output, errors }
 }

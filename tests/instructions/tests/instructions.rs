@@ -32,11 +32,8 @@ fn the_hot_path_takes_as_many_instructions_as_before() {
     }
     let Some(expected) = counts.get(std::env::consts::ARCH) else {
         // Who changes something else there must not have to measure first; that all workloads run was checked.
-        eprintln!(
-            "no counts for {}, nothing is compared: write them with UPDATE_COUNTS=1",
-            std::env::consts::ARCH
-        );
-        return;
+        let reason = format!("{} has no counts: write them with UPDATE_COUNTS=1", std::env::consts::ARCH);
+        return rookery_harness::skip::because(&reason);
     };
     let known: Vec<_> = expected.keys().collect();
     assert_eq!(measured.keys().collect::<Vec<_>>(), known, "other workloads than in counts.json");

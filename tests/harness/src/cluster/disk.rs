@@ -7,7 +7,7 @@ use std::{
     process::Command,
 };
 
-use crate::janitor;
+use crate::{janitor, skip};
 
 /// Name of the file that takes the room.
 const FILLER: &str = "filler";
@@ -16,14 +16,18 @@ const FILLER: &str = "filler";
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Mounts one of this many mebibytes; `None` where the tests may not mount.
+    /// Mounts one of this many mebibytes; `None` where the tests may not mount, which [`skip`] is told.
     pub fn mount(mebibytes: u32) -> Option<Self> {
         let directory = janitor::new_directory("disk-");
         let status = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={mebibytes}m"), "rookery-test"])
             .arg(&directory)
             .status();
-        status.is_ok_and(|status| status.success()).then_some(Self(directory))
+        if !status.is_ok_and(|status| status.success()) {
+            skip::because("a full disk needs a file system of its own, and only root may mount one");
+            return None;
+        }
+        Some(Self(directory))
     }
 
     /// Where it is.

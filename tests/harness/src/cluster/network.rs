@@ -3,6 +3,7 @@
 use std::{env, net::IpAddr, sync::OnceLock, time::Duration};
 
 use super::{namespaces::Namespaces, proxy::Proxy};
+use crate::skip;
 
 /// Chooses the way for all clusters of a test run: `netns` or `proxy`.
 pub const VARIABLE: &str = "ROOKERY_CLUSTER_NETWORK";
@@ -42,7 +43,9 @@ fn works_with_namespaces() -> bool {
     *WORKS.get_or_init(|| match Namespaces::probe() {
         Ok(()) => true,
         Err(error) => {
-            eprintln!("no network namespaces here, peers go through the proxy: {error}");
+            skip::because(&format!(
+                "packets can only be lost in network namespaces, not in the proxy: {error}"
+            ));
             false
         }
     })

@@ -1,0 +1,22 @@
+//! What a machine cannot check: without root, say, nobody mounts a file system or makes a network namespace.
+//!
+//! Such a test says so through [`because`] and returns. A script prints a line that begins with [`SCRIPT_PREFIX`],
+//! which [`script`](crate::script) passes on. `tests/run` finds the lines in the logs and lists them last. A missing
+//! tool is no reason to skip: the test fails and names the package.
+
+use std::{
+    env,
+    io::{self, Write as _},
+    thread,
+};
+
+/// How a script begins the line with its reason.
+pub const SCRIPT_PREFIX: &str = "not checked, because ";
+
+/// Says that the current test leaves something out. Fails it where `CI` is set.
+pub fn because(reason: &str) {
+    let line = format!("\nnot checked: {}, because {reason}\n", thread::current().name().unwrap_or("a test"));
+    // In one piece, and not by `eprint!`: what that prints is only shown for tests that fail.
+    io::stderr().write_all(line.as_bytes()).expect("standard error is open");
+    assert!(env::var_os("CI").is_none_or(|value| value.is_empty()), "CI is set, so nothing may be left out");
+}
