@@ -2,7 +2,8 @@
 //! checked against the promises.
 //!
 //! [`history`] takes down what happens, [`checker`] judges it, [`workload`] makes things happen, [`nemesis`] breaks
-//! nodes, [`scenarios`] are the tests. Variables: `ROOKERY_CLUSTER_NETWORK` (`netns` or `proxy`), and of the random run
+//! nodes, [`scenarios`] are the tests. Variables: `ROOKERY_CLUSTER_NETWORK` (`netns` or `proxy`),
+//! `ROOKERY_CLUSTER_POOL` (clusters at once), and of the random run
 //! `ROOKERY_CLUSTER_SEED`, `ROOKERY_CLUSTER_SECONDS`, `ROOKERY_CLUSTER_NODES`; of the subscribe-then-publish loop
 //! `ROOKERY_CLUSTER_ITERATIONS`.
 //!

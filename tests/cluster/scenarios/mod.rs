@@ -1,4 +1,4 @@
-//! The tests. One runs at a time: each needs the cores for its nodes. Those that leave a cluster as it was share one.
+//! The tests. A few run at once, each in a place of the [`pool`]. Those that leave a cluster as it was pass it on.
 
 mod delivery;
 mod disk;
@@ -8,6 +8,7 @@ mod leader;
 mod membership;
 mod minority;
 mod pause;
+mod pool;
 mod propagation;
 mod quick_start;
 mod random;
@@ -28,7 +29,7 @@ mod wills;
 use std::{
     env, process,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, LazyLock,
         atomic::{AtomicU32, Ordering},
     },
     thread,
@@ -36,25 +37,39 @@ use std::{
 
 use rookery_harness::cluster::{Cluster, Options, network::Way};
 
+use self::pool::{Pool, Turn};
 use crate::BINARY;
 
-/// Runs a test on the shared cluster of three nodes, and heals it afterwards. A cluster on which a test has failed is
-/// not used again.
+/// One place more than there are cores: a cluster spends much of a test waiting for leases to end.
+static POOL: LazyLock<Pool<Arc<Cluster>>> = LazyLock::new(|| {
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    let places = variable("ROOKERY_CLUSTER_POOL", cores as u64 + 1);
+    Pool::new(usize::try_from(places).expect("a small number"))
+});
+
+/// Runs a test on a shared cluster of three nodes, and heals it afterwards. A cluster on which a test has failed is not
+/// used again.
 fn on_three_nodes(test: impl FnOnce(&Arc<Cluster>)) {
-    static SHARED: Mutex<Option<Arc<Cluster>>> = Mutex::new(None);
-    in_turn(|| {
-        let shared = || SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-        let kept = shared().take();
-        let cluster = kept.unwrap_or_else(|| {
-            // Tests wait for the moment at which a fenced node drops its clients; the default is half a minute.
-            let environment = vec![("ROOKERY_CLUSTER__FENCED_DROP_S".to_owned(), "8".to_owned())];
-            start(Options { environment, ..Options::three(Way::of_choice()) })
-        });
-        let _logs = KeptLogs(Arc::clone(&cluster));
-        test(&cluster);
-        cluster.heal();
-        *shared() = Some(cluster);
+    on_shared_nodes(POOL.take_one(), test);
+}
+
+/// As [`on_three_nodes`], while no other test runs: this one needs the cores.
+fn alone_on_three_nodes(test: impl FnOnce(&Arc<Cluster>)) {
+    on_shared_nodes(POOL.take_all(), test);
+}
+
+fn on_shared_nodes(mut turn: Turn<'_, Arc<Cluster>>, test: impl FnOnce(&Arc<Cluster>)) {
+    let cluster = turn.kept().take().unwrap_or_else(|| {
+        // Tests wait for the moment at which a fenced node drops its clients; the default is half a minute.
+        let environment = vec![("ROOKERY_CLUSTER__FENCED_DROP_S".to_owned(), "8".to_owned())];
+        start(Options { environment, ..Options::three(Way::of_choice()) })
     });
+    let _logs = KeptLogs(Arc::clone(&cluster));
+    // It has stood idle beside other tests, which may have starved it.
+    cluster.wait_until_all_ready();
+    test(&cluster);
+    cluster.heal();
+    *turn.kept() = Some(cluster);
 }
 
 /// Runs a test on a cluster of its own.
@@ -76,8 +91,7 @@ fn start(options: Options) -> Arc<Cluster> {
 }
 
 fn in_turn(test: impl FnOnce()) {
-    static TURN: Mutex<()> = Mutex::new(());
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let _turn = POOL.take_one();
     test();
 }
 

@@ -9,8 +9,8 @@ use super::{
     site::{Site, others},
 };
 
-/// Six leases.
-const SLEEP: Duration = Duration::from_secs(30);
+/// How long the node sleeps: it is evicted after less than two.
+const SLEEP_LEASES: u64 = 6;
 
 #[test]
 fn a_node_that_slept_acknowledges_nothing_stale() {
@@ -28,6 +28,7 @@ fn sleeps(cluster: &rookery_harness::cluster::Cluster, sleeper: usize) {
         let mut forgotten = site.subscriber(sleeper, &site.broker, "sleep/before").await;
         let mut other = site.connect(a, &site.broker).await;
 
+        let lease_ms = cluster.status(a).expect("the node answers").lease_ms;
         cluster.pause(sleeper);
         // The sleeping node knows nothing of this subscription, and its SUBACK does not wait for ever.
         let mut subscriber = site.subscriber(b, &site.broker, "sleep/during").await;
@@ -35,7 +36,7 @@ fn sleeps(cluster: &rookery_harness::cluster::Cluster, sleeper: usize) {
         publisher.send(&message.encode()).await;
         let paused_at = Instant::now();
         let mut number = 0;
-        while paused_at.elapsed() < SLEEP {
+        while paused_at.elapsed() < Duration::from_millis(SLEEP_LEASES * lease_ms) {
             // The others work on, also with a subscriber on the sleeping node.
             for topic in ["sleep/during", "sleep/before"] {
                 other.publish(topic, number.to_string().as_bytes()).await;

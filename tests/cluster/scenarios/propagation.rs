@@ -15,11 +15,12 @@ use rookery_harness::{
     cluster::{Cluster, network::Delay},
     fixture::unique_client_id,
     runtime::{WAIT, run},
+    skip,
 };
 use tokio::{task::JoinSet, time::timeout};
 
 use super::{
-    on_three_nodes,
+    alone_on_three_nodes,
     site::{Site, connect},
     variable,
 };
@@ -57,10 +58,10 @@ impl Drop for Pressure {
 
 #[test]
 fn p1_subscribe_then_publish_on_another_node_misses_nothing() {
-    on_three_nodes(|cluster| {
+    alone_on_three_nodes(|cluster| {
         let iterations = variable("ROOKERY_CLUSTER_ITERATIONS", ITERATIONS);
         if !cluster.network().delay(DELAY) {
-            eprintln!("links are not delayed: only the proxy can");
+            skip::because("only the proxy can delay links");
         }
         let _pressure = Pressure::start();
         let missed = run(subscribe_then_publish(cluster, iterations));

@@ -75,11 +75,12 @@ fn expect_sharp_eyes(mut history: History) {
 }
 
 fn fail(cluster: &Cluster, history: &History, violations: &[Violation]) -> ! {
-    let directory = env::temp_dir().join(format!("rookery-cluster-{}-history", process::id()));
+    let test = thread::current().name().unwrap_or_default().to_owned();
+    let short = test.rsplit(':').next().unwrap_or_default();
+    let directory = env::temp_dir().join(format!("rookery-cluster-{}-{short}", process::id()));
     cluster.save_logs(&directory);
     let events: Vec<_> = history.events.iter().map(ToString::to_string).collect();
     std::fs::write(directory.join("history.txt"), events.join("\n")).expect("the history can be written");
     let report = Report { history, violations };
-    let test = thread::current().name().unwrap_or_default().to_owned();
     panic!("{test}: {report}\nwhole history and logs of the nodes: {}", directory.display());
 }

@@ -19,8 +19,8 @@ const NAMESPACE: &str = "rookery-";
 const BRIDGE: &str = "rkb";
 const PORT: &str = "rkv";
 
-/// Networks of 32 addresses in 198.18.0.0/15, which is reserved for tests of networks.
-const NETWORKS: u32 = 4096;
+/// Networks of 32 addresses in 198.18.0.0/16, which is reserved for tests of networks. tests/deploy has 198.19.0.0/16.
+const NETWORKS: u32 = 2048;
 const NETWORK_BASE: u32 = 0xc612_0000;
 const NETWORK_SIZE: u32 = 32;
 
@@ -205,8 +205,7 @@ mod tests {
     #[test]
     fn a_cut_separates_one_pair_until_it_is_healed() {
         if let Err(error) = Namespaces::probe() {
-            eprintln!("not checked: {error}");
-            return;
+            return crate::skip::because(&format!("network namespaces cannot be made here: {error}"));
         }
         let namespaces = Namespaces::new(3).unwrap();
         assert_eq!(dial(&namespaces, 0, 1), Some(1));

@@ -6,7 +6,7 @@
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener},
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
     process::id,
     sync::atomic::{AtomicU32, Ordering},
     thread,
@@ -79,6 +79,7 @@ pub struct Proxy {
     table: watch::Sender<Table>,
     doors: Vec<SocketAddr>,
     targets: Vec<SocketAddr>,
+    _reserved: Vec<UdpSocket>,
     _stop: oneshot::Sender<()>,
 }
 
@@ -87,7 +88,7 @@ impl Proxy {
     pub fn new(places: usize) -> Self {
         let host =
             |third: u8, node: usize| Ipv4Addr::new(127, 0, third, u8::try_from(node + 1).expect("few"));
-        let targets: Vec<_> = (0..places).map(|node| free_port(host(1, node))).collect();
+        let (targets, reserved): (Vec<_>, _) = (0..places).map(|node| free_port(host(1, node))).unzip();
         let listeners: Vec<_> = (0..places)
             .map(|node| TcpListener::bind((host(2, node), 0)).expect("a loopback address can be bound"))
             .collect();
@@ -100,7 +101,7 @@ impl Proxy {
             .name("fault-proxy".to_owned())
             .spawn(move || serve(listeners, &ends, &watched, stopped))
             .expect("a thread can be started");
-        Self { table, doors, targets, _stop: stop }
+        Self { table, doors, targets, _reserved: reserved, _stop: stop }
     }
 
     /// How many nodes there is room for.
@@ -124,15 +125,18 @@ impl Proxy {
     }
 }
 
-/// A port that is free on the address now and that nobody is given by chance.
-fn free_port(host: Ipv4Addr) -> SocketAddr {
+/// A port that is free on the address now and that nobody is given by chance. The same port of UDP reserves it
+/// against the suites that run beside this one, also while its node is down.
+fn free_port(host: Ipv4Addr) -> (SocketAddr, UdpSocket) {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let count = u32::from(PORTS.end - PORTS.start);
     for _ in 0..count {
         let offset = (id().wrapping_mul(101) + NEXT.fetch_add(1, Ordering::Relaxed)) % count;
         let address = (host, PORTS.start + u16::try_from(offset).expect("below the number of ports"));
-        if TcpListener::bind(address).is_ok() {
-            return address.into();
+        if let Ok(reservation) = UdpSocket::bind(address)
+            && TcpListener::bind(address).is_ok()
+        {
+            return (address.into(), reservation);
         }
     }
     panic!("no port of {host} is free");
