@@ -11,4 +11,3 @@ mod shape;
 mod specification;
 mod standard;
 mod tokens;
-mod wording;

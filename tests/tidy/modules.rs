@@ -76,7 +76,7 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("rcgen", &["pki", "cli", "demo", "harness", "load", "suites", "cluster"]),
     ("rookery", &["main", "releases"]),
     ("rookery_cluster", &["store", "api", "cluster", "instructions"]),
-    ("rookery_harness", &["suites"]),
+    ("rookery_harness", &["suites", "instructions"]),
     (
         "rookery_proto",
         &["api", "store", "message_properties", "cli", "cluster", "app", "harness", "load", "suites"],
@@ -267,6 +267,7 @@ fn place(source: &Source) -> String {
     }
     let mut parts = source.path.split('/');
     match (parts.next(), parts.next()) {
+        (Some("tests"), Some("releases")) if source.path.ends_with("/stored.rs") => "suites".to_owned(),
         (Some("tests"), Some(package @ ("harness" | "instructions" | "load" | "fuzz" | "releases"))) => {
             package.to_owned()
         }

@@ -66,7 +66,8 @@ pub struct Source {
 
 /// The repository's root. Cargo sets the variable for a test run, and at compile time for a run by hand.
 pub fn root() -> PathBuf {
-    std::env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from)
+    let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
+    Path::new(&package).join("../..")
 }
 
 /// All files whose names end in one of `extensions`.

@@ -7,6 +7,8 @@ use crate::repository::{Finding, files, report, root, sources};
 
 /// Lines of a file past which it does too much.
 const LINES_MAX: usize = 600;
+/// Characters in a line of a comment. Rows of tables cannot be broken, and are exempt.
+const COMMENT_WIDTH_MAX: usize = 120;
 /// Names that say nothing about a file's job.
 const EMPTY_NAMES: [&str; 5] = ["utils", "util", "common", "helpers", "misc"];
 /// As [`EMPTY_NAMES`], in the root package only.
@@ -30,6 +32,22 @@ fn files_are_short() {
         long.map(|(lines, path)| Finding::new(path, 0, format!("{lines} lines, at most {LINES_MAX}")))
             .collect(),
     );
+}
+
+#[test]
+fn comments_fit_on_a_screen() {
+    let mut findings = Vec::new();
+    for source in sources() {
+        let comments = (1..).zip(source.text.lines()).filter(|(_, line)| line.trim_start().starts_with("//"));
+        for (line, text) in comments {
+            let width = text.chars().count();
+            if width > COMMENT_WIDTH_MAX && !text.ends_with('|') {
+                let rule = format!("{width} characters, at most {COMMENT_WIDTH_MAX}");
+                findings.push(Finding::new(&source.path, line, rule));
+            }
+        }
+    }
+    report(findings);
 }
 
 #[test]
@@ -157,8 +175,18 @@ fn what_the_readme_makes_cannot_be_committed() {
         "pump.pem",
         "join.secret",
     ];
-    let ignored =
-        Command::new("git").arg("-C").arg(root()).args(["check-ignore", "--no-index"]).args(made).output();
+    // A repository of its own, because an export has none.
+    let repository = format!("--git-dir={}/tidy.git", env!("CARGO_TARGET_TMPDIR"));
+    let git = |arguments: &[&str]| {
+        Command::new("git")
+            .arg("-C")
+            .arg(root())
+            .args([&repository, "--work-tree=."])
+            .args(arguments)
+            .output()
+    };
+    assert!(git(&["init", "--quiet"]).expect("git runs").status.success());
+    let ignored = git(&[&["check-ignore", "--no-index"], &made[..]].concat());
     let ignored = String::from_utf8(ignored.expect("git runs").stdout).expect("paths are UTF-8");
     assert_eq!(ignored.lines().collect::<Vec<_>>(), made);
 }

@@ -5,26 +5,28 @@
 //! Lines that start with `=` are an alias of device `d1`, `=` again and its target. Lines that start with `<` are
 //! filters. All others are topics to publish to.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use std::collections::BTreeMap;
 
-use libfuzzer_sys::fuzz_target;
-use rookery_fuzz::domain::address::{CanonicalTopic, TopicClass};
-use rookery_fuzz::domain::alias::{ALIASES_PER_DEVICE_MAX, conflicts, resolve_target, validate_alias};
-use rookery_fuzz::domain::id::{BrokerId, DeviceId, RegistryId};
-use rookery_fuzz::domain::index::{Matches, SubscriptionIndex};
-use rookery_fuzz::domain::interest::Interest;
-use rookery_fuzz::domain::names::Names;
-use rookery_fuzz::domain::permission::{Action, decide};
-use rookery_fuzz::domain::principal::Principal;
-use rookery_fuzz::domain::resolve::{self, TopicOptions};
-use rookery_fuzz::domain::rights::Rules;
-use rookery_fuzz::domain::rule::Traits;
-use rookery_fuzz::mqtt::qos::QoS;
-use rookery_fuzz::mqtt::topic::{has_wildcard, levels_match, validate_topic_name};
+use rookery_engine::domain::address::{CanonicalTopic, TopicClass};
+use rookery_engine::domain::alias::{ALIASES_PER_DEVICE_MAX, conflicts, resolve_target, validate_alias};
+use rookery_engine::domain::id::{BrokerId, DeviceId, RegistryId};
+use rookery_engine::domain::index::{Matches, SubscriptionIndex};
+use rookery_engine::domain::interest::Interest;
+use rookery_engine::domain::names::Names;
+use rookery_engine::domain::permission::{Action, decide};
+use rookery_engine::domain::principal::Principal;
+use rookery_engine::domain::resolve::{self, TopicOptions};
+use rookery_engine::domain::rights::Rules;
+use rookery_engine::domain::rule::Traits;
+use rookery_engine::mqtt::qos::QoS;
+use rookery_engine::mqtt::topic::{has_wildcard, levels_match, validate_topic_name};
 
-fuzz_target!(|input: &str| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &str| fuzz(input));
+
+pub fn fuzz(input: &str) {
     let mut lines = input.lines();
     let mut who = lines.next().unwrap_or_default().chars();
     let publisher = principal(who.next());
@@ -48,7 +50,7 @@ fuzz_target!(|input: &str| {
     if publisher.space() == subscriber.space() {
         check_index(&interests, &topics, &subscriber, &names);
     }
-});
+}
 
 fn principal(letter: Option<char>) -> Principal {
     let registry = RegistryId::new("r1");

@@ -1,15 +1,17 @@
 //! Any bytes, as a chunk of messages of another node: nothing panics, and what is accepted is written again as the same
 //! messages.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
-use libfuzzer_sys::fuzz_target;
-use rookery_fuzz::chunk::{ChunkFrame, ChunkReader, ChunkWriter, VERSION};
-use rookery_fuzz::domain::principal::SpaceId;
-use rookery_fuzz::mqtt::properties::Properties;
-use rookery_fuzz::mqtt::qos::QoS;
+use rookery_engine::actors::forward::wire::{ChunkFrame, ChunkReader, ChunkWriter, VERSION};
+use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::mqtt::properties::Properties;
+use rookery_engine::mqtt::qos::QoS;
 
-fuzz_target!(|input: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| fuzz(input));
+
+pub fn fuzz(input: &[u8]) {
     let mut chunk = vec![VERSION];
     chunk.extend_from_slice(input);
     let _ = read(input);
@@ -26,7 +28,7 @@ fuzz_target!(|input: &[u8]| {
     if !writer.is_empty() {
         assert_eq!(read(&writer.take()), Some(topics_and_messages));
     }
-});
+}
 
 type Topics = Vec<(SpaceId, String)>;
 type Messages = Vec<(u16, QoS, Vec<u8>, Vec<u8>)>;

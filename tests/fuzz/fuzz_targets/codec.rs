@@ -2,32 +2,34 @@
 //! is accepted is written again, before MQTT 5 byte for byte unless its length was not in the shortest form. Version 5
 //! has longer forms for one meaning, so there what is written is read again, alike.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
-use libfuzzer_sys::fuzz_target;
-use rookery_fuzz::mqtt::client_side::{
+use rookery_engine::mqtt::client_side::{
     ServerPacket, decode_server_packet, encode_acknowledgement, encode_connect, encode_disconnect,
     encode_pingreq, encode_subscribe, encode_unsubscribe,
 };
-use rookery_fuzz::mqtt::frame::{Frame, FrameLimits, next_frame, packet_bytes_needed};
-use rookery_fuzz::mqtt::packet::acknowledge::{Acknowledgement, encode_unsuback};
-use rookery_fuzz::mqtt::packet::burst::{Burst, BurstPattern};
-use rookery_fuzz::mqtt::packet::connect::{decode_first, encode_connack};
-use rookery_fuzz::mqtt::packet::control::{self, encode_pingresp};
-use rookery_fuzz::mqtt::packet::publish::{
+use rookery_engine::mqtt::frame::{Frame, FrameLimits, next_frame, packet_bytes_needed};
+use rookery_engine::mqtt::packet::acknowledge::{Acknowledgement, encode_unsuback};
+use rookery_engine::mqtt::packet::burst::{Burst, BurstPattern};
+use rookery_engine::mqtt::packet::connect::{decode_first, encode_connack};
+use rookery_engine::mqtt::packet::control::{self, encode_pingresp};
+use rookery_engine::mqtt::packet::publish::{
     PublishRef, SentProperties, append_publish_copy, encode_publish, encode_publish_template,
     put_subscription_identifier,
 };
-use rookery_fuzz::mqtt::packet::subscribe::encode_suback;
-use rookery_fuzz::mqtt::packet::{ClientPacket, decode_client_packet};
-use rookery_fuzz::mqtt::packet_type::PacketType;
-use rookery_fuzz::mqtt::properties::{Properties, SubscriptionIdentifiers};
-use rookery_fuzz::mqtt::topic::{TOPIC_LEVELS_MAX, level_count, validate_topic_name};
-use rookery_fuzz::mqtt::version::Version;
+use rookery_engine::mqtt::packet::subscribe::encode_suback;
+use rookery_engine::mqtt::packet::{ClientPacket, decode_client_packet};
+use rookery_engine::mqtt::packet_type::PacketType;
+use rookery_engine::mqtt::properties::{Properties, SubscriptionIdentifiers};
+use rookery_engine::mqtt::topic::{TOPIC_LEVELS_MAX, level_count, validate_topic_name};
+use rookery_engine::mqtt::version::Version;
 
 const LIMITS: FrameLimits = FrameLimits { packet_bytes_max: 1 << 18 };
 
-fuzz_target!(|input: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| fuzz(input));
+
+pub fn fuzz(input: &[u8]) {
     let mut rest = input;
     loop {
         let needed = packet_bytes_needed(rest, LIMITS);
@@ -55,7 +57,7 @@ fuzz_target!(|input: &[u8]| {
             }
         }
     }
-});
+}
 
 fn check_frame(frame: &Frame<'_>, packet: &[u8]) {
     const VERSION: Version = Version::V3_1_1;

@@ -1,14 +1,13 @@
 //! Any bytes as the properties of MQTT 5: in a message, and in every packet that has some.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
-use libfuzzer_sys::fuzz_target;
-use rookery_fuzz::mqtt::client_side::decode_server_packet;
-use rookery_fuzz::mqtt::frame::{FrameLimits, next_frame};
-use rookery_fuzz::mqtt::packet::connect::decode_first;
-use rookery_fuzz::mqtt::packet::decode_client_packet;
-use rookery_fuzz::mqtt::properties::{Properties, Property};
-use rookery_fuzz::mqtt::version::Version;
+use rookery_engine::mqtt::client_side::decode_server_packet;
+use rookery_engine::mqtt::frame::{FrameLimits, next_frame};
+use rookery_engine::mqtt::packet::connect::decode_first;
+use rookery_engine::mqtt::packet::decode_client_packet;
+use rookery_engine::mqtt::properties::{Properties, Property};
+use rookery_engine::mqtt::version::Version;
 
 /// First byte of a packet, and its body before and after the properties. The second is a CONNECT with a will.
 const PACKETS: [(u8, &[u8], &[u8]); 14] = [
@@ -28,7 +27,10 @@ const PACKETS: [(u8, &[u8], &[u8]); 14] = [
     (0xf0, b"\x18", b""),
 ];
 
-fuzz_target!(|input: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| fuzz(input));
+
+pub fn fuzz(input: &[u8]) {
     let checked = Properties::check(input);
     if let Ok(properties) = checked {
         check_message(properties, input);
@@ -47,7 +49,7 @@ fuzz_target!(|input: &[u8]| {
             assert!(received.is_ok());
         }
     }
-});
+}
 
 fn check_message(properties: Properties<'_>, input: &[u8]) {
     let mut written = Vec::new();

@@ -1,21 +1,26 @@
 //! Any bytes, as a snapshot and as a command of the log: nothing panics or takes memory beyond its input, and what is
 //! accepted is written and read again as the same.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
-use libfuzzer_sys::fuzz_target;
+use rookery_engine::store::FORMATS;
 use rookery_engine::store::wire::{decode_command, encode_command, read_snapshot, write_snapshot};
 
-/// The newest format that the release writes.
-const FORMAT: u32 = 2;
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| fuzz(input));
 
-fuzz_target!(|input: &[u8]| {
-    if let Ok(catalog) = read_snapshot(&mut { input }, FORMAT) {
+pub fn fuzz(input: &[u8]) {
+    // Every format since the first that holds all which can be decoded.
+    (2..=FORMATS.newest()).for_each(|format| check(input, format));
+}
+
+fn check(input: &[u8], format: u32) {
+    if let Ok(catalog) = read_snapshot(&mut { input }, format) {
         let mut written = Vec::new();
-        write_snapshot(&catalog, FORMAT, &mut written).expect("a vector takes everything");
-        assert_eq!(read_snapshot(&mut written.as_slice(), FORMAT).ok(), Some(catalog));
+        write_snapshot(&catalog, format, &mut written).expect("a vector takes everything");
+        assert_eq!(read_snapshot(&mut written.as_slice(), format).ok(), Some(catalog));
     }
-    if let Ok(command) = decode_command(bytes::Bytes::copy_from_slice(input), FORMAT) {
-        assert_eq!(decode_command(encode_command(&command, FORMAT), FORMAT), Ok(command));
+    if let Ok(command) = decode_command(bytes::Bytes::copy_from_slice(input), format) {
+        assert_eq!(decode_command(encode_command(&command, format), format), Ok(command));
     }
-});
+}

@@ -2,15 +2,17 @@
 //!
 //! The input is the filter, a line feed, and the topic name.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
-use libfuzzer_sys::fuzz_target;
-use rookery_fuzz::mqtt::topic::{
+use rookery_engine::mqtt::topic::{
     TOPIC_BYTES_MAX, TOPIC_LEVELS_MAX, TopicFilter, has_wildcard, hides_dollar_topic, level_count,
     levels_match, matches, validate_topic_filter, validate_topic_name,
 };
 
-fuzz_target!(|input: &str| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &str| fuzz(input));
+
+pub fn fuzz(input: &str) {
     let (filter, topic) = input.split_once('\n').unwrap_or((input, "a/b"));
     assert_eq!(validate_topic_filter(filter).is_ok(), is_filter(filter), "{filter:?}");
     assert_eq!(validate_topic_name(topic).is_ok(), is_name(topic), "{topic:?}");
@@ -28,7 +30,7 @@ fuzz_target!(|input: &str| {
         assert_eq!(found, filter.as_str() == topic);
         assert_eq!(validate_topic_name(filter.as_str()), Ok(()));
     }
-});
+}
 
 fn is_within_limits(topic: &str) -> bool {
     !topic.is_empty() && topic.len() <= TOPIC_BYTES_MAX && level_count(topic) <= TOPIC_LEVELS_MAX

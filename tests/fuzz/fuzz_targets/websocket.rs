@@ -1,24 +1,26 @@
 //! Any bytes as the request and as the frames of a WebSocket. Frames mean the same however reads cut them, and hold the
 //! messages that the library's own reader finds.
 
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use std::io;
 
-use libfuzzer_sys::fuzz_target;
-use rookery_fuzz::websocket_frames::{FrameEvent, Frames};
-use rookery_fuzz::websocket_request::{REQUEST_BYTES_MAX, answer};
+use rookery_engine::net::websocket::frames::{FrameEvent, Frames};
+use rookery_engine::net::websocket::request::{REQUEST_BYTES_MAX, answer};
 use tungstenite::Message;
 use tungstenite::protocol::{Role, WebSocket, WebSocketConfig};
 
-fuzz_target!(|input: &[u8]| {
+#[cfg(not(test))]
+libfuzzer_sys::fuzz_target!(|input: &[u8]| fuzz(input));
+
+pub fn fuzz(input: &[u8]) {
     let Some((read_bytes, bytes)) = input.split_first() else { return };
     check_request(bytes);
     let whole = read(bytes, usize::MAX);
     assert_eq!(whole, read(bytes, usize::from(*read_bytes) + 1));
     // We hand on the beginning of a message, the library whole ones only.
     assert!(whole.0.starts_with(&read_by_library(bytes)));
-});
+}
 
 fn check_request(bytes: &[u8]) {
     let Some(answer) = answer(bytes, &["https://fleet.example".to_owned()]) else {

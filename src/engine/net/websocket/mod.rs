@@ -12,8 +12,8 @@
 //! meets the same limits as plain MQTT, and an idle one costs 250 bytes more.
 
 mod carrier;
-mod frames;
-mod request;
+pub mod frames;
+pub mod request;
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -1,0 +1,286 @@
+//! What a release has stored opens whole: its data directory and its backups, as the real release wrote them, are
+//! compared through the API and MQTT with what that release answered. README.md lists the files.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::LazyLock;
+
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use bytes::{Buf as _, BufMut as _, Bytes};
+use prost::Message as _;
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions};
+use rookery_harness::{
+    api::{Api, Authorized},
+    certificates::Certificate,
+    client::Client,
+    fixture::unique_client_id,
+    janitor,
+    node::Node,
+    packet::Connect,
+    runtime::run,
+    script,
+    tls::TlsOptions,
+};
+use serde::Deserialize;
+use serde_json::Value;
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::{Code, Request, Status};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_rookery");
+
+/// The folders beside this file.
+const RELEASES: [&str; 2] = ["0.1.0", "0.2.0"];
+
+#[test]
+fn data_directories_open_and_open_again() {
+    for release in RELEASES {
+        let node = Node::start_in(BINARY, &unpack(release, "data.tar.gz"), &["--node-name", "alone"]);
+        let content = Content::of(release, "data.json");
+        run(content.expect_in(&node));
+        // Now the log has entries of both versions.
+        node.terminate();
+        assert!(node.wait().success(), "{release}: {}", node.log().tail(20));
+        run(content.expect_answers(&node.restart()));
+    }
+}
+
+#[test]
+fn backups_are_restored() {
+    for release in RELEASES {
+        let node = restore(&file(release, "plain.backup"), None);
+        run(Content::of(release, "data.json").expect_in(&node));
+    }
+}
+
+#[test]
+fn encrypted_backups_are_restored() {
+    for release in RELEASES {
+        let node = restore(&file(release, "sealed.backup"), Some(&file(release, "sealed.passphrase")));
+        run(Content::of(release, "sealed.json").expect_in(&node));
+    }
+}
+
+/// Names the file in the output, which a failed test shows.
+fn file(release: &str, name: &str) -> PathBuf {
+    println!("{release}/{name}");
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases").join(release).join(name)
+}
+
+fn unpack(release: &str, archive: &str) -> PathBuf {
+    let directory = janitor::new_directory("release-");
+    let mut tar = Command::new("tar");
+    script::finish(tar.arg("-xzf").arg(file(release, archive)).arg("-C").arg(&directory), "");
+    directory
+}
+
+fn restore(backup: &Path, key: Option<&Path>) -> Node {
+    let directory = janitor::new_directory("restored-").join("data");
+    let mut command = Command::new(BINARY);
+    command.args(["backup", "restore"]).arg(backup).arg("--to").arg(&directory);
+    if let Some(key) = key {
+        command.arg("--key-file").arg(key);
+    }
+    script::finish(&mut command, "");
+    Node::start_in(BINARY, &directory, &[])
+}
+
+/// What a release has answered about its data.
+#[derive(Deserialize)]
+struct Content {
+    /// Where the certificates of the logins are.
+    #[serde(skip)]
+    certificates: PathBuf,
+    tokens: BTreeMap<String, String>,
+    answers: Vec<Answer>,
+    codes: Vec<Verdict>,
+    logins: Vec<Login>,
+    stored: Vec<Stored>,
+    deliveries: Vec<Delivery>,
+}
+
+#[derive(Deserialize)]
+struct Answer {
+    method: String,
+    request: Value,
+    answer: Value,
+}
+
+/// The status code of a call with a token: what is deleted stays so, and roles hold.
+#[derive(Deserialize)]
+struct Verdict {
+    token: String,
+    method: String,
+    request: Value,
+    code: String,
+}
+
+#[derive(Deserialize)]
+struct Login {
+    what: String,
+    id: String,
+    password: Option<String>,
+    certificate: Option<String>,
+    connack: u8,
+}
+
+/// All messages that a new subscription gets, in Base64 by topic.
+#[derive(Deserialize)]
+struct Stored {
+    id: String,
+    password: String,
+    filter: String,
+    messages: BTreeMap<String, String>,
+}
+
+/// A message that aliases or topic rules carry from one login to another.
+#[derive(Deserialize)]
+struct Delivery {
+    from: (String, String),
+    topic: String,
+    to: (String, String),
+    filter: String,
+    arrives: String,
+}
+
+impl Content {
+    fn of(release: &str, name: &str) -> Self {
+        let text = fs::read_to_string(file(release, name)).expect("the file is there");
+        let content = serde_json::from_str(&text).expect("it has these fields");
+        Self { certificates: unpack(release, "certificates.tar.gz"), ..content }
+    }
+
+    async fn expect_in(&self, node: &Node) {
+        self.expect_answers(node).await;
+        for Verdict { token, method, request, code } in &self.codes {
+            let answer = call(&Api::with_token(node, Some(&self.tokens[token])), method, request).await;
+            let found = answer.map_or_else(|status| status.code(), |_| Code::Ok);
+            assert_eq!(format!("{found:?}"), *code, "{method} {request} as {token}");
+        }
+        for Stored { id, password, filter, messages } in &self.stored {
+            let received = subscriber(node, id, password, filter).await.receive_exactly(messages.len()).await;
+            assert!(received.iter().all(|message| message.retain), "{filter}");
+            let found = received.into_iter().map(|it| (it.topic, BASE64_STANDARD.encode(it.payload)));
+            assert_eq!(found.collect::<BTreeMap<_, _>>(), *messages, "{filter}");
+        }
+        for Delivery { from, topic, to, filter, arrives } in &self.deliveries {
+            let mut subscriber = subscriber(node, &to.0, &to.1, filter).await;
+            connect(node, &from.0, &from.1).await.publish(topic, b"live").await;
+            let mut message = subscriber.receive().await;
+            while message.retain {
+                message = subscriber.receive().await;
+            }
+            assert_eq!((&message.topic, message.text().as_str()), (arrives, "live"));
+        }
+        for login in &self.logins {
+            assert_eq!(self.connack(node, login).await, login.connack, "{}", login.what);
+        }
+    }
+
+    async fn expect_answers(&self, node: &Node) {
+        let api = Api::with_token(node, Some(&self.tokens["administrator"]));
+        for Answer { method, request, answer } in &self.answers {
+            let found = call(&api, method, request).await;
+            let found = found.unwrap_or_else(|status| panic!("{method} {request}: {status}"));
+            assert!(is_within(answer, &found), "{method} {request}\nbefore: {answer}\nnow:    {found}");
+        }
+    }
+
+    async fn connack(&self, node: &Node, login: &Login) -> u8 {
+        let certificate = login.certificate.as_ref().map(|name| {
+            let path = self.certificates.join(name);
+            let pem = fs::read_to_string(&path).expect("the archive has it");
+            Certificate { key_pem: pem.clone(), pem, key_path: path.clone(), path }
+        });
+        let options = TlsOptions { certificate, ..TlsOptions::default() };
+        let mut connect = Connect::new(&unique_client_id());
+        if let Some(password) = &login.password {
+            connect = connect.login(&login.id, password);
+        }
+        let client = Client::tls(node.address("mqtts"), &node.ca_pem(), &options).await;
+        client.expect("the handshake succeeds").connect(&connect).await
+    }
+}
+
+/// Whether `now` is `before`, but for fields that were added. A list has the same entries in the same order.
+fn is_within(before: &Value, now: &Value) -> bool {
+    match (before, now) {
+        (Value::Object(before), Value::Object(_)) => before.iter().all(|(key, it)| is_within(it, &now[key])),
+        (Value::Array(before), Value::Array(now)) => {
+            before.len() == now.len() && before.iter().zip(now).all(|(before, now)| is_within(before, now))
+        }
+        _ => before == now,
+    }
+}
+
+async fn connect(node: &Node, id: &str, password: &str) -> Client {
+    Client::connected_tcp(node, &Connect::new(&unique_client_id()).login(id, password)).await
+}
+
+async fn subscriber(node: &Node, id: &str, password: &str, filter: &str) -> Client {
+    let mut client = connect(node, id, password).await;
+    assert_eq!(client.subscribe_one(filter).await, 1, "{id} subscribes to {filter}");
+    client
+}
+
+/// Calls `package.Service/Method`, with request and answer as JSON.
+async fn call(api: &Api, path: &str, request: &Value) -> Result<Value, Status> {
+    let method = method(path);
+    let request = DynamicMessage::deserialize(method.input(), request).expect("the request is still valid");
+    let (channel, bearer) = api.parts();
+    let mut client = tonic::client::Grpc::new(Authorized::new(channel, bearer));
+    client.ready().await.expect("the channel is lazy, so always ready");
+    let path = format!("/{path}").parse().expect("it is a path");
+    let answer = client.unary(Request::new(request), path, Dynamic(method.output())).await?.into_inner();
+    let options = SerializeOptions::new().use_proto_field_name(true);
+    Ok(answer.serialize_with_options(serde_json::value::Serializer, &options).expect("it has a JSON form"))
+}
+
+fn method(path: &str) -> MethodDescriptor {
+    static POOL: LazyLock<DescriptorPool> =
+        LazyLock::new(|| DescriptorPool::decode(rookery_proto::FILE_DESCRIPTOR_SET).expect("they are valid"));
+    let (service, name) = path.split_once('/').expect("a service and a method");
+    let method = POOL.get_service_by_name(service).and_then(|it| it.methods().find(|it| it.name() == name));
+    method.unwrap_or_else(|| panic!("{path} is gone"))
+}
+
+/// The codec of a call whose answer has this type.
+#[derive(Clone)]
+struct Dynamic(MessageDescriptor);
+
+impl Codec for Dynamic {
+    type Encode = DynamicMessage;
+    type Decode = DynamicMessage;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        self.clone()
+    }
+
+    fn decoder(&mut self) -> Self {
+        self.clone()
+    }
+}
+
+impl Encoder for Dynamic {
+    type Item = DynamicMessage;
+    type Error = Status;
+
+    fn encode(&mut self, message: DynamicMessage, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.put_slice(&message.encode_to_vec());
+        Ok(())
+    }
+}
+
+impl Decoder for Dynamic {
+    type Item = DynamicMessage;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<DynamicMessage>, Status> {
+        let bytes: Bytes = buffer.copy_to_bytes(buffer.remaining());
+        let message = DynamicMessage::decode(self.0.clone(), bytes);
+        message.map(Some).map_err(|error| Status::internal(error.to_string()))
+    }
+}
