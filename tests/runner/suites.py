@@ -1,0 +1,81 @@
+"""The jobs of cargo: the build, the suites that it has made, the lints, and what `--all` adds."""
+
+import json
+import os
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from .jobs import TARGET, Job
+
+CORES = len(os.sched_getaffinity(0))
+
+# Every command has the same packages and features, so that nothing is built twice.
+WORKSPACE = ["--workspace", "--features", "rookery/otlp"]
+LOAD = ["--manifest-path", "tests/load/Cargo.toml"]
+
+# Long, or in need of large tools. Any other test target of the workspace runs by default.
+ONLY_IN_ALL = {"operations": "the operations pages", "deploy": "packages and Kubernetes", "sdks": "Go and Java clients"}
+
+# Suites start in this order, so that no long one begins when the others are done. The rest follows by name.
+LONGEST_FIRST = ("cluster", "operations", "deploy", "mqtt", "console", "rookery_cluster-lib", "replication", "cli", "api")
+
+# Suites whose nodes lose their leases when they are starved. All other work gives way to them, but only a little: on a
+# busy machine a job that is nicer still would never end.
+WITH_LEASES = {"cluster", "deploy", "operations", "replication", "rookery_cluster-lib"}
+NICENESS = 5
+
+# Most tests wait for a socket, not for a core.
+THREADS = 4
+# One for each place of its pool of clusters, and two for the tests that wait until they have all places.
+CLUSTER_THREADS = CORES + 3
+
+GUARD = "instructions"
+# As tests/instructions/tests/instructions.rs builds it, which then finds nothing to do.
+GUARD_BUILD = Job(
+    "build of the guard",
+    [["cargo", "build", "--profile", "counted", "--package", "rookery-instructions"]],
+    environment={"RUSTFLAGS": "--cfg=rustix_use_libc"},
+    niceness=NICENESS,
+    is_test=False,
+)
+
+CLIPPY = Job("clippy", [["cargo", "clippy", *WORKSPACE, "--all-targets", "--", "-D", "warnings"]], niceness=NICENESS)
+
+
+def build(targets: Sequence[str]) -> Job:
+    command = ["cargo", "test", *WORKSPACE, *targets, "--no-run", "--message-format=json-render-diagnostics"]
+    return Job("build", [command], is_test=False)
+
+
+def built(log: str, arguments: Sequence[str]) -> list[Job]:
+    """The suites that the log of `build` names, longest first. `arguments` are for each of them."""
+    suites = []
+    for message in (json.loads(line) for line in log.splitlines() if line.startswith('{"reason"')):
+        if not message.get("executable") or not message["profile"]["test"]:
+            continue
+        kind, name = message["target"]["kind"][0], message["target"]["name"]
+        name = name if kind == "test" else f"{name}-{kind}"
+        threads = os.environ.get("RUST_TEST_THREADS", str(CLUSTER_THREADS if name == "cluster" else THREADS))
+        command, package = [message["executable"], *arguments], Path(message["manifest_path"]).parent
+        suites.append(Job(name, [command], package, {"RUST_TEST_THREADS": threads}, 0 if name in WITH_LEASES else NICENESS))
+    places = {name: place for place, name in enumerate(LONGEST_FIRST)}
+    return sorted(suites, key=lambda suite: (places.get(suite.name, len(places)), suite.name))
+
+
+def other_packages(*, has_clippy: bool) -> Iterator[Job]:
+    """What `--all` builds beyond the workspace's tests."""
+    target = f"--target-dir={TARGET}"
+    yield Job("doc tests", [["cargo", "test", *WORKSPACE, "--doc"]], niceness=NICENESS)
+    yield Job("load generator", [["cargo", "test", *LOAD, target]], niceness=NICENESS)
+    if has_clippy:
+        command = ["cargo", "clippy", *LOAD, target, "--all-targets", "--", "-D", "warnings"]
+        yield Job("clippy of the load generator", [command], niceness=NICENESS)
+    command = ["cargo", "check", "--manifest-path", "tests/fuzz/Cargo.toml", target]
+    yield Job("fuzz targets with libFuzzer", [command], niceness=NICENESS)
+
+
+def long_run(cluster: Job, name: str, test: str, **variables: int) -> Job:
+    """One test of the cluster suite, with variables that begin with ROOKERY_CLUSTER_."""
+    environment = {f"ROOKERY_CLUSTER_{key}": str(value) for key, value in variables.items()}
+    return replace(cluster, name=name, commands=[[*cluster.commands[0], test]], environment=environment)
