@@ -7,7 +7,7 @@ resources:
 images:
   - name: rookery
     newName: rookery
-    newTag: 0.1.0
+    newTag: 0.3.0
 generatorOptions:
   # The name stays the same when the content changes, so that new secrets restart no node.
   disableNameSuffixHash: true

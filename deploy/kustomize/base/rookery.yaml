@@ -6,7 +6,7 @@ metadata:
   labels:
     app.kubernetes.io/name: rookery
     app.kubernetes.io/instance: rookery
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
 spec:
   podSelector:
     matchLabels:
@@ -37,7 +37,7 @@ metadata:
   labels:
     app.kubernetes.io/name: rookery
     app.kubernetes.io/instance: rookery
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
 spec:
   maxUnavailable: 1
   selector:
@@ -53,7 +53,7 @@ metadata:
   labels:
     app.kubernetes.io/name: rookery
     app.kubernetes.io/instance: rookery
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
 spec:
   maxUnavailable: 1
   selector:
@@ -71,7 +71,7 @@ metadata:
   labels:
     app.kubernetes.io/name: rookery
     app.kubernetes.io/instance: rookery
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
 ---
 # A pod that ends asks whether its set is to have fewer replicas: only then does it leave the cluster.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -81,7 +81,7 @@ metadata:
   labels:
     app.kubernetes.io/name: rookery
     app.kubernetes.io/instance: rookery
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -95,7 +95,7 @@ metadata:
   labels:
     app.kubernetes.io/name: rookery
     app.kubernetes.io/instance: rookery
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -113,7 +113,7 @@ metadata:
   labels:
     app.kubernetes.io/name: rookery
     app.kubernetes.io/instance: rookery
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/component: peers
 spec:
   clusterIP: None
@@ -132,7 +132,7 @@ metadata:
   labels:
     app.kubernetes.io/name: rookery
     app.kubernetes.io/instance: rookery
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
 spec:
   type: ClusterIP
   selector:
@@ -148,7 +148,7 @@ metadata:
   labels:
     app.kubernetes.io/name: rookery
     app.kubernetes.io/instance: rookery
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
 spec:
   type: ClusterIP
   selector:
@@ -164,7 +164,7 @@ metadata:
   labels:
     app.kubernetes.io/name: rookery
     app.kubernetes.io/instance: rookery
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/component: voter
   annotations:
     # What the values said last: a number that `kubectl scale` or an autoscaler has set since stays until the values change.
@@ -224,7 +224,7 @@ spec:
               app.kubernetes.io/component: voter
       containers:
         - name: rookery
-          image: "rookery:0.1.0"
+          image: "rookery:0.3.0"
           imagePullPolicy: IfNotPresent
           command: [rookery]
           args:
@@ -323,7 +323,7 @@ metadata:
   labels:
     app.kubernetes.io/name: rookery
     app.kubernetes.io/instance: rookery
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/component: edge
   annotations:
     # What the values said last: a number that `kubectl scale` or an autoscaler has set since stays until the values change.
@@ -383,7 +383,7 @@ spec:
               app.kubernetes.io/component: edge
       containers:
         - name: rookery
-          image: "rookery:0.1.0"
+          image: "rookery:0.3.0"
           imagePullPolicy: IfNotPresent
           command: [rookery]
           args:
