@@ -2,7 +2,7 @@
 //! operation (U-P2).
 
 use prost::Message;
-use rookery_engine::domain::catalog::{PageError, Rejection};
+use rookery_engine::domain::catalog::{PageError, Rejection, Resource};
 use rookery_engine::store::StoreError;
 use rookery_engine::verify::pool::PoolError;
 use rookery_proto::google::rpc as pb;
@@ -29,6 +29,18 @@ pub enum ApiError {
     OperationDone {
         /// Its id.
         id: String,
+    },
+    /// A fleet file has a registry or broker in another folder than its own.
+    #[error(
+        "{resource} {id:?} is in folder {folder:?} and cannot move: give it `folder: {folder}`, or use another id"
+    )]
+    OtherFolder {
+        /// Its kind.
+        resource: Resource,
+        /// Its id.
+        id: String,
+        /// The folder that it is in.
+        folder: String,
     },
     /// The caller's roles do not allow it.
     #[error("{0}")]
@@ -74,6 +86,7 @@ impl ApiError {
             Self::Rejected(rejection) => code_of_rejection(rejection),
             Self::Publish(error) => code_of_publish_error(error),
             Self::OperationDone { .. } => Code::FailedPrecondition,
+            Self::OtherFolder { .. } => Code::AlreadyExists,
             Self::Denied(_) => Code::PermissionDenied,
             Self::Revoked => Code::Unauthenticated,
             Self::Passwords(PoolError::Busy { .. }) => Code::ResourceExhausted,
@@ -123,19 +136,29 @@ fn code_of_publish_error(error: &PublishError) -> Code {
 
 impl From<ApiError> for Status {
     fn from(error: ApiError) -> Self {
-        let (code, message) = (error.code(), shortened(&error.to_string()));
-        let ApiError::Invalid(violations) = error else { return Self::new(code, message) };
-        let field_violations = violations
-            .into_iter()
-            .map(|violation| pb::bad_request::FieldViolation {
-                field: violation.field,
-                description: shortened(&violation.rule),
-            })
-            .collect();
-        let details = vec![any(&pb::BadRequest { field_violations })];
-        let body = pb::Status { code: code.into(), message: message.clone(), details };
-        Self::with_details(code, message, body.encode_to_vec().into())
+        let (code, message) = (error.code(), error.to_string());
+        match error {
+            ApiError::Invalid(violations) => status_about(code, &message, violations),
+            ApiError::Publish(refusal @ PublishError::NotAllowed { .. }) => {
+                status_about(code, &message, vec![FieldViolation::new("topic", refusal)])
+            }
+            _ => Self::new(code, shortened(&message)),
+        }
     }
+}
+
+/// A status whose details name the fields of the request that it is about, so that clients need not read its words.
+pub fn status_about(code: Code, message: &str, violations: Vec<FieldViolation>) -> Status {
+    let field_violations = violations
+        .into_iter()
+        .map(|violation| pb::bad_request::FieldViolation {
+            field: violation.field,
+            description: shortened(&violation.rule),
+        })
+        .collect();
+    let (message, details) = (shortened(message), vec![any(&pb::BadRequest { field_violations })]);
+    let body = pb::Status { code: code.into(), message: message.clone(), details };
+    Status::with_details(code, message, body.encode_to_vec().into())
 }
 
 /// Longest message, in bytes: it travels in a header and grows by percent-encoding.
@@ -168,7 +191,7 @@ fn code_of_store_error(error: &StoreError) -> Code {
 
 #[cfg(test)]
 mod tests {
-    use rookery_engine::domain::catalog::{Limit, Resource};
+    use rookery_engine::domain::catalog::Limit;
     use rookery_engine::domain::id::RegistryId;
 
     use super::*;

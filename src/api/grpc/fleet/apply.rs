@@ -143,6 +143,7 @@ impl ApplyContext {
     async fn put(&self, command: &Command) -> Result<PutResult, ApiError> {
         if let Command::Put(put) = command {
             self.machine.read(|catalog| self.author.check(&put.entity, catalog))?;
+            self.machine.read(|catalog| self.author.check_folder(put, catalog))?;
         }
         self.catalog.until_writable(command).await?;
         self.check_removals(command)?;
@@ -457,6 +458,9 @@ fn field_of(error: &ApiError) -> &str {
     }
     if let ApiError::Denied(_) = error {
         return "folder_id";
+    }
+    if let ApiError::OtherFolder { .. } = error {
+        return "id";
     }
     match rejection_of(error) {
         Some(Rejection::IdTaken { resource: Resource::Password, .. }) => "passwords",

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use rookery_engine::domain::catalog::{
-    Catalog, PutChange, PutEntity, RegistryReference, Rejection, Resource,
+    Catalog, Put, PutChange, PutEntity, RegistryReference, Rejection, Resource,
 };
 use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::token::{ApiAction, ApiToken};
@@ -64,6 +64,30 @@ impl Author {
                 Err(Rejection::NotFound { resource: Resource::Registry, id: id.into() }.into())
             }
             _ => Err(ApiError::Denied(denied(token, ApiAction::Change, Some(folder)))),
+        }
+    }
+
+    /// Names the folder of a registry or broker that the file has in another one, if the caller may know of it. Others
+    /// only learn from the catalog that the id is taken.
+    ///
+    /// # Errors
+    /// [`ApiError::OtherFolder`].
+    pub fn check_folder(&self, put: &Put, catalog: &Catalog) -> Result<(), ApiError> {
+        let Some(id) = put.attributes.id.as_deref() else { return Ok(()) };
+        let (resource, wanted, attributes) = match &put.entity {
+            PutEntity::Registry { folder_id, .. } => {
+                (Resource::Registry, folder_id, catalog.registry(id).map(|it| &it.attributes))
+            }
+            PutEntity::Broker { folder_id, .. } => {
+                (Resource::Broker, folder_id, catalog.broker(id).map(|it| &it.attributes))
+            }
+            PutEntity::Device { .. } => return Ok(()),
+        };
+        match attributes.map(|attributes| &attributes.folder_id) {
+            Some(folder) if folder != wanted && self.token.reaches(folder) => {
+                Err(ApiError::OtherFolder { resource, id: id.to_owned(), folder: folder.to_string() })
+            }
+            _ => Ok(()),
         }
     }
 
