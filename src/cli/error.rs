@@ -64,10 +64,10 @@ pub enum CliError {
         reason: String,
     },
     /// The server refused the call.
-    #[error("{message} ({code})")]
+    #[error("{message} ({})", code_name(*.code))]
     Refused {
-        /// The status, spelled as in the API.
-        code: &'static str,
+        /// The status.
+        code: Code,
         /// What the server said.
         message: String,
         /// The fields of the request that break rules.
@@ -142,9 +142,9 @@ impl CliError {
                 "is the server running (rookery serve), and is this its --api address? Set it with --endpoint or \
                  ROOKERY_ENDPOINT",
             ),
-            // Other messages are about topics, which no token changes.
-            Self::Refused { code: "PERMISSION_DENIED", message, .. } if !message.contains("role") => None,
-            Self::Refused { code, .. } => hint_for(code),
+            // No token changes which topics may be used.
+            Self::Refused { code: Code::PermissionDenied, .. } if self.is_about("topic") => None,
+            Self::Refused { code, .. } => hint_for(*code),
             Self::NotFound { .. } => {
                 Some("the list commands show names and ids; names are looked up in --folder-id")
             }
@@ -224,13 +224,15 @@ impl From<CliError> for Failure {
     }
 }
 
-fn hint_for(code: &str) -> Option<&'static str> {
+fn hint_for(code: Code) -> Option<&'static str> {
     match code {
-        "UNAUTHENTICATED" => Some("the token is not valid on this server: check --token-file and --endpoint"),
-        "PERMISSION_DENIED" => Some(
+        Code::Unauthenticated => {
+            Some("the token is not valid on this server: check --token-file and --endpoint")
+        }
+        Code::PermissionDenied => Some(
             "use a token with a higher role; an administrator makes one: rookery token create --role editor",
         ),
-        "UNAVAILABLE" => {
+        Code::Unavailable => {
             Some("the server cannot serve now; try again, or raise --retry; --stale reads what it knows")
         }
         _ => None,
@@ -244,7 +246,7 @@ impl From<Status> for CliError {
             // It may quote what a device has chosen.
             message => plain_text::one_line(message).into_owned(),
         };
-        Self::Refused { code: code_name(status.code()), message, fields: violated_fields(status.details()) }
+        Self::Refused { code: status.code(), message, fields: violated_fields(status.details()) }
     }
 }
 
@@ -297,6 +299,15 @@ pub fn using(path: &Path) -> impl FnOnce(io::Error) -> CliError + use<> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_higher_role_is_advised_unless_the_topic_is_refused() {
+        let refused = |message: &str, fields: Vec<String>| {
+            CliError::Refused { code: Code::PermissionDenied, message: message.to_owned(), fields }.hint()
+        };
+        assert!(refused("not for this token", Vec::new()).is_some_and(|hint| hint.contains("higher role")));
+        assert_eq!(refused("topic: may not publish to role/1", vec!["topic".to_owned()]), None);
+    }
 
     #[test]
     fn the_cause_is_found_however_deep_it_is() {

@@ -171,7 +171,7 @@ fn text_of(message: &DynamicMessage, field: &str) -> Result<String, CliError> {
 }
 
 fn is_not_found(error: &CliError) -> bool {
-    matches!(error, CliError::Refused { code: "NOT_FOUND", .. })
+    matches!(error, CliError::Refused { code: tonic::Code::NotFound, .. })
 }
 
 /// Reads a list page by page.

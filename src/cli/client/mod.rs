@@ -267,7 +267,7 @@ impl AnswerStream {
 /// Whether trying again may help.
 fn may_pass(error: &CliError) -> bool {
     match error {
-        CliError::Refused { code, .. } => *code == super::error::code_name(Code::Unavailable),
+        CliError::Refused { code, .. } => *code == Code::Unavailable,
         // Waiting does not fix a certificate.
         CliError::Unreachable { obstacle, .. } => *obstacle == Obstacle::Other,
         _ => false,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use rookery_engine::clock;
 use rookery_engine::store::departure;
 use serde_json::json;
+use tonic::Code;
 
 use super::CommandContext;
 use crate::arguments::cluster::Confirmed;
@@ -109,7 +110,7 @@ impl CommandContext {
 /// Whether the cluster may be able to remove the node on a retry: leadership may still be moving, for example.
 fn may_pass(error: &CliError) -> bool {
     match error {
-        CliError::Refused { code, .. } => matches!(*code, "FAILED_PRECONDITION" | "UNAVAILABLE"),
+        CliError::Refused { code, .. } => matches!(code, Code::FailedPrecondition | Code::Unavailable),
         CliError::Unreachable { .. } => true,
         _ => false,
     }

@@ -76,7 +76,7 @@ impl CommandContext {
             let mut rules = to_json(&self.rules_of(&id).await?)?;
             list_in(&mut rules)?.push(rule.clone());
             match self.client.call(RULES, "SetRules", rules).await {
-                Err(CliError::Refused { code: "ABORTED", .. }) if attempts.next().is_some() => {}
+                Err(CliError::Refused { code: tonic::Code::Aborted, .. }) if attempts.next().is_some() => {}
                 outcome => return self.print_rules(&outcome?),
             }
         }

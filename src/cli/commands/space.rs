@@ -2,6 +2,7 @@
 
 use prost_reflect::DynamicMessage;
 use serde_json::{Value as Json, json};
+use tonic::Code;
 
 use super::CommandContext;
 use super::change::folder_changes;
@@ -118,7 +119,7 @@ impl CommandContext {
     ) -> Result<Option<Value>, CliError> {
         match self.client.call(service, method, request).await {
             Ok(answer) => Value::facts(&answer, Spelling::Snake).map(Some),
-            Err(CliError::Refused { code: "UNIMPLEMENTED" | "PERMISSION_DENIED", .. }) => Ok(None),
+            Err(CliError::Refused { code: Code::Unimplemented | Code::PermissionDenied, .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }

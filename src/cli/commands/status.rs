@@ -85,7 +85,7 @@ impl CommandContext {
         let fleet = match self.client.call(CLUSTER, "GetFleet", json!({})).await {
             Ok(fleet) => Some(Value::facts(&fleet, Spelling::Snake)?),
             // A node of an earlier release knows neither this nor how many messages there were.
-            Err(CliError::Refused { code: "UNIMPLEMENTED", .. }) => None,
+            Err(CliError::Refused { code: tonic::Code::Unimplemented, .. }) => None,
             Err(error) => return Err(error),
         };
         tokio::time::sleep(SAMPLE_INTERVAL).await;

@@ -305,13 +305,18 @@ fn tls_failed(arguments: &MqttConnection, error: &std::io::Error) -> CliError {
     };
     let hint = match Obstacle::of(error) {
         Obstacle::UnknownIssuer => "; give --ca-file <data-dir>/pki/ca.pem",
-        // What a server of plain MQTT answers is not TLS, if it answers at all.
-        Obstacle::Other if reason.contains("corrupt message") || reason.contains("eof") => {
-            "; if the port is for MQTT without TLS, give --plain"
-        }
+        Obstacle::Other if is_without_tls(error) => "; if the port is for MQTT without TLS, give --plain",
         _ => "",
     };
     failed(format!("TLS with {} failed: {reason}{hint}", arguments.server))
+}
+
+/// Whether a handshake failed as it does with a server of plain MQTT: it hangs up, or its answer is not TLS.
+fn is_without_tls(error: &std::io::Error) -> bool {
+    use std::io::ErrorKind::{ConnectionReset, UnexpectedEof};
+    let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    matches!(error.kind(), UnexpectedEof | ConnectionReset)
+        || matches!(tls, Some(rustls::Error::InvalidMessage(_)))
 }
 
 fn password(arguments: &MqttConnection) -> Result<Option<Zeroizing<String>>, CliError> {
