@@ -9,8 +9,11 @@ use std::time::Duration;
 
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Bytes;
-use hyper::{Request, StatusCode};
+use hyper::header::RETRY_AFTER;
+use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use rookery_background::Backoff;
+use rookery_engine::clock;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
@@ -20,11 +23,17 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use zeroize::Zeroizing;
 
+use crate::error::{Obstacle, innermost};
+use crate::output::note;
+
 /// Where Kubernetes puts the token of a pod's account, and the authority of its API.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// Time limit for the whole request.
+/// Time limit for one request.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
+
+/// The pauses between requests, unless the API asks for longer ones.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 
 /// Largest answer, in bytes.
 const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -51,8 +60,24 @@ pub enum KubernetesError {
     Unreachable {
         /// Where it was looked for.
         address: String,
+        /// What kind of reason that is.
+        obstacle: Obstacle,
         /// Why not.
         reason: String,
+    },
+    /// The API is overloaded or failing (429, 5xx).
+    #[error("the Kubernetes API cannot answer now ({status})")]
+    Busy {
+        /// HTTP status.
+        status: u16,
+        /// The pause that it asks for.
+        retry_after: Duration,
+    },
+    /// The set is gone, as it is when the deployment was deleted.
+    #[error("the Kubernetes API knows no StatefulSet {set}")]
+    NoSet {
+        /// The set.
+        set: String,
     },
     /// The API refuses to answer.
     #[error("the Kubernetes API answers {status} about {set}: may the pod's account get its StatefulSet?")]
@@ -68,6 +93,28 @@ pub enum KubernetesError {
         /// The set.
         set: String,
     },
+}
+
+impl KubernetesError {
+    /// The least pause after which the API may answer; `None` if waiting does not help.
+    fn retry_after(&self) -> Option<Duration> {
+        match self {
+            Self::Busy { retry_after, .. } => Some(*retry_after),
+            Self::Unreachable { obstacle: Obstacle::Other, .. } => Some(Duration::ZERO),
+            _ => None,
+        }
+    }
+
+    /// What to assume without an answer. The node stays a member: one too many does less harm than one too few.
+    pub fn assumed_fate(&self) -> PodFate {
+        match self {
+            // This may be an upgrade, in which the node must wait until the others can do without it.
+            Self::Busy { .. } | Self::Unreachable { .. } | Self::Answer { .. } => PodFate::Returns,
+            // Deleting the whole deployment also removes the set, and the permission to ask for it.
+            Self::NoSet { .. } | Self::Refused { .. } => PodFate::Stopped,
+            Self::Variable(_) | Self::PodName(_) | Self::Account { .. } => PodFate::Stopped,
+        }
+    }
 }
 
 /// What becomes of a pod that ends.
@@ -117,29 +164,59 @@ fn variable(name: &'static str) -> Result<String, KubernetesError> {
     env::var(name).ok().filter(|value| !value.is_empty()).ok_or(KubernetesError::Variable(name))
 }
 
-/// What becomes of the pod that this process runs in.
+/// What becomes of the pod that this process runs in. An API that is busy or out of reach is asked again until `limit`
+/// is over.
 ///
 /// # Errors
-/// [`KubernetesError`]; then nothing is known.
-pub async fn fate() -> Result<PodFate, KubernetesError> {
+/// The last [`KubernetesError`]; then nothing is known.
+pub async fn fate(limit: Duration) -> Result<PodFate, KubernetesError> {
     let pod = Pod::from_environment()?;
     let address =
         format!("{}:{}", variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);
-    let unreachable = |reason: String| KubernetesError::Unreachable { address: address.clone(), reason };
-    let asked = timeout(ANSWER_MAX, get(&address, &pod)).await;
-    let (status, body) = asked.unwrap_or_else(|_| Err(unreachable("no answer in time".to_owned())))?;
-    if status != StatusCode::OK {
-        return Err(KubernetesError::Refused { status: status.as_u16(), set: pod.set });
+    let (begun, mut backoff) = (clock::monotonic(), BACKOFF);
+    loop {
+        let error = match ask(&address, &pod).await {
+            Ok(fate) => return Ok(fate),
+            Err(error) => error,
+        };
+        let pause = error.retry_after().map(|least| least.max(backoff.next_delay()));
+        let Some(pause) = pause.filter(|pause| *pause < limit.saturating_sub(begun.elapsed())) else {
+            return Err(error);
+        };
+        note(&format!("{error}; asking again"));
+        tokio::time::sleep(pause).await;
     }
-    let answer = serde_json::from_slice::<Value>(&body).ok();
-    let fate = answer.and_then(|set| pod.fate(&set));
-    fate.ok_or(KubernetesError::Answer { set: pod.set })
 }
 
-async fn get(address: &str, pod: &Pod) -> Result<(StatusCode, Bytes), KubernetesError> {
-    let unreachable = |error: &dyn std::error::Error| KubernetesError::Unreachable {
+async fn ask(address: &str, pod: &Pod) -> Result<PodFate, KubernetesError> {
+    let answer =
+        timeout(ANSWER_MAX, get(address, pod)).await.map_err(|_| KubernetesError::Unreachable {
+            address: address.to_owned(),
+            obstacle: Obstacle::Other,
+            reason: "no answer in time".to_owned(),
+        })??;
+    let (status, set) = (answer.status(), pod.set.clone());
+    match status {
+        StatusCode::OK => {
+            let answer = serde_json::from_slice::<Value>(answer.body()).ok();
+            answer.and_then(|set| pod.fate(&set)).ok_or(KubernetesError::Answer { set })
+        }
+        StatusCode::NOT_FOUND => Err(KubernetesError::NoSet { set }),
+        _ if status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error() => {
+            let seconds =
+                answer.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+            let retry_after = Duration::from_secs(seconds.unwrap_or_default());
+            Err(KubernetesError::Busy { status: status.as_u16(), retry_after })
+        }
+        _ => Err(KubernetesError::Refused { status: status.as_u16(), set }),
+    }
+}
+
+async fn get(address: &str, pod: &Pod) -> Result<Response<Bytes>, KubernetesError> {
+    let unreachable = |error: &(dyn std::error::Error + 'static)| KubernetesError::Unreachable {
         address: address.to_owned(),
-        reason: super::error::innermost(error),
+        obstacle: Obstacle::of(error),
+        reason: innermost(error),
     };
     let token = Zeroizing::new(read("token")?);
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).to_owned();
@@ -158,11 +235,11 @@ async fn get(address: &str, pod: &Pod) -> Result<(StatusCode, Bytes), Kubernetes
         .body(Empty::<Bytes>::new())
         .map_err(|error| unreachable(&error))?;
     let response = sender.send_request(request).await.map_err(|error| unreachable(&error))?;
-    let status = response.status();
-    let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
+    let (head, body) = response.into_parts();
+    let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
     let body = body.map_err(|error| unreachable(error.as_ref()))?.to_bytes();
     driven.abort();
-    Ok((status, body))
+    Ok(Response::from_parts(head, body))
 }
 
 fn tls() -> Result<Arc<ClientConfig>, KubernetesError> {
@@ -209,6 +286,17 @@ mod tests {
         for name in ["rookery", "rookery-", "rookery-x", ""] {
             assert!(matches!(Pod::new(name, String::new()), Err(KubernetesError::PodName(_))), "{name}");
         }
+    }
+
+    #[test]
+    fn without_an_answer_a_node_protects_the_majority_unless_its_deployment_is_gone() {
+        let busy = KubernetesError::Busy { status: 503, retry_after: Duration::from_secs(2) };
+        assert_eq!(
+            (busy.assumed_fate(), busy.retry_after()),
+            (PodFate::Returns, Some(Duration::from_secs(2)))
+        );
+        let refused = KubernetesError::Refused { status: 403, set: "r".to_owned() };
+        assert_eq!((refused.assumed_fate(), refused.retry_after()), (PodFate::Stopped, None));
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod backups;
 mod credentials;
 mod directories;
 mod imports;
+mod kubernetes;
 mod messages;
 mod operators;
 mod parallel;

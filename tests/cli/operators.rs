@@ -156,7 +156,7 @@ fn a_pod_whose_kubernetes_cannot_be_asked_drains_and_stays_a_member() {
     // A port where nobody listens any more.
     let closed =
         TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("there is one");
-    let mut command = bare(&["node", "leave", "--if-scaled-down", "--timeout", "30"]);
+    let mut command = bare(&["node", "leave", "--if-scaled-down", "--timeout", "4"]);
     command
         .env("ROOKERY_ENDPOINT", node.address("api").to_string())
         .env("ROOKERY_DATA_DIR", node.data_directory())

@@ -23,6 +23,9 @@ const NODE: &str = "rookery.admin.v1.NodeService";
 /// Time between two attempts to be removed.
 const AGAIN: Duration = Duration::from_secs(1);
 
+/// Longest time in which Kubernetes is asked. It is also at most a quarter of the command's time: the rest is for draining.
+const ASKING_MAX: Duration = Duration::from_secs(60);
+
 /// How a node leaves.
 pub(super) struct Leave<'a> {
     /// Sessions ended per second.
@@ -43,13 +46,12 @@ impl CommandContext {
         let begun = clock::monotonic();
         let fate = match if_scaled_down {
             false => PodFate::Surplus,
-            true => kubernetes::fate().await.unwrap_or_else(|error| {
-                // One member too many does less harm than one too few. Deleting the whole deployment also removes the
-                // permission to ask Kubernetes.
+            true => kubernetes::fate(ASKING_MAX.min(leave.limit / 4)).await.unwrap_or_else(|error| {
                 note(&format!("{error}; the node stays a member"));
-                PodFate::Stopped
+                error.assumed_fate()
             }),
         };
+        let asking = begun.elapsed();
         let details = self.client.call(NODE, "GetStatus", json!({})).await?;
         let details = Value::facts(&details, self.format.spelling())?;
         let name = details.get("status").map(|status| status.text("name")).filter(|name| !name.is_empty());
@@ -59,7 +61,7 @@ impl CommandContext {
                 format!("{node} leaves its cluster for good, and its clients look for other nodes. Go on?");
             leave.confirmed.ask(&question)?;
         }
-        let drained = self.drain(&node, leave.rate, Some(leave.limit)).await;
+        let drained = self.drain(&node, leave.rate, Some(leave.limit.saturating_sub(asking))).await;
         if fate == PodFate::Returns {
             self.wait_for_others(&node, leave.limit.saturating_sub(begun.elapsed())).await;
         }
