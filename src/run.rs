@@ -50,6 +50,7 @@ pub fn main(release: &Release) -> ExitCode {
 fn sources(arguments: &ServeArguments) -> Sources {
     let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
     let flags = Flags {
+        encoding: arguments.text.encoding,
         data_dir: path(&arguments.data_dir),
         node_name: arguments.node_name.clone(),
         mqtts: arguments.mqtts.clone(),

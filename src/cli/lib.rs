@@ -27,6 +27,7 @@ mod recover;
 mod resource;
 mod sealed;
 mod secret;
+mod table;
 mod tree;
 
 use std::process::ExitCode;

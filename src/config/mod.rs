@@ -3,12 +3,17 @@
 //! Precedence: defaults, then the file (TOML), then the environment (`ROOKERY_SECTION__KEY`), then flags.
 //! Every problem names its key, its value and the rule, and all of them are reported together. No other module reads
 //! the environment.
+//!
+//! `settings` declares the keys. `file` and `environment` say what is given, `value` gives each its type, `raw` puts
+//! them together, and `validate` and `listen` apply the rules.
 
 mod environment;
+mod file;
 mod listen;
 mod raw;
 mod settings;
 mod validate;
+mod value;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -20,15 +25,37 @@ use rookery_engine::domain::quota::CatalogLimits;
 pub use settings::Limits;
 
 /// One mistake in the configuration.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{key}: {rule} (got {value})")]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// The key, as in the file: `listen.mqtts`.
+    /// The key, as in the file: `listen.mqtts`. Empty for a syntax error.
     pub key: String,
-    /// The value, or a note on where it came from.
-    pub value: String,
     /// The rule that it breaks.
     pub rule: String,
+    /// The value, if it has the type of its key.
+    pub value: Option<String>,
+    /// Otherwise where it is: a file and line, or a variable.
+    pub source: Option<String>,
+}
+
+impl Problem {
+    /// A value that breaks a rule.
+    fn new(key: &str, value: String, rule: String) -> Self {
+        Self { key: key.into(), rule, value: Some(value), source: None }
+    }
+
+    /// What cannot be read.
+    fn at(key: &str, source: String, rule: String) -> Self {
+        Self { key: key.into(), rule, value: None, source: Some(source) }
+    }
+}
+
+impl std::fmt::Display for Problem {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut places = self.source.iter().chain([&self.key]).filter(|part| !part.is_empty());
+        places.try_for_each(|part| write!(f, "{part}: "))?;
+        f.write_str(&self.rule)?;
+        self.value.iter().try_for_each(|value| write!(f, " (got {value})"))
+    }
 }
 
 /// Everything that is wrong with a configuration.

@@ -1,15 +1,14 @@
 //! Reading the sources into one tree of plain values.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use rookery_engine::input;
+use rookery_engine::input::document::TextEncoding;
 use serde::Deserialize as _;
-use serde::de::Error as _;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::settings::{Raw, Texts};
-use super::{Problem, environment};
+use super::value::{GivenValue, GivenValues};
+use super::{Problem, environment, file};
 
 /// Where the configuration comes from.
 #[derive(Debug, Clone, Default)]
@@ -25,6 +24,8 @@ pub struct Sources {
 /// The flags of `rookery serve`; only those that were given.
 #[derive(Debug, Clone, Default)]
 pub struct Flags {
+    /// `--encoding`, that of the file
+    pub encoding: Option<TextEncoding>,
     /// `--data-dir`
     pub data_dir: Option<String>,
     /// `--node-name`
@@ -57,24 +58,12 @@ pub struct Flags {
     pub join_secret_file: Option<String>,
 }
 
-/// The value of one key, from the source with the highest precedence.
-struct GivenValue {
-    /// What it may mean. The first that has the type of the key is taken.
-    readings: Vec<Value>,
-    source: String,
-}
-
-/// By section and key.
-type GivenValues = BTreeMap<(String, String), GivenValue>;
-
-const FILE: &str = "the configuration file";
-
 /// Reads all sources. The problems are those of keys and types; keys with a problem are left out of the tree, so that
 /// the rules can be applied to the others.
 pub fn read(sources: &Sources, variables: &[(String, String)]) -> (Raw, Vec<Problem>) {
     let (mut given, mut problems) = (GivenValues::new(), Vec::new());
-    if let Some(file) = &sources.file {
-        read_file(file, &mut given, &mut problems);
+    if let Some(path) = &sources.file {
+        problems = file::read(path, sources.flags.encoding, &mut given);
     }
     for (name, text) in variables {
         if let Some(key) = environment::key(name) {
@@ -84,51 +73,15 @@ pub fn read(sources: &Sources, variables: &[(String, String)]) -> (Raw, Vec<Prob
     }
     // Each key is tried alone, so that all mistakes are found and not only the first.
     let mut tree = json!({});
-    for ((section, key), GivenValue { readings, source }) in &given {
-        let check = |value: &Value| Raw::deserialize(&json!({ section: { key: value } }));
-        if let Some(value) = readings.iter().find(|value| check(value).is_ok()) {
-            tree[section][key] = value.clone();
-        } else if let Some(Err(error)) = readings.first().map(check) {
-            problems.push(problem(&format!("{section}.{key}"), source, &error));
+    for ((section, key), value) in &given {
+        match value.typed(section, key) {
+            Ok(value) => tree[section][key] = value,
+            Err(problem) => problems.push(problem),
         }
     }
     let mut raw = Raw::deserialize(&tree).expect("each key was checked");
     apply_flags(&mut raw, &sources.flags);
     (raw, problems)
-}
-
-fn read_file(file: &Path, given: &mut GivenValues, problems: &mut Vec<Problem>) {
-    let sections: Value = match input::file::text(file).map(|text| toml::from_str(&text)) {
-        Ok(Ok(sections)) => sections,
-        Ok(Err(error)) => return problems.push(problem("configuration", FILE, &error)),
-        Err(error) => {
-            return problems.push(Problem {
-                key: "--config".into(),
-                value: file.display().to_string(),
-                rule: format!("must name a file that can be read: {error}"),
-            });
-        }
-    };
-    for (section, content) in sections.as_object().into_iter().flatten() {
-        if let Some(keys) = content.as_object().filter(|keys| !keys.is_empty()) {
-            for (key, value) in keys {
-                // TOML has no null. These become one, and would pass for an optional key that is not set.
-                if value.is_null() {
-                    let error = serde_json::Error::custom("must not be nan or inf");
-                    problems.push(problem(&format!("{section}.{key}"), FILE, &error));
-                    continue;
-                }
-                let value = GivenValue { readings: vec![value.clone()], source: FILE.into() };
-                given.insert((section.clone(), key.clone()), value);
-            }
-        } else if let Err(error) = Raw::deserialize(&json!({ section: content })) {
-            problems.push(problem(section, FILE, &error));
-        }
-    }
-}
-
-fn problem(key: &str, source: &str, error: &dyn std::error::Error) -> Problem {
-    Problem { key: key.into(), value: format!("in {source}"), rule: error.to_string() }
 }
 
 fn apply_flags(raw: &mut Raw, flags: &Flags) {

@@ -227,7 +227,7 @@ settings! {
 
 /// One text or several.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(untagged, expecting = "expected a text or a list of texts")]
+#[serde(untagged)]
 pub enum Texts {
     /// May hold several, separated by commas, as in flags and variables.
     One(String),
@@ -308,5 +308,5 @@ fn outside(key: &str, value: impl TryInto<u64>, range: RangeInclusive<u64>) -> O
         (least, &u64::MAX) => format!("must be at least {least}"),
         (least, largest) => format!("must be {least} to {largest}"),
     };
-    (!range.contains(&value)).then(|| Problem { key: key.into(), value: value.to_string(), rule })
+    (!range.contains(&value)).then(|| Problem::new(key, value.to_string(), rule))
 }

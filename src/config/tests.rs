@@ -63,7 +63,8 @@ fn variables_win_over_the_file_and_take_the_type_of_their_key() {
     assert_eq!((raw.node.drain_rate, raw.node.name.as_deref(), raw.node.grace_period_s), (7, Some("007"), 3));
     let [problem] = &problems[..] else { panic!("{problems:?}") };
     assert_eq!(problem.key, "cluster.vote");
-    assert_eq!(problem.value, "in the environment variable ROOKERY_CLUSTER__VOTE");
+    let expected = "the environment variable ROOKERY_CLUSTER__VOTE: cluster.vote: must be true or false";
+    assert_eq!(problem.to_string(), expected);
 }
 
 /// They were read as a key that is not set.
@@ -98,6 +99,79 @@ fn unknown_keys_and_wrong_types_are_mistakes() {
 }
 
 #[test]
+fn values_may_be_written_as_the_manual_writes_them() {
+    let text = "[node]\ndrain_rate = \"1500\"\ngrace_period_s = \"2 min\"\n[security]\ntls_names = \"a, b\"\n\
+        [limits]\nqueue_bytes_max = \"16 MiB\"\nconnections_max = \"65,536\"\nretain_flag_on_stored = \"False\"\n\
+        [cluster]\nlease_ms = \"3s\"\n";
+    for text in [text.to_owned(), text.replace('\n', "\r"), format!("```toml\n{text}```\n")] {
+        let Config { node, security, limits, cluster, .. } = with_file(&text).expect("valid");
+        assert_eq!((node.drain_rate, node.grace_period.as_secs()), (1500, 120));
+        assert_eq!((limits.queue_bytes_max, limits.connections_max), (16 << 20, 65_536));
+        assert_eq!((limits.retain_flag_on_stored, cluster.lease), (false, Some(Duration::from_secs(3))));
+        assert_eq!(security.tls_names, ["a", "b"]);
+    }
+    let variables = [("ROOKERY_LIMITS__OUTBOX_BYTES_MAX".to_owned(), "2Mi".to_owned())];
+    assert_eq!(raw::read(&Sources::default(), &variables).0.limits.outbox_bytes_max, 2 << 20);
+}
+
+#[test]
+fn what_cannot_be_read_is_named_with_its_line_and_never_guessed() {
+    for (text, told) in [
+        // A list was taken for the keys of the section, in their order, and then dropped.
+        ("node = [\"abc\"]", ":1: node: must be a section"),
+        ("[[node]]\nname = \"a\"", ":1: node: must be a section"),
+        ("\ndata_dir = \"a\"", ":2: data_dir: belongs below a line [node]"),
+        ("[limit]\na = 1", ":1: limit: unknown section; is it limits?"),
+        ("[node]\r\n\r\ndata-dir = \"Secret\"", ":3: node.data-dir: unknown key; is it data_dir?"),
+        ("[node]\ntls_names = []", ":2: node.tls_names: unknown key; is it security.tls_names?"),
+        ("[limits]\nqueue_bytes_max = \"16 MB\"", "or of KiB, MiB or GiB"),
+        ("[limits]\nconnections_max = 50.000", "must be a whole number from 0"),
+        ("[limits]\nconnections_max = \"1,5\"", "must be a whole number from 0"),
+        ("[node]\ngrace_period_s = \"1500 ms\"", "must be a whole number of seconds"),
+        ("[node]\nconnection_threads = 70000", "from 0 to 65535"),
+        ("[limits]\nqueue_bytes_max = 16 MiB", "needs quotes"),
+        ("[node]\nname\u{a0}= \"a\"", "no-break space"),
+        ("[node]\nname = Secret", ":2: is no TOML"),
+    ] {
+        let problems = with_file(text).expect_err(text);
+        let said = problems.to_string();
+        assert!(problems.0.len() == 1 && said.contains(told), "{text}: {said}");
+        assert!(!said.contains("Secret") && !said.contains("(got"), "{said}");
+    }
+    let said = with_file("[node]\nname = a\n[log]\nformat = json\n").expect_err("two").to_string();
+    assert!(said.contains("2 mistakes") && said.contains(":2: ") && said.contains(":4: "), "{said}");
+    assert!(with_file(&format!("a = {}{}", "[".repeat(50_000), "]".repeat(50_000))).is_err());
+}
+
+#[test]
+fn no_damage_to_a_file_ends_the_program() {
+    use rand::{RngExt as _, SeedableRng as _};
+    const PIECES: [&str; 14] =
+        ["\"", "'", "[", "]", "{", "=", ".", "\n", "\r", "\\", "ж", "\0", "1e999", "99999999999999999999"];
+    let sample =
+        "[node]\nname = \"a\"\n[listen]\nmqtt = [\"off\"]\n[limits]\nqueue_bytes_max = \"16 MiB\" # ж\n";
+    for seed in 0..1000 {
+        let mut random = rand::rngs::StdRng::seed_from_u64(seed);
+        let mut text = sample.to_owned();
+        for _ in 0..random.random_range(1..4) {
+            let start = text.floor_char_boundary(random.random_range(0..=text.len()));
+            let end = text.floor_char_boundary(start + random.random_range(0..4));
+            text.replace_range(start..end, PIECES[random.random_range(0..PIECES.len())]);
+        }
+        let mut given = value::GivenValues::new();
+        let mut problems = file::parse("f", &text, &mut given);
+        problems.extend(given.iter().filter_map(|((section, key), value)| value.typed(section, key).err()));
+        for problem in problems {
+            let line = problem.source.as_deref().and_then(|it| it.strip_prefix("f:")?.parse::<usize>().ok());
+            assert!(
+                line.is_some_and(|line| (1..=text.lines().count()).contains(&line)),
+                "seed {seed}: {problem}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_file_is_read_as_editors_save_it() {
     let text = "[node]\r\nname = \"kitchen\"\r\ndata_dir = \"~/rookery\"\r\n";
     let utf_16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -110,6 +184,8 @@ fn a_file_is_read_as_editors_save_it() {
         assert!(config.node.data_dir.is_absolute(), "{:?}", config.node.data_dir);
     }
     std::fs::write(&file, b"# caf\xe9\n").expect("the file is written");
+    let flags = Flags { encoding: "windows-1252".parse().ok(), ..Flags::default() };
+    load(&Sources { file: Some(file.clone()), flags, environment: false }).expect("its encoding is named");
     let refused = load(&Sources { file: Some(file), ..Sources::default() }).expect_err("Latin-1");
     assert!(
         refused.to_string().contains("UTF-8") && refused.to_string().contains("rookery.toml"),
@@ -172,7 +248,7 @@ fn mqtt_has_one_address_or_several() {
         ("mqtts = [\"127.0.0.1:1\", \"127.0.0.1:1\"]", "listen.mqtts: must be named once (got 127.0.0.1:1)"),
         ("mqtts = [\"127.0.0.1:1\", \"off\"]", "listen.mqtts: must stand alone (got off)"),
         ("mqtts = \"127.0.0.1:1,\"", "listen.mqtts: must be ADDRESS:PORT"),
-        ("mqtt = 1883", "expected a text or a list of texts"),
+        ("mqtt = 1883", "must be a text or a list of texts"),
         ("proxies = \"balancer.example.com\"", "listen.proxies: must be an address or a network"),
         ("websocket_origins = \"console.example.com\"", "listen.websocket_origins: must be an origin"),
         (

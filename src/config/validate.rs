@@ -54,7 +54,7 @@ pub(super) struct ProblemList {
 
 impl ProblemList {
     pub(super) fn add(&mut self, key: &str, value: impl std::fmt::Display, rule: impl Into<String>) {
-        self.problems.push(Problem { key: key.into(), value: value.to_string(), rule: rule.into() });
+        self.problems.push(Problem::new(key, value.to_string(), rule.into()));
     }
 
     fn node_name(&mut self, name: &str) -> String {

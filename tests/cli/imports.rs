@@ -136,7 +136,7 @@ fn exports(folder: &Path) {
 fn the_pages_on_moving_can_be_executed() {
     let manual = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/migration");
     let mut imports = 0;
-    for page in ["README.md", "yandex.md", "mosquitto.md", "aws.md"] {
+    for page in ["csv.md", "yandex.md", "mosquitto.md", "aws.md"] {
         let folder = tempfile::tempdir().unwrap();
         exports(folder.path());
         let page = fs::read_to_string(manual.join(page)).unwrap();

@@ -1,5 +1,6 @@
 //! Fleets on running nodes: what users write into the fleet file and what becomes of it, and who is online.
 
+mod files;
 mod moves;
 mod presence;
 mod prune;

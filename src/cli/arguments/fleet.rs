@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use super::text::TextArguments;
+
 /// Make registries, devices and brokers match a fleet file
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
@@ -33,6 +35,8 @@ pub struct ApplyArguments {
     /// File to which new passwords are added (`generate: true`), as a table; only its owner can read it
     #[arg(long, value_name = "PATH")]
     pub secrets_out: Option<PathBuf>,
+    #[command(flatten)]
+    pub text: TextArguments,
 }
 
 /// Write all registries, devices and brokers as a fleet file

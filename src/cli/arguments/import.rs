@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use super::text::TextArguments;
+
 /// Make a fleet file out of what another product exports, for `rookery apply`. Calls no server
 #[derive(Subcommand, Clone, Debug)]
 pub enum ImportCommand {
@@ -81,20 +83,24 @@ pub struct YandexArguments {
     pub broker: Vec<String>,
     #[command(flatten)]
     pub destination: Destination,
+    #[command(flatten)]
+    pub text: TextArguments,
 }
 
 /// What to read of a table.
 #[derive(Args, Clone, Debug)]
 pub struct CsvArguments {
-    /// The table, separated by commas, semicolons or tabs
+    /// The table, separated by commas, semicolons, tabs or bars
     pub file: PathBuf,
-    /// Take a field from the column with this name, such as name=Serial or label.site=Plant
+    /// Take a field from the column with this name, such as name=Serial or label.site=Plant; a column may give several
     #[arg(long, value_name = "FIELD=COLUMN")]
     pub map: Vec<String>,
     #[command(flatten)]
     pub registry: RegistryArguments,
     #[command(flatten)]
     pub destination: Destination,
+    #[command(flatten)]
+    pub text: TextArguments,
 }
 
 /// What to read of Mosquitto.
@@ -113,6 +119,8 @@ pub struct MosquittoArguments {
     pub registry: RegistryArguments,
     #[command(flatten)]
     pub destination: Destination,
+    #[command(flatten)]
+    pub text: TextArguments,
 }
 
 /// What to read of AWS IoT Core.
@@ -124,4 +132,6 @@ pub struct AwsArguments {
     pub registry: RegistryArguments,
     #[command(flatten)]
     pub destination: Destination,
+    #[command(flatten)]
+    pub text: TextArguments,
 }

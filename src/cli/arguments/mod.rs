@@ -22,6 +22,7 @@ pub mod registry;
 pub mod rule;
 pub mod server;
 pub mod target;
+pub mod text;
 
 use std::path::PathBuf;
 

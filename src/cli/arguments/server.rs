@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use super::text::TextArguments;
+
 /// Run a node
 #[derive(Args, Clone, Debug, Default)]
 #[command(after_help = "On the first start the data directory gets a private CA (pki/ca.pem), a server \
@@ -14,6 +16,8 @@ pub struct ServeArguments {
     /// Configuration file (TOML)
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
+    #[command(flatten)]
+    pub text: TextArguments,
     /// Directory for everything the node stores
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,

@@ -24,8 +24,9 @@ impl CommandContext {
     /// # Errors
     /// [`CliError`]; what is wrong with the file was printed before.
     pub async fn apply(&mut self, arguments: &ApplyArguments) -> Result<ExitCode, CliError> {
-        let mut fleet = read::read(&arguments.file).map_err(CliError::reading(&arguments.file))?;
-        self.stop_at_mistakes(&fleet)?;
+        let fleet = read::read(&arguments.file, arguments.text.encoding);
+        let mut fleet = fleet.map_err(CliError::reading(&arguments.file))?;
+        report::notes(&fleet.mistakes);
         let objects = Arc::new(std::mem::take(&mut fleet.objects));
         let options = pb::ApplyOptions {
             dry_run: true,
@@ -33,19 +34,7 @@ impl CommandContext {
             deletions_max: arguments.deletions_max,
             folder_id: self.client.folder_id().to_owned(),
         };
-        let all = (0..objects.len()).collect();
-        let planned = answers::call(
-            &mut self.client,
-            &mut fleet,
-            &objects,
-            all,
-            options.clone(),
-            Supplement::default(),
-        );
-        let mut planned = planned.await?;
-        // Only new passwords are read, so the sources of existing ones may be missing.
-        let passwords = secrets::obtain(&mut fleet, &objects, &planned);
-        self.stop_at_mistakes(&fleet)?;
+        let (mut planned, passwords) = self.plan(&mut fleet, &objects, options.clone()).await?;
         let ended = planned.ended.take();
         // A call that ends because too much would be removed has already sent the whole plan.
         if arguments.dry_run && (ended.is_none() || planned.count(Change::Delete) > 0) {
@@ -71,6 +60,36 @@ impl CommandContext {
         let mut made = made.await?;
         secrets::note_unused(&mut fleet, &objects, &passwords, &made);
         self.finish(&fleet, &mut made, objects.len())
+    }
+
+    /// What would change, and the passwords for it. Also a file with mistakes is compared with the server, so that one
+    /// run names all that there are.
+    async fn plan(
+        &mut self,
+        fleet: &mut FleetFile,
+        objects: &Arc<Vec<Object>>,
+        mut options: pb::ApplyOptions,
+    ) -> Result<(ApplyResults, Vec<secrets::MissingPassword>), CliError> {
+        let has_mistakes = fleet.mistakes.count() > 0;
+        if objects.is_empty() || fleet.mistakes.is_full() {
+            self.stop_at_mistakes(fleet)?;
+        }
+        if has_mistakes {
+            // What could not be read looks as if it were to be removed.
+            options.deletions_max = u32::MAX;
+        }
+        let all = (0..objects.len()).collect();
+        let planned =
+            answers::call(&mut self.client, fleet, objects, all, options, Supplement::default()).await;
+        // Only new passwords are read, so the sources of existing ones may be missing.
+        let passwords = planned.as_ref().map(|planned| secrets::obtain(fleet, objects, planned));
+        let passwords = passwords.unwrap_or_default();
+        let failure = planned.as_ref().map_or_else(Some, |planned| planned.ended.as_ref());
+        if let Some(error) = failure.filter(|_| has_mistakes) {
+            note(&format!("{error}; mistakes that only the server can find are not named"));
+        }
+        self.stop_at_mistakes(fleet)?;
+        Ok((planned?, passwords))
     }
 
     fn finish(&self, fleet: &FleetFile, made: &mut ApplyResults, all: usize) -> Result<ExitCode, CliError> {

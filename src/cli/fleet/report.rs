@@ -78,6 +78,13 @@ pub(super) fn mistakes(format: Format, answers: &ApplyResults, mistakes: &Mistak
     Ok(())
 }
 
+/// Says what was left out of the files, or may be meant otherwise.
+pub(super) fn notes(mistakes: &Mistakes) {
+    for remark in mistakes.notes() {
+        note(&one_line(&format!("{}: note: {}", mistakes.show(remark.location), remark.message)));
+    }
+}
+
 fn counts(answers: &ApplyResults) -> [usize; 3] {
     [Change::Create, Change::Update, Change::Delete].map(|change| answers.count(change))
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rookery_engine::input::document::{self, TextEncoding};
 use rookery_engine::input::file;
 use zeroize::Zeroizing;
 
@@ -43,7 +44,11 @@ pub enum SourceContent {
 ///
 /// # Errors
 /// [`CliError`] if the folder cannot be listed. What is wrong with a file is added to the mistakes.
-pub fn read(root: &Path, mistakes: &mut ImportMistakes) -> Result<Vec<ExportFile>, CliError> {
+pub fn read(
+    root: &Path,
+    encoding: Option<TextEncoding>,
+    mistakes: &mut ImportMistakes,
+) -> Result<Vec<ExportFile>, CliError> {
     let root = file::expand(root);
     let mut paths = Vec::new();
     match fs::metadata(&root).map_err(CliError::reading(&root))?.is_dir() {
@@ -56,7 +61,7 @@ pub fn read(root: &Path, mistakes: &mut ImportMistakes) -> Result<Vec<ExportFile
     for path in &paths {
         let location = FileLine { file: Arc::from(path.display().to_string()), line: 0 };
         let stem = path.strip_prefix(base).unwrap_or(path).with_extension("").display().to_string();
-        if let Some(content) = content(path, &location, mistakes) {
+        if let Some(content) = content(path, encoding, &location, mistakes) {
             sources.push(ExportFile { location, stem, content });
         }
     }
@@ -78,10 +83,15 @@ fn collect(parent: &Path, depth: usize, paths: &mut Vec<PathBuf>) -> Result<(), 
 }
 
 /// `None` if there is a mistake.
-fn content(path: &Path, location: &FileLine, mistakes: &mut ImportMistakes) -> Option<SourceContent> {
+fn content(
+    path: &Path,
+    encoding: Option<TextEncoding>,
+    location: &FileLine,
+    mistakes: &mut ImportMistakes,
+) -> Option<SourceContent> {
     let extension = path.extension().map(|extension| extension.to_string_lossy().to_lowercase());
     let text = match extension.as_deref() {
-        Some("json" | "jsonl" | "ndjson" | "yaml" | "yml") => file::long_text(path, FILE_BYTES_MAX),
+        Some("json" | "jsonl" | "ndjson" | "yaml" | "yml") => document::read(path, FILE_BYTES_MAX, encoding),
         Some("pem" | "crt" | "cer") => file::certificates(path),
         _ => return Some(SourceContent::Foreign),
     };
@@ -141,7 +151,7 @@ mod tests {
         fs::write(path("notes.txt"), "x").unwrap();
         fs::write(path(".hidden.json"), "x: [").unwrap();
         let mut mistakes = ImportMistakes::default();
-        let sources = read(folder.path(), &mut mistakes).unwrap();
+        let sources = read(folder.path(), None, &mut mistakes).unwrap();
         let stems: Vec<_> = sources.iter().map(|source| source.stem.as_str()).collect();
         assert_eq!(stems, ["a", "b/x", "notes"]);
         let SourceContent::Values(lines) = &sources[0].content else { panic!("it is JSON") };
@@ -154,7 +164,7 @@ mod tests {
         fs::write(path("d.yaml"), "a: 1\nb: [\n").unwrap();
         fs::write(path("e.json"), b"caf\xe9").unwrap();
         let mut mistakes = ImportMistakes::default();
-        read(folder.path(), &mut mistakes).unwrap();
+        read(folder.path(), None, &mut mistakes).unwrap();
         let text = mistakes.check().unwrap_err().to_string();
         for part in ["3 mistakes", "c.json: is empty", "d.yaml:2: ", "e.json: must be UTF-8"] {
             assert!(text.contains(part), "{part}: {text}");

@@ -1,6 +1,7 @@
 //! Tables, as `yc` draws them: whole for programs and files, and as wide as the terminal for people.
 
 use rookery_engine::domain::plain_text;
+use unicode_width::UnicodeWidthStr as _;
 
 use super::terminal;
 use super::value::Value;
@@ -131,8 +132,8 @@ fn cells(columns: &[Column], rows: &[Value]) -> Vec<Vec<String>> {
 
 fn widths(headings: &[String], cells: &[Vec<String>]) -> Vec<usize> {
     let width_of = |(place, heading): (usize, &String)| {
-        let contents = cells.iter().map(|row| width(&row[place]));
-        contents.chain([width(heading)]).max().unwrap_or_default()
+        let contents = cells.iter().map(|row| row[place].width());
+        contents.chain([heading.width()]).max().unwrap_or_default()
     };
     headings.iter().enumerate().map(width_of).collect()
 }
@@ -152,18 +153,14 @@ fn draw(headings: &[String], cells: &[Vec<String>], widths: &[usize]) -> String 
         for line in 0..row.iter().map(Vec::len).max().unwrap_or_default() {
             for (lines, width) in row.iter().zip(widths) {
                 let content = lines.get(line).map(String::as_str).unwrap_or_default();
-                out.push_str(&format!("| {content:<width$} "));
+                let padding = " ".repeat(width.saturating_sub(content.width()));
+                out.push_str(&format!("| {content}{padding} "));
             }
             out.push_str("|\n");
         }
     }
     out.push_str(&rule);
     out
-}
-
-/// Width in characters; good enough for names, which are Latin.
-fn width(text: &str) -> usize {
-    text.chars().count()
 }
 
 fn cell(row: &Value, column: &Column) -> String {
@@ -211,6 +208,14 @@ mod tests {
             narrow.contains("| CREATED AT (UTC) ") || narrow.contains("|  CREATED AT (UTC)   |"),
             "{narrow}"
         );
+    }
+
+    #[test]
+    fn cells_are_as_wide_as_a_terminal_shows_them() {
+        let rows = rows(r#"[{"name":"温度计"},{"name":"a😀"},{"name":"e\u0301"}]"#);
+        let expected =
+            "+--------+\n|  NAME  |\n+--------+\n| 温度计 |\n| a😀    |\n| e\u{301}      |\n+--------+\n";
+        assert_eq!(to_table(&[NAME], &rows), expected);
     }
 
     const COLUMNS: [Column; 4] =

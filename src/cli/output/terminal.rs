@@ -3,6 +3,7 @@
 use std::io::{IsTerminal as _, stderr, stdin, stdout};
 
 use terminal_size::{Height, Width, terminal_size_of};
+use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
 /// The size assumed for terminals that do not report theirs.
 const USUAL: (usize, usize) = (80, 24);
@@ -45,12 +46,16 @@ pub fn fitted(text: &str) -> String {
     }
 }
 
-/// A text in lines of at most `width` characters, broken at spaces where there are any. Never empty.
+/// A text in lines of at most `width` columns, broken at spaces where there are any. Never empty. Chinese characters and
+/// emoji take two columns, accents none.
 pub fn broken(text: &str, width: usize) -> Vec<String> {
+    if text.width() <= width {
+        return vec![text.to_owned()];
+    }
     let mut lines = vec![String::new()];
     let mut used = 0;
     for (place, word) in text.split(' ').enumerate() {
-        let length = word.chars().count();
+        let length = word.width();
         if place > 0 && used + 1 + length <= width {
             lines.last_mut().expect("there is a line").push(' ');
             used += 1;
@@ -59,12 +64,13 @@ pub fn broken(text: &str, width: usize) -> Vec<String> {
             used = 0;
         }
         for character in word.chars() {
-            if used == width.max(1) {
+            let columns = character.width().unwrap_or_default();
+            if used > 0 && columns > 0 && used + columns > width {
                 lines.push(String::new());
                 used = 0;
             }
             lines.last_mut().expect("there is a line").push(character);
-            used += 1;
+            used += columns;
         }
     }
     lines
@@ -80,6 +86,7 @@ mod tests {
         assert_eq!(broken("one two three", 7), ["one two", "three"]);
         assert_eq!(broken("a 0123456789", 4), ["a", "0123", "4567", "89"]);
         assert_eq!(broken("день ночь", 4), ["день", "ночь"]);
+        assert_eq!(broken("温度计 a", 5), ["温度", "计 a"]);
         assert_eq!(broken("ab", 0), ["a", "b"]);
     }
 }

@@ -7,6 +7,9 @@ use rookery_engine::domain::plain_text::{escaped, is_plain};
 
 use super::value::Value;
 
+/// YAML looks for the colon behind a key for 1024 characters only; a longer key needs a question mark before it.
+const SIMPLE_KEY_BYTES_MAX: usize = 1000;
+
 /// The value as a YAML document, with a newline at the end.
 pub fn to_yaml(value: &Value) -> String {
     let mut out = String::new();
@@ -27,7 +30,13 @@ fn write_fields(out: &mut String, fields: &[(String, Value)], indent: usize) {
         if index > 0 || !out.ends_with("- ") {
             push_indent(out, indent);
         }
-        out.push_str(&text(name));
+        match text(name) {
+            key if key.len() <= SIMPLE_KEY_BYTES_MAX => out.push_str(&key),
+            key => {
+                out.push_str(&format!("? {key}\n"));
+                push_indent(out, indent);
+            }
+        }
         out.push(':');
         write_nested(out, value, indent);
     }
@@ -36,18 +45,18 @@ fn write_fields(out: &mut String, fields: &[(String, Value)], indent: usize) {
 fn write_items(out: &mut String, values: &[Value], indent: usize) {
     for value in values {
         push_indent(out, indent);
-        out.push_str("- ");
+        out.push('-');
         match value {
-            Value::Object(fields) if !fields.is_empty() => write_fields(out, fields, indent + 2),
-            other => {
-                write_scalar(out, other, indent + 2);
-                out.push('\n');
+            Value::Object(fields) if !fields.is_empty() => {
+                out.push(' ');
+                write_fields(out, fields, indent + 2);
             }
+            other => write_nested(out, other, indent),
         }
     }
 }
 
-/// What follows the colon of a field.
+/// What follows the colon of a field, or the dash of an item.
 fn write_nested(out: &mut String, value: &Value, indent: usize) {
     match value {
         Value::Object(fields) if !fields.is_empty() => {

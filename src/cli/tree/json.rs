@@ -1,135 +1,127 @@
 //! JSON: a whole text, or one value per line.
 
-use std::fmt;
-
-use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde_json::value::RawValue;
+use serde::de::IgnoredAny;
 
 use super::location::{Location, Mistakes, Path};
-use super::node::{Content, Key, Node};
+use super::node::{Content, DEPTH_MAX, Key, NO_BREAK_SPACE, Node, TooDeep};
 
 /// The value of a text. What cannot be read is noted as a mistake.
 pub fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Option<Node> {
-    let lines: Vec<usize> =
-        std::iter::once(0).chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect();
-    Text { text, lines: &lines, file, first_line: 1 }.read(mistakes)
+    read_from(text, file, 1, mistakes)
 }
 
 /// The values of a text that has one on each line.
 pub fn read_lines(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
-    let lines = text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty());
-    lines
-        .filter_map(|(text, first_line)| Text { text, lines: &[0], file, first_line }.read(mistakes))
-        .collect()
+    // Files that were joined have the byte-order mark of each.
+    let lines = text.lines().map(|line| line.trim_start_matches('\u{feff}')).zip(1..);
+    let lines = lines.filter(|(line, _)| !line.trim().is_empty());
+    lines.filter_map(|(text, line)| read_from(text, file, line, mistakes)).collect()
 }
 
-#[derive(Clone, Copy)]
-struct Text<'a> {
-    text: &'a str,
-    /// Where each line begins.
-    lines: &'a [usize],
+/// `serde_json` decides what is JSON and decodes its texts, but tells the positions of errors only. So a [`Cursor`] then
+/// goes through the text once more.
+fn read_from(text: &str, file: u32, line: usize, mistakes: &mut Mistakes) -> Option<Node> {
+    let mut cursor = Cursor { rest: text, file, line, column: 1 };
+    let node = match serde_json::from_str::<IgnoredAny>(text) {
+        Ok(_) => cursor.node(0),
+        Err(error) => Err(cursor.blame(&error)),
+    };
+    node.map_err(|rule| mistakes.add(cursor.location(), &Path::Root, rule)).ok()
+}
+
+/// A position in a text. After an error it is that of the error.
+struct Cursor<'a> {
+    rest: &'a str,
     file: u32,
-    first_line: usize,
+    line: usize,
+    /// In characters.
+    column: usize,
 }
 
-/// The entries of an object, as they are written.
-struct JsonEntries<'a>(Vec<(&'a RawValue, &'a RawValue)>);
-/// The values of an array, as they are written.
-struct Values<'a>(Vec<&'a RawValue>);
+impl<'a> Cursor<'a> {
+    fn location(&self) -> Location {
+        Location::new(self.file, self.line, self.column)
+    }
 
-impl<'a> Text<'a> {
-    fn read(self, mistakes: &mut Mistakes) -> Option<Node> {
-        let parsed = serde_json::from_str::<&'a RawValue>(self.text).and_then(|raw| self.node(raw));
-        match parsed {
-            Ok(node) => Some(node),
-            Err(error) => {
-                let location = self.location(error.line().max(1) - 1, error.column().max(1) - 1);
-                // The rest of the message only repeats the position.
-                let reason = error.to_string();
-                let reason = reason.split(" at line ").next().unwrap_or_default().to_owned();
-                mistakes.add(location, &Path::Root, format!("is no JSON: {reason}"));
-                None
+    fn advance(&mut self, bytes: usize) -> &'a str {
+        let (passed, rest) = self.rest.split_at(self.rest.floor_char_boundary(bytes));
+        for character in passed.chars() {
+            match character {
+                '\n' => (self.line, self.column) = (self.line + 1, 1),
+                _ => self.column += 1,
             }
         }
+        self.rest = rest;
+        passed
     }
 
-    /// The position of a raw value in the text.
-    fn location_of(self, raw: &RawValue) -> Location {
-        let offset = raw.get().as_ptr().addr() - self.text.as_ptr().addr();
-        let line = self.lines.partition_point(|start| *start <= offset) - 1;
-        self.location(line, offset - self.lines[line])
+    /// Goes to the next value, key or closing bracket, and returns its first byte.
+    fn next_token(&mut self) -> Option<u8> {
+        let token = self.rest.trim_start_matches([' ', '\t', '\r', '\n', ',', ':']);
+        self.advance(self.rest.len() - token.len());
+        token.bytes().next()
     }
 
-    fn location(self, line: usize, column: usize) -> Location {
-        let number = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        Location { file: self.file, line: number(line + self.first_line), column: number(column + 1) }
-    }
-
-    /// The parser has gone through the whole text before, so nothing is nested deeper than it allows.
-    fn node(self, raw: &'a RawValue) -> Result<Node, serde_json::Error> {
-        let text = raw.get();
-        let content = match text.as_bytes().first() {
-            Some(b'{') => {
-                let JsonEntries(entries) = serde_json::from_str(text)?;
-                let entries = entries.into_iter().map(|(key, value)| {
-                    let key = Key { text: serde_json::from_str(key.get())?, location: self.location_of(key) };
-                    Ok((key, self.node(value)?))
-                });
-                Content::Map(entries.collect::<Result<_, serde_json::Error>>()?)
+    /// The next value of a valid text, within `depth` maps and lists.
+    fn node(&mut self, depth: usize) -> Result<Node, String> {
+        let first = self.next_token();
+        let location = self.location();
+        let content = match first {
+            Some(b'{' | b'[') if depth >= DEPTH_MAX => return Err(TooDeep.to_string()),
+            Some(b'{') => Content::Map(self.elements(|cursor| {
+                let key = Key { location: cursor.location(), text: cursor.text()? };
+                Ok((key, cursor.node(depth + 1)?))
+            })?),
+            Some(b'[') => Content::List(self.elements(|cursor| cursor.node(depth + 1))?),
+            Some(b'"') => Content::Text(self.text()?),
+            _ => {
+                let end = self.rest.find([' ', '\t', '\r', '\n', ',', ']', '}']);
+                match self.advance(end.unwrap_or(self.rest.len())) {
+                    "null" => Content::Nothing,
+                    word => Content::Word(word.to_owned()),
+                }
             }
-            Some(b'[') => {
-                let Values(values) = serde_json::from_str(text)?;
-                Content::List(values.into_iter().map(|value| self.node(value)).collect::<Result<_, _>>()?)
-            }
-            Some(b'"') => Content::Text(serde_json::from_str(text)?),
-            _ if text == "null" => Content::Nothing,
-            _ => Content::Word(text.to_owned()),
         };
-        Ok(Node { location: self.location_of(raw), content })
+        Ok(Node { location, content })
     }
-}
 
-impl<'de> Deserialize<'de> for JsonEntries<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct JsonObjectVisitor;
-        impl<'de> Visitor<'de> for JsonObjectVisitor {
-            type Value = JsonEntries<'de>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<JsonEntries<'de>, A::Error> {
-                let mut entries = Vec::new();
-                while let Some(entry) = map.next_entry()? {
-                    entries.push(entry);
-                }
-                Ok(JsonEntries(entries))
-            }
+    /// All between an opening bracket and the closing one.
+    fn elements<T>(&mut self, element: impl Fn(&mut Self) -> Result<T, String>) -> Result<Vec<T>, String> {
+        let mut elements = Vec::new();
+        self.advance(1);
+        while !matches!(self.next_token(), None | Some(b']' | b'}')) {
+            elements.push(element(self)?);
         }
-        deserializer.deserialize_map(JsonObjectVisitor)
+        self.advance(1);
+        elements.shrink_to_fit();
+        Ok(elements)
     }
-}
 
-impl<'de> Deserialize<'de> for Values<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Array;
-        impl<'de> Visitor<'de> for Array {
-            type Value = Values<'de>;
+    /// The text in quotes that begins here. Half a character (`\ud83d`) is found only now.
+    fn text(&mut self) -> Result<String, String> {
+        let mut texts = serde_json::Deserializer::from_str(self.rest).into_iter::<String>();
+        let text = texts.next().transpose().map_err(|error| self.blame(&error))?;
+        self.advance(texts.byte_offset());
+        Ok(text.unwrap_or_default())
+    }
 
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an array")
-            }
-
-            fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<Values<'de>, A::Error> {
-                let mut values = Vec::new();
-                while let Some(value) = sequence.next_element()? {
-                    values.push(value);
-                }
-                Ok(Values(values))
-            }
-        }
-        deserializer.deserialize_seq(Array)
+    /// Goes to an error whose position counts from here, and says what it is.
+    fn blame(&mut self, error: &serde_json::Error) -> String {
+        let text = self.rest;
+        let lines = text.split_inclusive('\n').take(error.line().saturating_sub(1));
+        let offset = lines.map(str::len).sum::<usize>() + error.column().saturating_sub(1);
+        // An error at the end of the text belongs to its last line.
+        let before = self.advance(offset.min(text.trim_end().len()));
+        let hint = match self.rest.chars().next() {
+            Some('/' | '#') => " (JSON has no comments; YAML has)",
+            Some(']' | '}') if before.trim_end().ends_with(',') => " (no comma may follow the last item)",
+            Some('\'' | '“' | '”' | '„') => " (texts and keys need straight double quotes)",
+            Some(NO_BREAK_SPACE) => " (this is a no-break space)",
+            _ => "",
+        };
+        // The rest of the message only repeats the position.
+        let reason = error.to_string();
+        format!("is no JSON: {}{hint}", reason.split(" at line ").next().unwrap_or_default())
     }
 }
 
@@ -166,6 +158,41 @@ mod tests {
         let mistake = mistakes.sorted()[0];
         assert_eq!(mistakes.show(mistake.location), "d.jsonl:3:6");
         assert_eq!(mistake.message, "is no JSON: expected value");
-        assert!(read(&"[".repeat(100_000), file, &mut mistakes).is_none(), "too deep for any stack");
+    }
+
+    fn mistake_of(text: &str) -> String {
+        let mut mistakes = Mistakes::default();
+        let file = mistakes.open("f".to_owned());
+        assert_eq!(read(text, file, &mut mistakes), None);
+        let mistake = mistakes.sorted()[0];
+        format!("{}: {}", mistakes.show(mistake.location), mistake.message)
+    }
+
+    #[test]
+    fn nesting_is_limited() {
+        // Balanced brackets overflowed the stack.
+        let nested = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
+        assert!(read(&nested(DEPTH_MAX), 0, &mut Mistakes::default()).is_some());
+        for depth in [DEPTH_MAX + 1, 200_000] {
+            assert_eq!(
+                mistake_of(&nested(depth)),
+                "f:1:65: more than 64 maps and lists are within each other"
+            );
+        }
+        assert!(mistake_of(&"[".repeat(200_000)).contains("is no JSON"));
+    }
+
+    #[test]
+    fn errors_have_their_line_their_column_in_characters_and_their_cause() {
+        for (text, place, cause) in [
+            ("{\"жж\": 1,\r\n \"я\": [1,]}", "f:2:10:", "no comma may follow"),
+            ("// fleet\n{}", "f:1:1:", "no comments"),
+            ("{\n'a': 1}", "f:2:1:", "double quotes"),
+            ("[\n1,\n\"\\ud83d\"]", "f:3:", "is no JSON"),
+            ("{\"a\": [\n\n", "f:1:", "EOF"),
+        ] {
+            let said = mistake_of(text);
+            assert!(said.starts_with(place) && said.contains(cause), "{text}: {said}");
+        }
     }
 }

@@ -5,6 +5,12 @@ use std::fmt;
 /// Most mistakes that are reported; more would not help.
 const MISTAKES_MAX: usize = 100;
 
+/// Most notes that are kept.
+const NOTES_MAX: usize = 20;
+
+/// Longest path and longest rule in a message, in bytes. Both may quote a text as long as the file.
+const PART_BYTES_MAX: usize = 1500;
+
 /// A position in a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Location {
@@ -14,6 +20,14 @@ pub struct Location {
     pub line: u32,
     /// From 1; 0 where lines say enough, as in tables.
     pub column: u32,
+}
+
+impl Location {
+    /// A position by numbers that count from 1.
+    pub fn new(file: u32, line: usize, column: usize) -> Self {
+        let number = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+        Self { file, line: number(line), column: number(column) }
+    }
 }
 
 /// Which value is meant, from the outermost: `registries[0].name`.
@@ -47,12 +61,29 @@ pub struct Mistake {
     pub message: String,
 }
 
+impl Mistake {
+    fn new(location: Location, path: &Path<'_>, rule: &dyn fmt::Display) -> Self {
+        let (path, rule) = (shortened(path), shortened(rule));
+        let path = if location.column == 0 { column_of(&path) } else { path };
+        Self { location, message: if path.is_empty() { rule } else { format!("{path}: {rule}") } }
+    }
+}
+
+fn shortened(part: &dyn fmt::Display) -> String {
+    let text = part.to_string();
+    match text.len() > PART_BYTES_MAX {
+        true => format!("{}…", &text[..text.floor_char_boundary(PART_BYTES_MAX)]),
+        false => text,
+    }
+}
+
 /// What is wrong with the files, and their names.
 #[derive(Debug, Default)]
 pub struct Mistakes {
     files: Vec<String>,
     found: Vec<Mistake>,
     untold: usize,
+    notes: Vec<Mistake>,
 }
 
 impl Mistakes {
@@ -64,14 +95,27 @@ impl Mistakes {
 
     /// Notes a mistake. The rule must not repeat what may be secret.
     pub fn add(&mut self, location: Location, path: &Path<'_>, rule: impl fmt::Display) {
-        if self.found.len() >= MISTAKES_MAX {
-            self.untold += 1;
-            return;
+        match self.is_full() {
+            true => self.untold += 1,
+            false => self.found.push(Mistake::new(location, path, &rule)),
         }
-        let path = path.to_string();
-        let path = if location.column == 0 { column_of(&path) } else { path };
-        let message = if path.is_empty() { rule.to_string() } else { format!("{path}: {rule}") };
-        self.found.push(Mistake { location, message });
+    }
+
+    /// Notes what is allowed, but may be meant otherwise.
+    pub fn note(&mut self, location: Location, path: &Path<'_>, remark: impl fmt::Display) {
+        if self.notes.len() < NOTES_MAX {
+            self.notes.push(Mistake::new(location, path, &remark));
+        }
+    }
+
+    /// The first notes.
+    pub fn notes(&self) -> &[Mistake] {
+        &self.notes
+    }
+
+    /// Whether further mistakes are only counted.
+    pub fn is_full(&self) -> bool {
+        self.found.len() >= MISTAKES_MAX
     }
 
     /// How many there are.

@@ -5,6 +5,25 @@ use super::location::{Location, Mistakes, Path};
 /// Least similarity at which a known key is suggested for an unknown one.
 const LIKENESS_MIN: f64 = 0.8;
 
+/// It looks like a space, and often comes with text that was copied from a web page.
+pub const NO_BREAK_SPACE: char = '\u{a0}';
+
+/// Deepest nesting of maps and lists. A fleet needs seven levels.
+pub const DEPTH_MAX: usize = 64;
+
+/// A text is nested deeper than [`DEPTH_MAX`].
+#[derive(Debug, thiserror::Error)]
+#[error("more than {DEPTH_MAX} maps and lists are within each other")]
+pub struct TooDeep;
+
+/// The known word that an unknown one may be a misspelling of.
+fn similar<'a>(known: impl IntoIterator<Item = &'a str>, unknown: &str) -> Option<&'a str> {
+    let unknown = unknown.to_lowercase();
+    let rated = known.into_iter().map(|word| (word, strsim::jaro_winkler(word, &unknown)));
+    let best = rated.max_by(|(_, one), (_, other)| one.total_cmp(other));
+    best.filter(|(_, likeness)| *likeness >= LIKENESS_MIN).map(|(word, _)| word)
+}
+
 /// A value.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Node {
@@ -54,6 +73,12 @@ impl Fields {
         (node.content != Content::Nothing).then_some(node)
     }
 
+    /// Where a key is that has no value, such as one whose lines were all commented out.
+    pub fn without_value(&self, key: &str) -> Option<Location> {
+        let (key, node) = self.entries.iter().find(|(known, _)| known.text == key)?;
+        (node.content == Content::Nothing).then_some(key.location)
+    }
+
     /// Where the keys are, of those that are still there.
     pub fn locations(&self, keys: &'static [&'static str]) -> Vec<(&'static str, Location)> {
         let location = |key: &&'static str| {
@@ -72,6 +97,14 @@ impl Node {
         let entries = match self.content {
             Content::Map(entries) => entries,
             Content::Nothing => return Vec::new(),
+            Content::Word(text) if text.contains(NO_BREAK_SPACE) => {
+                mistakes.add(
+                    self.location,
+                    path,
+                    "must be a map: key, colon, space, value (it has a no-break space)",
+                );
+                return Vec::new();
+            }
             _ => {
                 mistakes.add(self.location, path, "must be a map: key, colon, value");
                 return Vec::new();
@@ -90,9 +123,10 @@ impl Node {
         let location = self.location;
         let entries = self.into_entries(path, mistakes);
         for (key, _) in entries.iter().filter(|(key, _)| !known.contains(&key.text.as_str())) {
-            let likeness = |word: &&str| strsim::jaro_winkler(word, &key.text);
-            let alike = known.iter().copied().max_by(|one, other| likeness(one).total_cmp(&likeness(other)));
-            let rule = match alike.filter(|word| likeness(word) >= LIKENESS_MIN) {
+            let rule = match similar(known.iter().copied(), &key.text) {
+                _ if key.text.contains(NO_BREAK_SPACE) => {
+                    "unknown key, with a no-break space in it".to_owned()
+                }
                 Some(word) => format!("unknown key; is it {word}?"),
                 None => format!("unknown key; known are {}", known.join(", ")),
             };
@@ -115,13 +149,14 @@ impl Node {
 
     /// A text.
     pub fn into_text(self, path: &Path<'_>, mistakes: &mut Mistakes) -> Option<String> {
-        match self.content {
-            Content::Word(text) | Content::Text(text) => Some(text),
-            _ => {
-                mistakes.add(self.location, path, "must be a text");
-                None
-            }
-        }
+        let rule = match self.content {
+            Content::Word(text) | Content::Text(text) => return Some(text),
+            Content::Nothing => "must be a text; one that begins with # needs quotes",
+            Content::Map(_) => "must be a text; one that begins with { or has a colon needs quotes",
+            Content::List(_) => "must be a text, not a list",
+        };
+        mistakes.add(self.location, path, rule);
+        None
     }
 
     /// A boolean.

@@ -3,151 +3,199 @@
 //! `saphyr-parser` reads it, because it reports the position of everything and brings one further package; its wrapper
 //! for serde brings nine, and guesses types that we know.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
-use saphyr_parser::{Event, Parser, ScalarStyle, Span};
+use saphyr_parser::{Event, Marker, Parser, ScalarStyle, ScanError, Tag};
 
 use super::location::{Location, Mistakes, Path};
-use super::node::{Content, Key, Node};
+use super::node::{Content, DEPTH_MAX, Key, NO_BREAK_SPACE, Node, TooDeep};
+use super::references;
 
-/// Deepest nesting of maps and lists. A fleet needs seven levels.
-const DEPTH_MAX: usize = 64;
+/// The key whose maps are merged into the map that has it, unless it is in quotes.
+const MERGE: &str = "<<";
 
-/// Values that references (`*name`) may add. A few lines of them can stand for more than any memory holds.
-const REFERRED_MAX: usize = 100_000;
+/// A mistake after which the rest of the text cannot be understood.
+type Fatal = (Location, String);
 
 /// A map or list whose end is still to come.
 struct Open {
     anchor: usize,
     location: Location,
     content: Content,
-    /// Of a map: the key whose value comes next.
-    key: Option<Key>,
-    /// Values in it, and itself.
-    size: usize,
+    /// Of a map: the key whose value comes next, and whether it is [`MERGE`].
+    key: Option<(Key, bool)>,
+    /// Of a map: the maps to merge into it.
+    merged: Option<Vec<Node>>,
 }
 
-struct Builder {
+struct Builder<'a> {
     file: u32,
     open: Vec<Open>,
-    anchors: HashMap<usize, (Node, usize)>,
-    referred: usize,
+    /// Only the values of these anchors are kept.
+    anchors_in_use: HashSet<usize>,
+    anchors: HashMap<usize, Node>,
     documents: Vec<Node>,
+    mistakes: &'a mut Mistakes,
 }
 
 /// The documents of a text. What cannot be read is noted as a mistake, and ends it.
 pub fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
-    let mut builder =
-        Builder { file, open: Vec::new(), anchors: HashMap::new(), referred: 0, documents: Vec::new() };
-    for event in Parser::new_from_str(text) {
-        let result = match event {
-            Ok((event, span)) => builder.take(event, span),
-            Err(error) => {
-                let marker = error.marker();
-                // An error at the end of the text is reported after the last line; move it back to that line.
-                let location = location(file, marker.line().min(text.lines().count()), marker.col());
-                // A no-break space looks like a space, and often comes with text copied from a web page.
-                let line = text.lines().nth(marker.line().saturating_sub(1)).unwrap_or_default();
-                let hint = if line.contains('\u{a0}') { " (the line has a no-break space)" } else { "" };
-                Err((location, format!("is no YAML: {}{hint}", error.info())))
-            }
-        };
-        if let Err((location, rule)) = result {
-            mistakes.add(location, &Path::Root, rule);
-            return Vec::new();
-        }
+    let mut builder = Builder {
+        file,
+        open: Vec::new(),
+        anchors_in_use: HashSet::new(),
+        anchors: HashMap::new(),
+        documents: Vec::new(),
+        mistakes,
+    };
+    if let Err((location, rule)) = builder.read(text) {
+        builder.mistakes.add(location, &Path::Root, rule);
     }
     builder.documents
 }
 
-fn location(file: u32, line: usize, column: usize) -> Location {
-    let number = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-    Location { file, line: number(line), column: number(column.saturating_add(1)) }
+fn syntax_error(text: &str, file: u32, error: &ScanError) -> Fatal {
+    // An error at the end of the text is reported after the last line; move it back to that line.
+    let number = error.marker().line().min(text.lines().count()).max(1);
+    // The parser may notice a mistake only in the next line.
+    let lines: Vec<&str> = text.lines().take(number).skip(number.saturating_sub(2)).collect();
+    let line = lines.last().copied().unwrap_or_default();
+    let is_unquoted = |word: &str| !word.contains(['"', '\'']);
+    let has_placeholder = |word: &str| ["/{", "}/", "[#", "[*"].iter().any(|part| word.contains(part));
+    let hint = if lines.iter().any(|line| line.contains(NO_BREAK_SPACE)) {
+        " (this line or the one above has a no-break space)"
+    } else if line.split(' ').any(|word| is_unquoted(word) && has_placeholder(word)) {
+        " (a topic with {…} or # needs quotes: \"dt/{name}/#\")"
+    } else {
+        ""
+    };
+    (Location::new(file, number, error.marker().col() + 1), format!("is no YAML: {}{hint}", error.info()))
 }
 
-impl Builder {
-    fn take(&mut self, event: Event<'_>, span: Span) -> Result<(), (Location, String)> {
-        let location = location(self.file, span.start.line(), span.start.col());
-        let tag = match &event {
+impl Builder<'_> {
+    fn read(&mut self, text: &str) -> Result<(), Fatal> {
+        // The parser would take it for the end of the text, and what follows for absent.
+        if let Some(offset) = text.find('\0') {
+            let location = Location::new(self.file, text[..offset].split('\n').count(), 0);
+            return Err((location, "is no YAML: it has a NUL character, as damaged files do".to_owned()));
+        }
+        let anchors = references::anchors_in_use(text);
+        self.anchors_in_use =
+            anchors.map_err(|(marker, excess)| (self.location(marker), excess.to_string()))?;
+        for event in Parser::new_from_str(text) {
+            let (event, span) = event.map_err(|error| syntax_error(text, self.file, &error))?;
+            self.take(event, self.location(span.start))?;
+        }
+        Ok(())
+    }
+
+    fn location(&self, marker: Marker) -> Location {
+        Location::new(self.file, marker.line(), marker.col() + 1)
+    }
+
+    fn take(&mut self, event: Event<'_>, location: Location) -> Result<(), Fatal> {
+        let tag: Option<&Tag> = match &event {
             Event::Scalar(_, _, _, tag) | Event::SequenceStart(_, tag) | Event::MappingStart(_, tag) => {
-                tag.as_ref()
+                tag.as_deref()
             }
             _ => None,
         };
         if tag.is_some_and(|tag| !tag.is_yaml_core_schema()) {
-            return Err((location, "tags such as !this mean nothing here".to_owned()));
+            self.mistakes.add(location, &Path::Root, "tags such as !this mean nothing here");
         }
+        let is_text = tag.is_some_and(|tag| tag.suffix == "str");
         match event {
             Event::Scalar(text, style, anchor, _) => {
-                let content = match style {
-                    ScalarStyle::Plain if matches!(&*text, "" | "~" | "null" | "Null" | "NULL") => {
-                        Content::Nothing
-                    }
-                    ScalarStyle::Plain => Content::Word(text.into_owned()),
-                    _ => Content::Text(text.into_owned()),
+                let content = match &*text {
+                    _ if is_text || style != ScalarStyle::Plain => Content::Text(text.into_owned()),
+                    "" | "~" | "null" | "Null" | "NULL" => Content::Nothing,
+                    _ => Content::Word(text.into_owned()),
                 };
-                self.put(Node { location, content }, anchor, 1)
+                self.put(Node { location, content }, anchor)
             }
             Event::SequenceStart(anchor, _) => self.begin(location, anchor, Content::List(Vec::new())),
             Event::MappingStart(anchor, _) => self.begin(location, anchor, Content::Map(Vec::new())),
             Event::SequenceEnd | Event::MappingEnd => {
-                let Some(done) = self.open.pop() else { return Ok(()) };
-                self.put(Node { location: done.location, content: done.content }, done.anchor, done.size)
+                let Some(mut done) = self.open.pop() else { return Ok(()) };
+                if let (Content::Map(entries), Some(maps)) = (&mut done.content, done.merged) {
+                    merge(entries, maps, self.mistakes);
+                }
+                self.put(Node { location: done.location, content: done.content }, done.anchor)
             }
             Event::Alias(anchor) => {
                 let missing = || (location, "refers to what is not whole yet".to_owned());
-                let (node, size) = self.anchors.get(&anchor).ok_or_else(missing)?;
-                self.referred = self.referred.saturating_add(*size);
-                if self.referred > REFERRED_MAX {
-                    return Err((
-                        location,
-                        format!("references (*name) stand for more than {REFERRED_MAX} values"),
-                    ));
-                }
-                let (node, size) = (node.clone(), *size);
-                self.put(node, 0, size)
+                let node = self.anchors.get(&anchor).ok_or_else(missing)?.clone();
+                self.put(node, 0)
             }
             _ => Ok(()),
         }
     }
 
-    fn begin(
-        &mut self,
-        location: Location,
-        anchor: usize,
-        content: Content,
-    ) -> Result<(), (Location, String)> {
+    fn begin(&mut self, location: Location, anchor: usize, content: Content) -> Result<(), Fatal> {
         if self.open.len() >= DEPTH_MAX {
-            return Err((location, format!("more than {DEPTH_MAX} maps and lists are within each other")));
+            return Err((location, TooDeep.to_string()));
         }
-        self.open.push(Open { anchor, location, content, key: None, size: 1 });
+        self.open.push(Open { anchor, location, content, key: None, merged: None });
         Ok(())
     }
 
-    fn put(&mut self, node: Node, anchor: usize, size: usize) -> Result<(), (Location, String)> {
-        if anchor > 0 {
-            self.anchors.insert(anchor, (node.clone(), size));
+    fn put(&mut self, node: Node, anchor: usize) -> Result<(), Fatal> {
+        if self.anchors_in_use.contains(&anchor) {
+            self.anchors.insert(anchor, node.clone());
         }
         let Some(open) = self.open.last_mut() else {
             self.documents.push(node);
             return Ok(());
         };
-        open.size = open.size.saturating_add(size);
         match (&mut open.content, open.key.take()) {
             (Content::List(nodes), _) => nodes.push(node),
-            (Content::Map(entries), Some(key)) => entries.push((key, node)),
-            (_, _) => {
-                let location = node.location;
-                let text = match node.content {
-                    Content::Word(text) | Content::Text(text) => text,
-                    // A key that is spelled `null` or `~`.
-                    Content::Nothing => "null".to_owned(),
-                    _ => return Err((location, "a key must be a text".to_owned())),
+            // With a text as its value, `<<` is a key like others: a topic alias may have this name.
+            (_, Some((key, true))) if matches!(node.content, Content::Map(_) | Content::List(_)) => {
+                let maps = match node.content {
+                    Content::List(maps) => maps,
+                    _ => vec![node],
                 };
-                open.key = Some(Key { text, location });
+                if open.merged.replace(maps).is_some() {
+                    let rule = "is there twice; merge several maps as a list: [*one, *other]";
+                    self.mistakes.add(key.location, &Path::Key(&Path::Root, MERGE), rule);
+                }
             }
+            (Content::Map(entries), Some((key, _))) => entries.push((key, node)),
+            (_, _) => open.key = Some(key_of(node)?),
         }
         Ok(())
+    }
+}
+
+/// The key that a value is, and whether it is [`MERGE`].
+fn key_of(Node { location, content }: Node) -> Result<(Key, bool), Fatal> {
+    let is_merge = matches!(&content, Content::Word(word) if word == MERGE);
+    let text = match content {
+        Content::Word(text) | Content::Text(text) => text,
+        // A key that is spelled `null` or `~`.
+        Content::Nothing => "null".to_owned(),
+        _ => {
+            return Err((
+                location,
+                "a key must be a text; one that begins with { or [ needs quotes".to_owned(),
+            ));
+        }
+    };
+    Ok((Key { text, location }, is_merge))
+}
+
+/// Adds the entries of other maps. A map's own keys win, and then those of the earlier map.
+fn merge(entries: &mut Vec<(Key, Node)>, maps: Vec<Node>, mistakes: &mut Mistakes) {
+    let mut known: HashSet<String> = entries.iter().map(|(key, _)| key.text.clone()).collect();
+    for map in maps {
+        let Content::Map(more) = map.content else {
+            mistakes.add(map.location, &Path::Key(&Path::Root, MERGE), "must be a map or a list of maps");
+            continue;
+        };
+        // A key that one map has twice stays twice, to be reported.
+        let first = entries.len();
+        entries.extend(more.into_iter().filter(|(key, _)| !known.contains(&key.text)));
+        known.extend(entries[first..].iter().map(|(key, _)| key.text.clone()));
     }
 }
 
@@ -184,7 +232,13 @@ mod tests {
             bomb.push_str(&format!("a{level}: &a{level} [{before}]\n"));
         }
         let said = mistakes_of(&bomb);
-        assert!(said[0].starts_with("f.yaml:5:") && said[0].contains("stand for more than"), "{said:?}");
+        assert!(said[0].starts_with("f.yaml:6:") && said[0].contains("stand for more than"), "{said:?}");
+        // References counted as one value each, however long the text was.
+        let said = mistakes_of(&format!("- &a {}\n{}", "x".repeat(100_000), "- *a\n".repeat(1000)));
+        assert!(said[0].contains("stand for more than 44 MiB"), "{said:?}");
+        let nested = |inner: &str| format!("{}{inner}{}", "[".repeat(40), "]".repeat(40));
+        let said = mistakes_of(&format!("a: &a {}\nb: {}\n", nested("x"), nested("*a")));
+        assert_eq!(said, ["f.yaml:2:44: more than 64 maps and lists are within each other"]);
         let said = mistakes_of(&format!("{}{}", "[".repeat(100), "]".repeat(100)));
         assert!(said[0].contains("within each other"), "{said:?}");
         assert_eq!(mistakes_of(&"[".repeat(100_000)).len(), 1, "too deep for any stack");
@@ -197,6 +251,38 @@ mod tests {
             said.len() == 1 && said[0].starts_with("f.yaml:3:") && said[0].contains("is no YAML"),
             "{said:?}"
         );
-        assert_eq!(mistakes_of("a: !secret x\n"), ["f.yaml:1:4: tags such as !this mean nothing here"]);
+        let tags =
+            ["f.yaml:1:4", "f.yaml:2:4"].map(|at| format!("{at}: tags such as !this mean nothing here"));
+        assert_eq!(mistakes_of("a: !secret x\nb: !env y\n"), tags);
+        assert!(mistakes_of("publish: [dt/{name}/#]\n")[0].contains("needs quotes"));
+        assert!(mistakes_of("publish:\n  - {name}/up\n")[0].contains("needs quotes"));
+        // All below a NUL was left out without a word.
+        assert!(mistakes_of("- a\n\0\n- b\n")[0].starts_with("f.yaml:2: is no YAML: it has a NUL"));
+    }
+
+    #[test]
+    fn every_device_of_a_large_fleet_may_refer_to_its_labels() {
+        let text = format!("- &l {{a: b, c: d}}\n{}", "- *l\n".repeat(25_000));
+        assert_eq!(read(&text, 0, &mut Mistakes::default())[0].items().len(), 25_001);
+    }
+
+    #[test]
+    fn maps_are_merged_with_own_keys_first_and_then_earlier_maps() {
+        let text = "- &a {x: a, y: a}\n- &b {<<: *a, y: b, z: b}\n- {w: own, <<: [*b, {w: c, x: c, v: c}], z: own}\n\
+                    - {'<<': *a}\n- {<<: text}\n";
+        let mut mistakes = Mistakes::default();
+        let documents = read(text, 0, &mut mistakes);
+        let shown = |map: &Node| {
+            let entries = map
+                .fields()
+                .iter()
+                .map(|(key, node)| format!("{}={}", key.text, node.as_text().unwrap_or("…")));
+            entries.collect::<Vec<_>>().join(" ")
+        };
+        let maps: Vec<_> = documents[0].items().iter().map(shown).collect();
+        assert_eq!(maps, ["x=a y=a", "y=b z=b x=a", "w=own z=own y=b x=a v=c", "<<=…", "<<=text"]);
+        assert_eq!(mistakes.count(), 0);
+        assert!(mistakes_of("{<<: {a: 1}, <<: {b: 1}}")[0].starts_with("f.yaml:1:14: <<: is there twice"));
+        assert_eq!(mistakes_of("<<: [x]"), ["f.yaml:1:6: <<: must be a map or a list of maps"]);
     }
 }

@@ -34,24 +34,6 @@ pub fn text(path: &Path) -> io::Result<Zeroizing<String>> {
     text::decode(&open(path)?).map_err(invalid)
 }
 
-/// The same of a file that may be longer than others: a list of many things.
-///
-/// # Errors
-/// As [`text`].
-pub fn long_text(path: &Path, bytes_max: u64) -> io::Result<Zeroizing<String>> {
-    decoded_long(std::fs::File::open(expand(path))?, bytes_max)
-}
-
-/// The same of another source.
-///
-/// # Errors
-/// As [`text`].
-pub fn decoded_long(source: impl Read, bytes_max: u64) -> io::Result<Zeroizing<String>> {
-    let text = text::decode(&read_up_to(source, bytes_max)?).map_err(invalid)?;
-    // Spreadsheets on a Mac may end lines with CR alone.
-    Ok(if text.contains('\n') { text } else { Zeroizing::new(text.replace('\r', "\n")) })
-}
-
 /// The PEM text of a file with certificates, which may also be one in DER form.
 ///
 /// # Errors
@@ -81,20 +63,49 @@ pub fn private_key(path: &Path) -> io::Result<Zeroizing<String>> {
 /// # Errors
 /// Those of the system; `InvalidData` if it is too long.
 pub fn read(source: impl Read) -> io::Result<Zeroizing<Vec<u8>>> {
-    read_up_to(source, BYTES_MAX)
-}
-
-fn read_up_to(source: impl Read, bytes_max: u64) -> io::Result<Zeroizing<Vec<u8>>> {
-    let mut content = Zeroizing::new(Vec::new());
-    source.take(bytes_max + 1).read_to_end(&mut content)?;
-    match content.len() as u64 > bytes_max {
-        true => Err(invalid(format!("must have at most {bytes_max} bytes"))),
-        false => Ok(content),
-    }
+    read_up_to(source, BYTES_MAX, 0)
 }
 
 fn open(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
-    read(std::fs::File::open(expand(path))?)
+    content(path, BYTES_MAX)
+}
+
+/// The bytes of a file. One that is too long is refused by its length, before any of it is read.
+pub(super) fn content(path: &Path, bytes_max: u64) -> io::Result<Zeroizing<Vec<u8>>> {
+    let file = std::fs::File::open(expand(path))?;
+    let metadata = file.metadata()?;
+    match metadata.is_file().then_some(metadata.len()) {
+        Some(bytes) if bytes > bytes_max => Err(too_long(bytes_max)),
+        bytes => read_up_to(file, bytes_max, bytes.unwrap_or_default()),
+    }
+}
+
+/// Reads to the end of a source that probably has `bytes_expected`. The buffer never grows past the limit.
+pub(super) fn read_up_to(
+    mut source: impl Read,
+    bytes_max: u64,
+    bytes_expected: u64,
+) -> io::Result<Zeroizing<Vec<u8>>> {
+    const STEP_BYTES_MIN: u64 = 8192;
+    let mut content = Zeroizing::new(Vec::new());
+    while content.len() as u64 <= bytes_max {
+        let read = content.len() as u64;
+        // One byte more than is expected or allowed shows whether the source ends there.
+        let step = (bytes_expected + 1).max(read).max(STEP_BYTES_MIN).min(bytes_max + 1 - read);
+        content.try_reserve_exact(usize::try_from(step).unwrap_or(usize::MAX))?;
+        if (source.by_ref().take(step).read_to_end(&mut content)? as u64) < step {
+            return Ok(content);
+        }
+    }
+    Err(too_long(bytes_max))
+}
+
+fn too_long(bytes_max: u64) -> io::Error {
+    const MIB: u64 = 1024 * 1024;
+    match bytes_max.is_multiple_of(MIB) {
+        true => invalid(format!("must have at most {} MiB", bytes_max / MIB)),
+        false => invalid(format!("must have at most {bytes_max} bytes")),
+    }
 }
 
 /// An error of the content.

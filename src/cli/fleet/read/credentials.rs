@@ -185,6 +185,7 @@ pub(super) fn passwords(
                                 &path,
                                 "must be an Argon2id hash in PHC string format ($argon2id$…)",
                             );
+                            continue;
                         }
                         password.hash = text;
                         known.push(password);

@@ -1,77 +1,95 @@
 //! Topic rules of a registry.
 
-use rookery_engine::domain::rule::{Rule, check_rules};
+use std::collections::HashMap;
+
+use rookery_engine::domain::rule::{Rule, RuleError, check_rules};
 use rookery_proto::rookery::fleet::v1::Rule as Message;
 
 use crate::tree::location::{Location, Mistakes, Path};
-use crate::tree::node::Node;
+use crate::tree::node::{Fields, Node};
 
 const RULE_KEYS: [&str; 4] = ["devices", "publish", "subscribe", "note"];
 
-/// The rules of a list.
-pub(super) fn rules(node: Node, path: &Path<'_>, mistakes: &mut Mistakes) -> Vec<Message> {
-    let (mut rules, mut locations, known) = (Vec::new(), Vec::new(), mistakes.count());
-    let location_of_list = node.location;
-    for (index, node) in node.into_list(path, mistakes).into_iter().enumerate() {
-        let path = Path::Index(path, index);
-        let location = node.location;
-        let mut fields = node.into_fields(&RULE_KEYS, &path, mistakes);
-        let mut patterns = |key: &'static str, mistakes: &mut Mistakes| {
-            let path = Path::Key(&path, key);
-            let nodes = fields.take(key).map(|node| node.into_list(&path, mistakes)).unwrap_or_default();
-            let texts = nodes.into_iter().enumerate();
-            texts
-                .filter_map(|(index, node)| node.into_text(&Path::Index(&path, index), mistakes))
-                .collect::<Vec<_>>()
-        };
-        let (publish, subscribe) = (patterns("publish", mistakes), patterns("subscribe", mistakes));
-        if publish.is_empty() && subscribe.is_empty() {
-            mistakes.add(location, &path, "needs publish or subscribe: a list of topics");
+/// Where the parts of rules are in the file and how they are called there, by their positions in the mistakes of
+/// [`check_rules`].
+type Places = HashMap<String, (Location, String)>;
+
+/// The rules of a registry, unless it has none or they have mistakes.
+pub(super) fn rules(registry: &mut Fields, path: &Path<'_>, mistakes: &mut Mistakes) -> Option<Vec<Message>> {
+    let path = Path::Key(path, "rules");
+    if let Some(location) = registry.without_value("rules") {
+        mistakes.note(
+            location,
+            &path,
+            "has no value, so the rules stay as they are; `rules: []` removes them",
+        );
+    }
+    let node = registry.take("rules")?;
+    let (list, known, mut places) = (node.location, mistakes.count(), Places::new());
+    let nodes = node.into_list(&path, mistakes).into_iter().enumerate();
+    let rules: Vec<Message> =
+        nodes.map(|(index, node)| rule(node, index, &path, &mut places, mistakes)).collect();
+    for mistake in check_rules(&rules.iter().map(domain_rule).collect::<Vec<_>>()) {
+        match places.get(&mistake.position) {
+            // That was said in the words of the file.
+            _ if mistake.error == RuleError::AllowsNothing => {}
+            Some((location, name)) => mistakes.add(*location, &Path::Key(&Path::Root, name), mistake.error),
+            None => mistakes.add(list, &path, mistake.error),
         }
-        let devices =
-            fields.take("devices").map(|node| selector(node, &Path::Key(&path, "devices"), mistakes));
-        let note = fields.take("note").and_then(|node| node.into_text(&Path::Key(&path, "note"), mistakes));
-        locations.push(location);
-        rules.push(Message {
-            devices: devices.unwrap_or_default().into_iter().collect(),
-            publish,
-            subscribe,
-            note: note.unwrap_or_default(),
-        });
     }
-    // A malformed rule is not reported twice.
-    if mistakes.count() == known {
-        check(&rules, &locations, location_of_list, path, mistakes);
-    }
-    rules
+    (mistakes.count() == known).then_some(rules)
 }
 
-/// Applies the rules of the domain, so that mistakes are known before the server sees the file.
-fn check(
-    rules: &[Message],
-    locations: &[Location],
-    list: Location,
-    path: &Path<'_>,
-    mistakes: &mut Mistakes,
-) {
+/// As much of a rule as has no mistakes, so that the rest can be checked in the same run.
+fn rule(node: Node, index: usize, list: &Path<'_>, places: &mut Places, mistakes: &mut Mistakes) -> Message {
+    let (location, path, known) = (node.location, Path::Index(list, index), mistakes.count());
+    let mut place = |part: &str, location: Location, path: &Path<'_>| {
+        places.insert(format!("rules[{index}]{part}"), (location, path.to_string()));
+    };
+    place("", location, &path);
+    let mut fields = node.into_fields(&RULE_KEYS, &path, mistakes);
+    let [publish, subscribe] = ["publish", "subscribe"].map(|key| {
+        let (path, mut patterns) = (Path::Key(&path, key), Vec::new());
+        let nodes = fields.take(key).map(|node| node.into_list(&path, mistakes)).unwrap_or_default();
+        for (number, node) in nodes.into_iter().enumerate() {
+            let path = Path::Index(&path, number);
+            place(&format!(".{key}[{}]", patterns.len()), node.location, &path);
+            patterns.extend(node.into_text(&path, mistakes));
+        }
+        patterns
+    });
+    if publish.is_empty() && subscribe.is_empty() && mistakes.count() == known {
+        mistakes.add(location, &path, "needs publish or subscribe: a list of topics");
+    }
+    let of_devices = Path::Key(&path, "devices");
+    if let Some(location) = fields.without_value("devices") {
+        let rule = "has no condition; give one, or leave the key out if the rule is for every device";
+        mistakes.add(location, &of_devices, rule);
+    }
+    let devices = fields.take("devices").map(|node| {
+        place(".devices", node.location, &of_devices);
+        selector(node, &of_devices, mistakes)
+    });
+    let note = fields.take("note").and_then(|node| {
+        let path = Path::Key(&path, "note");
+        place(".note", node.location, &path);
+        node.into_text(&path, mistakes)
+    });
+    Message {
+        devices: devices.unwrap_or_default().into_iter().collect(),
+        publish,
+        subscribe,
+        note: note.unwrap_or_default(),
+    }
+}
+
+fn domain_rule(rule: &Message) -> Rule {
     let texts = |texts: &[String]| texts.iter().map(Into::into).collect();
-    let rule = |rule: &Message| Rule {
+    Rule {
         devices: rule.devices.iter().map(|(key, value)| (key.into(), value.into())).collect(),
         publish: texts(&rule.publish),
         subscribe: texts(&rule.subscribe),
         note: rule.note.as_str().into(),
-    };
-    for mistake in check_rules(&rules.iter().map(rule).collect::<Vec<_>>()) {
-        let inside = mistake.position.strip_prefix("rules").unwrap_or_default();
-        let index = inside.strip_prefix('[').and_then(|rest| rest.split(']').next()?.parse::<usize>().ok());
-        let location = index.and_then(|index| locations.get(index)).copied().unwrap_or(list);
-        let rest = inside.split_once(']').map_or("", |(_, rest)| rest.trim_start_matches('.'));
-        let text =
-            if rest.is_empty() { mistake.error.to_string() } else { format!("{rest}: {}", mistake.error) };
-        match index {
-            Some(index) => mistakes.add(location, &Path::Index(path, index), text),
-            None => mistakes.add(location, path, text),
-        }
     }
 }
 
@@ -81,8 +99,7 @@ fn selector(node: Node, path: &Path<'_>, mistakes: &mut Mistakes) -> Vec<(String
         let path = Path::Key(path, &key.text);
         if !["id", "name"].contains(&key.text.as_str()) && !key.text.starts_with("label.") {
             mistakes.add(key.location, &path, "unknown key; known are id, name, label.KEY");
-        }
-        if let Some(value) = node.into_text(&path, mistakes) {
+        } else if let Some(value) = node.into_text(&path, mistakes) {
             selector.push((key.text.clone(), value));
         }
     }

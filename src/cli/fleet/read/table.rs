@@ -1,242 +1,121 @@
-//! Tables of devices, as programs and spreadsheets save them: with commas, semicolons or tabs, and with lines above
-//! the header.
+//! The rows of a table as devices, in the form that they have in other files.
 
-use csv::{ByteRecord, ReaderBuilder, StringRecord, Trim};
-
+use crate::table::{self, DeviceRow, DeviceTable, Field, NoHeader, TableColumn, TableOptions};
 use crate::tree::location::{Location, Mistakes, Path};
 use crate::tree::node::{Content, Key, Node};
-
-/// Cell delimiters, in the order in which they are tried.
-const DELIMITERS: [u8; 3] = *b",;\t";
-
-/// Most lines above the header.
-const LINES_ABOVE_MAX: usize = 20;
 
 /// The name of the password that a table gives to a device.
 const PASSWORD: &str = "password";
 
-/// Columns that hold one value, and where it belongs.
-const COLUMNS: [(&str, &[&str]); 12] = [
-    ("id", &["id"]),
-    ("name", &["name"]),
-    ("description", &["description"]),
-    ("created_at", &["created_at"]),
-    ("certificate_file", &["certificates", "file"]),
-    ("certificate_pem", &["certificates", "pem"]),
-    ("certificate_sha256", &["certificates", "sha256"]),
-    ("certificate_fingerprint", &["certificates", "fingerprint"]),
-    ("password_file", &["passwords", PASSWORD, "file"]),
-    ("password_env", &["passwords", PASSWORD, "env"]),
-    ("password_hash", &["passwords", PASSWORD, "hash"]),
-    ("password_generate", &["passwords", PASSWORD, "generate"]),
-];
+/// A fleet file never has a password itself.
+const OPTIONS: TableOptions<'static> = TableOptions {
+    mapping: &[],
+    accept: |field| (field != Field::Password).then_some(field),
+    has_many_credentials: false,
+};
 
-/// Prefixes of columns that can occur many times.
-const LABEL: &str = "label.";
-const ALIAS: &str = "alias.";
+/// An unknown column that begins like this was meant to be read.
+const MEANT: [&str; 5] = ["label", "lable", "alias", "cert", "pass"];
 
-/// The header: for each column where its cells belong, as [`column`] says.
-type Header = Vec<Option<Vec<String>>>;
+/// How people and their spreadsheets write booleans.
+const YES: [&str; 6] = ["true", "yes", "1", "wahr", "vrai", "истина"];
+const NO: [&str; 6] = ["false", "no", "0", "falsch", "faux", "ложь"];
 
 /// The devices of a table, one per line.
-pub fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
-    // A spreadsheet may declare the delimiter in its first line.
-    let (given, text, above) = match text.split_once('\n') {
-        Some((first, rest))
-            if first.trim_end().len() == 5 && first.to_ascii_lowercase().starts_with("sep=") =>
-        {
-            (first.as_bytes().get(4).copied(), rest, 1)
+pub(super) fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
+    let at = |line: usize| Location::new(file, line, 0);
+    let table = match table::read(text, &OPTIONS) {
+        Ok(table) => table,
+        Err(error) => {
+            let (line, rule) = match error {
+                NoHeader::Empty => (0, "is empty".to_owned()),
+                NoHeader::Broken(line, error) => (line, error.to_string()),
+                NoHeader::Unknown(line, _) => {
+                    (line, "needs a line with the names of the columns, one of them name or id".to_owned())
+                }
+            };
+            mistakes.add(at(line), &Path::Root, rule);
+            return Vec::new();
         }
-        _ => (None, text, 0),
     };
-    let location = |line: u64| {
-        let line = u32::try_from(line + above).unwrap_or(u32::MAX);
-        Location { file, line, column: 0 }
-    };
-    let delimiters = given.map_or(DELIMITERS.to_vec(), |given| vec![given]);
-    let Some((delimiter, line)) = delimiters.into_iter().find_map(|delimiter| header(text, delimiter)) else {
-        let rule = "needs a line with the names of the columns, one of them name or id";
-        mistakes.add(location(1), &Path::Root, rule);
-        return Vec::new();
-    };
-    let mut columns = None;
-    let mut devices = Vec::new();
-    for record in reader(text, delimiter).into_byte_records() {
-        let record = match record {
-            Ok(record) => record,
-            Err(error) => {
-                mistakes.add(location(1), &Path::Root, format!("is no table: {error}"));
-                return devices;
-            }
-        };
-        let at = record.position().map_or(1, csv::Position::line);
-        let Some(record) = cells(record).filter(|record| at >= line && !record.iter().all(str::is_empty))
-        else {
-            continue;
-        };
-        match &columns {
-            None => columns = Some(header_of(&record, location(at), mistakes)),
-            Some(columns) => devices.push(device(columns, &record, location(at), mistakes)),
-        }
+    for (number, column) in (1..).zip(&table.columns).filter(|(_, column)| column.fields.is_empty()) {
+        unknown_column(number, column, at(table.header_line), mistakes);
     }
-    devices
-}
-
-fn reader(text: &str, delimiter: u8) -> csv::Reader<&[u8]> {
-    let mut builder = ReaderBuilder::new();
-    builder
-        .delimiter(delimiter)
-        .has_headers(false)
-        .flexible(true)
-        .trim(Trim::All)
-        .from_reader(text.as_bytes())
-}
-
-/// The text was decoded before, so all cells are text.
-fn cells(record: ByteRecord) -> Option<StringRecord> {
-    StringRecord::from_byte_record(record).ok()
-}
-
-/// The line of the header, if cells are separated by this delimiter.
-fn header(text: &str, delimiter: u8) -> Option<(u8, u64)> {
-    let records = reader(text, delimiter).into_byte_records().take(LINES_ABOVE_MAX).filter_map(Result::ok);
-    let mut records = records.filter_map(|record| Some((record.position()?.line(), cells(record)?)));
-    let names_devices = |cell: &str| ["name", "id"].iter().any(|name| cell.eq_ignore_ascii_case(name));
-    let found = records.find(|(_, record)| record.iter().any(names_devices));
-    found.map(|(line, _)| (delimiter, line))
-}
-
-fn header_of(record: &StringRecord, location: Location, mistakes: &mut Mistakes) -> Header {
-    let mut header: Header = Vec::new();
-    for name in record {
-        let column = column(name);
-        if column == Some(Vec::new()) {
-            let known: Vec<_> = COLUMNS.iter().map(|(column, _)| *column).collect();
-            let rule = format!("unknown column; known are {}, label.KEY, alias.ALIAS", known.join(", "));
-            mistakes.add(location, &Path::Key(&Path::Root, name), rule);
-        } else if column.is_some() && header.contains(&column) {
-            mistakes.add(location, &Path::Key(&Path::Root, name), "is there twice");
-        }
-        header.push(column);
-    }
-    header
-}
-
-/// Where the cells of a column belong: `None` without a name, nowhere with one that is not known. Column names ignore
-/// case, except for the name of an alias.
-fn column(name: &str) -> Option<Vec<String>> {
-    if name.is_empty() {
-        return None;
-    }
-    let lower = name.to_ascii_lowercase();
-    let word = lower.replace(' ', "_");
-    let parts = match COLUMNS.iter().find(|(column, _)| *column == word) {
-        Some((_, parts)) => parts.iter().map(|part| (*part).to_owned()).collect(),
-        None => match (lower.strip_prefix(LABEL), name.strip_prefix(ALIAS)) {
-            (Some(key), _) if !key.is_empty() => vec!["labels".to_owned(), key.to_owned()],
-            (_, Some(alias)) if !alias.is_empty() => vec!["topic_aliases".to_owned(), alias.to_owned()],
-            _ => Vec::new(),
-        },
-    };
-    Some(parts)
-}
-
-/// The device of a line, in the form that it has in other files.
-fn device(header: &Header, record: &StringRecord, location: Location, mistakes: &mut Mistakes) -> Node {
-    let mut entries: Vec<(Key, Node)> = Vec::new();
-    let map = || Node { location, content: Content::Map(Vec::new()) };
+    table.mistakes.iter().for_each(|(line, rule)| mistakes.add(at(*line), &Path::Root, rule));
+    table.notes.iter().for_each(|(line, remark)| mistakes.note(at(*line), &Path::Root, remark));
     // A column of labels or aliases says what all devices have, also those with empty cells.
-    for field in ["labels", "topic_aliases"] {
-        if header.iter().flatten().flat_map(|parts| parts.first()).any(|first| first == field) {
-            entries.push((Key { text: field.to_owned(), location }, map()));
-        }
+    let fields = || table.columns.iter().flat_map(|column| &column.fields);
+    let has_labels = fields().any(|field| matches!(field, Field::Label(_)));
+    let has_aliases = fields().any(|field| matches!(field, Field::Alias(_)));
+    table.rows.iter().map(|row| device(&table, row, at(row.line), [has_labels, has_aliases])).collect()
+}
+
+/// A table may have columns for people, but a misspelt one must not cost devices their labels or credentials.
+fn unknown_column(number: usize, column: &TableColumn, header: Location, mistakes: &mut Mistakes) {
+    let (name, path) = (column.name.to_lowercase(), Path::Key(&Path::Root, &column.name));
+    if name.is_empty() {
+        let Some(line) = column.first_line else { return };
+        let location = Location::new(header.file, line, 0);
+        return match number {
+            // Programs number their rows there.
+            1 => mistakes.note(location, &Path::Root, "the first column has no name, and is not read"),
+            _ => mistakes.add(location, &Path::Root, format!("cell {number} has no name in the header")),
+        };
     }
-    for (index, cell) in record.iter().enumerate().filter(|(_, cell)| !cell.is_empty()) {
-        match header.get(index) {
-            Some(Some(parts)) => {
-                put(&mut entries, parts, Node { location, content: Content::Word(cell.to_owned()) });
+    let known = OPTIONS.names();
+    // One slip in a short word makes another word: `ip` is no misspelt `id`.
+    let is_misspelt = known.iter().any(|word| strsim::osa_distance(word, &name) <= word.len() / 4);
+    let has_key = name.split_once('.').is_some_and(|(_, key)| key.starts_with(char::is_alphabetic));
+    if is_misspelt || has_key || MEANT.iter().any(|beginning| name.starts_with(beginning)) {
+        mistakes.add(
+            header,
+            &path,
+            format!("unknown column; known are {}, label.KEY, alias.ALIAS", known.join(", ")),
+        );
+    } else {
+        mistakes.note(
+            header,
+            &path,
+            "unknown column, which is not read; a label's column is called label.KEY",
+        );
+    }
+}
+
+fn device(table: &DeviceTable<'_>, row: &DeviceRow<'_>, location: Location, has_maps: [bool; 2]) -> Node {
+    let node = |content| Node { location, content };
+    let entry = |key: &str, content| (Key { text: key.to_owned(), location }, node(content));
+    let [mut device, mut labels, mut aliases, mut certificate, mut password] = [const { Vec::new() }; 5];
+    for (field, cell) in table.cells(row) {
+        let is_one_of = |words: &[&str]| words.contains(&cell.to_lowercase().as_str());
+        let (entries, key, cell) = match field {
+            Field::Id => (&mut device, "id", cell),
+            Field::Name => (&mut device, "name", cell),
+            Field::Description => (&mut device, "description", cell),
+            Field::CreatedAt => (&mut device, "created_at", cell),
+            Field::Label(key) => (&mut labels, key.as_str(), cell),
+            Field::Alias(alias) => (&mut aliases, alias.as_str(), cell),
+            Field::CertificateFile => (&mut certificate, "file", cell),
+            Field::CertificatePem => (&mut certificate, "pem", cell),
+            Field::CertificateSha256 => (&mut certificate, "sha256", cell),
+            Field::CertificateFingerprint => (&mut certificate, "fingerprint", cell),
+            Field::PasswordFile => (&mut password, "file", cell),
+            Field::PasswordEnv => (&mut password, "env", cell),
+            Field::PasswordHash => (&mut password, "hash", cell),
+            Field::PasswordGenerate if is_one_of(&NO) => continue,
+            Field::PasswordGenerate => {
+                (&mut password, "generate", if is_one_of(&YES) { "true" } else { cell })
             }
-            _ => mistakes.add(location, &Path::Root, format!("cell {} has no name in the header", index + 1)),
-        }
+            Field::Password => continue,
+        };
+        entries.push(entry(key, Content::Word(cell.to_owned())));
     }
-    // A table has one certificate where other formats have a list.
-    for (_, node) in entries.iter_mut().filter(|(key, _)| key.text == "certificates") {
-        let certificate = std::mem::replace(&mut node.content, Content::Nothing);
-        node.content = Content::List(vec![Node { location, content: certificate }]);
+    let maps = [("labels", labels), ("topic_aliases", aliases)].into_iter().zip(has_maps);
+    device.extend(maps.filter(|(_, has)| *has).map(|((key, map), _)| entry(key, Content::Map(map))));
+    if !certificate.is_empty() {
+        device.push(entry("certificates", Content::List(vec![node(Content::Map(certificate))])));
     }
-    Node { location, content: Content::Map(entries) }
-}
-
-fn put(entries: &mut Vec<(Key, Node)>, parts: &[String], value: Node) {
-    let Some((first, rest)) = parts.split_first() else { return };
-    let location = value.location;
-    if rest.is_empty() {
-        entries.push((Key { text: first.clone(), location }, value));
-        return;
+    if !password.is_empty() {
+        device.push(entry("passwords", Content::Map(vec![entry(PASSWORD, Content::Map(password))])));
     }
-    if !entries.iter().any(|(key, _)| key.text == *first) {
-        let map = Node { location, content: Content::Map(Vec::new()) };
-        entries.push((Key { text: first.clone(), location }, map));
-    }
-    let inner = entries.iter_mut().find(|(key, _)| key.text == *first);
-    if let Some((_, Node { content: Content::Map(inner), .. })) = inner {
-        put(inner, rest, value);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn devices(text: &str) -> (Vec<Node>, Vec<String>) {
-        let mut mistakes = Mistakes::default();
-        let file = mistakes.open("d.csv".to_owned());
-        let devices = read(text, file, &mut mistakes);
-        let said = mistakes
-            .sorted()
-            .iter()
-            .map(|it| format!("{}: {}", mistakes.show(it.location), it.message))
-            .collect();
-        (devices, said)
-    }
-
-    /// Without positions, which differ.
-    fn contents(text: &str) -> String {
-        let (devices, said) = devices(text);
-        assert_eq!(said, Vec::<String>::new(), "{text}");
-        let text = format!("{devices:?}");
-        text.split("line: ").map(|part| part.trim_start_matches(|it: char| it.is_ascii_digit())).collect()
-    }
-
-    #[test]
-    fn a_table_is_the_same_however_it_was_saved() {
-        let plain =
-            "name,label.role,alias.o,certificate_file\np1,pump,$devices/{id}/events,c/p1.pem\np2,,,\n";
-        let expected = contents(plain);
-        let others = [
-            plain.replace('\n', "\r\n"),
-            plain.replace(',', ";"),
-            plain.replace(',', "\t"),
-            format!("sep=;\r\n{}", plain.replace(',', ";")),
-            format!("Pumps of plant 7,,,\n,,,\n{plain},,,\n"),
-            plain
-                .replace("name,label.role", " Name ,LABEL.Role")
-                .replace("certificate_file", "Certificate file"),
-            plain.replace("p1,pump", "\"p1\" , \"pump\"").replace(" , ", ","),
-            plain.replace('\n', ",,\n"),
-        ];
-        for other in others {
-            assert_eq!(contents(&other), expected, "{other}");
-        }
-    }
-
-    #[test]
-    fn mistakes_have_their_line() {
-        let (found, said) = devices("name,colour,name\nx,,,y\n");
-        assert_eq!(found.len(), 1);
-        assert!(said[0].starts_with("d.csv:1: colour: unknown column; known are id, name"), "{said:?}");
-        assert_eq!(said[1..], ["d.csv:1: name: is there twice", "d.csv:2: cell 4 has no name in the header"]);
-        let (_, said) = devices("serial;colour\n1;red\n");
-        assert_eq!(said, ["d.csv:1: needs a line with the names of the columns, one of them name or id"]);
-    }
+    node(Content::Map(device))
 }

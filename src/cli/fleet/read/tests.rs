@@ -3,15 +3,18 @@
 use std::path::Path as FilePath;
 
 use pb::fleet_object::Object as Message;
+use proptest::prelude::Just;
+use proptest::{prop_assert, proptest};
 
 use super::{FleetFile, pb, read};
+use crate::tree::tests::{damaged, seeded};
 
 fn fleet(files: &[(&str, &str)]) -> FleetFile {
     let directory = tempfile::tempdir().unwrap();
     for (name, text) in files {
         std::fs::write(directory.path().join(name), text).unwrap();
     }
-    read(&directory.path().join(files[0].0)).unwrap()
+    read(&directory.path().join(files[0].0), None).unwrap()
 }
 
 fn mistakes(fleet: &FleetFile) -> Vec<String> {
@@ -55,7 +58,7 @@ outputs: []
         "f.yaml:9:70: registries[0].devices[4].passwords.q.hash: must be an Argon2id hash",
         "f.yaml:10:31: registries[0].devices[5].created_at: must be a time such as",
         "f.yaml:11:20: registries[0].devices_from[0]: cannot read",
-        "f.yaml:12:1: outputs: is not known to this release yet",
+        "f.yaml:12:1: outputs: unknown key; known are registries, brokers",
     ];
     assert_eq!(said.len(), expected.len(), "{said:#?}");
     for (said, expected) in said.iter().zip(expected) {
@@ -94,4 +97,87 @@ fn rules_are_read_and_checked() {
         said[0].contains("rules[0].devices.colour: unknown key; known are id, name, label.KEY"),
         "{said:?}"
     );
+}
+
+#[test]
+fn a_rule_whose_condition_is_gone_is_no_rule_for_all() {
+    let yaml = "registries:\n- name: a\n  rules:\n  - devices:\n      # id: x\n    publish: [a]\n";
+    let json = r#"{"registries": [{"name": "a", "rules": [{"devices": null, "publish": ["a"]}]}]}"#;
+    for text in [yaml, json] {
+        let said = mistakes(&fleet(&[("f", text)]));
+        assert!(said.len() == 1 && said[0].contains("rules[0].devices: has no condition"), "{said:?}");
+    }
+    assert_eq!(mistakes(&fleet(&[("f", &json.replace("null", "{}"))])), Vec::<String>::new());
+    let without_rules = fleet(&[("f", "registries:\n- name: a\n  rules:\n  # - publish: [a]\n")]);
+    assert!(without_rules.mistakes.notes()[0].message.contains("the rules stay"));
+}
+
+#[test]
+fn registries_that_share_their_devices_by_a_merge_have_each_their_own() {
+    let text = "x-plant: &plant {devices: [{name: pump}]}\nregistries: [{<<: *plant, name: a}, {<<: *plant, name: b}]\n";
+    for text in [text.to_owned(), format!("{{{}}}", text.replacen('\n', ", ", 1))] {
+        let fleet = fleet(&[("f.yaml", &text)]);
+        assert_eq!(mistakes(&fleet), Vec::<String>::new());
+        let titles: Vec<_> = fleet.objects.iter().map(|object| object.title.as_str()).collect();
+        assert_eq!(titles, ["registry a", "device a/pump", "registry b", "device b/pump"]);
+    }
+}
+
+#[test]
+fn columns_for_people_are_noted_and_misspelt_ones_refused() {
+    let with = |table: &str| {
+        fleet(&[("f.yaml", "registries: [{name: a, devices_from: [d.csv]}]"), ("d.csv", table)])
+    };
+    let fleet = with(",name,Password Generate,Remarks,Serial no.\n0,a,FALSE,x\n1,b,TRUE,\n");
+    assert_eq!((mistakes(&fleet), fleet.mistakes.notes().len()), (vec![], 3));
+    assert_eq!(fleet.objects.iter().map(|object| object.passwords.len()).collect::<Vec<_>>(), [0, 0, 1]);
+    for column in ["descripton", "lable.role", "labels.role", "certificate", "password", "Name"] {
+        let said = mistakes(&with(&format!("name,{column}\r\na,b\r\n")));
+        assert!(said.len() == 1 && said[0].starts_with(&format!("d.csv:1: {column}: ")), "{said:?}");
+    }
+    assert_eq!(mistakes(&with("name,,id\r\n\r\na,b,c\r\n")), ["d.csv:3: cell 2 has no name in the header"]);
+    assert!(mistakes(&with("PK\u{3}\u{4}"))[0].contains("save the sheet as CSV"));
+}
+
+#[test]
+fn every_file_of_a_folder_is_read_whatever_is_wrong_with_another() {
+    let folder = tempfile::tempdir().unwrap();
+    let files: [(&str, &[u8]); 3] =
+        [("a.yaml", b"caf\xe9"), ("b.YML", b"brokers: [{}]"), ("._b.yml", b"\0\x05")];
+    for (name, bytes) in files {
+        std::fs::write(folder.path().join(name), bytes).unwrap();
+    }
+    let said = mistakes(&read(folder.path(), None).unwrap());
+    assert!(
+        said.len() == 2 && said[0].contains("--encoding") && said[1].starts_with("b.YML:1:11"),
+        "{said:?}"
+    );
+}
+
+const SAMPLE: &str = "\
+x-pump: &pump {labels: {role: pump}, topic_aliases: {t: '$devices/{id}/events'}}
+registries:
+  - name: a
+    created_at: 2026-03-24T09:55:21+01:00
+    log: {level: warn, off: true}
+    rules: [{devices: {label.role: pump}, publish: ['dt/{name}/#'], note: x}]
+    devices:
+      - {<<: *pump, id: p1, passwords: {p: {generate: true}}}
+      - {name: p2, certificates: [{sha256: 'ABABABABABABABABABABABABABABABABABABABABABABABABABABABABABABABAB'}]}
+brokers: [{name: b, retained: false}]
+";
+
+proptest! {
+    #![proptest_config(seeded())]
+
+    #[test]
+    fn mistakes_of_a_damaged_file_are_in_its_lines(text in damaged(Just(SAMPLE.to_owned()))) {
+        let mut fleet = FleetFile::default();
+        fleet.take_file("f", FilePath::new(""), &text);
+        let lines = text.split(['\r', '\n']).count();
+        prop_assert!(fleet.mistakes.sorted().iter().all(|it| (1..=lines).contains(&(it.location.line as usize))));
+        // A device without its registry would end up in the one before.
+        let first = fleet.objects.first().and_then(|object| object.message.object.as_ref());
+        prop_assert!(!matches!(first, Some(Message::Device(_))));
+    }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use rookery_engine::input::document::TextEncoding;
 use rookery_engine::verify::certificate::{CertificateError, parse_pem};
 
 use super::policy::{self, Policy};
@@ -47,6 +48,7 @@ type Lists = Vec<(FileLine, String, Vec<String>)>;
 /// [`CliError`] if it cannot be listed.
 pub fn read(
     path: &Path,
+    encoding: Option<TextEncoding>,
     mistakes: &mut ImportMistakes,
     refused: &mut Refused,
     report: &mut ImportReport,
@@ -54,7 +56,7 @@ pub fn read(
     let mut export = AwsExport::default();
     let (mut principals, mut targets) = (Lists::new(), Lists::new());
     let (mut unknown, mut cut, mut unusable) = (Vec::new(), Vec::new(), Vec::new());
-    for source in files::read(path, mistakes)? {
+    for source in files::read(path, encoding, mistakes)? {
         let SourceContent::Values(nodes) = source.content else {
             unknown.push(code(&source.location.file));
             continue;

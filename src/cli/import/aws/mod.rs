@@ -26,7 +26,8 @@ pub fn import(arguments: &AwsArguments) -> Result<(ImportedFleet, ImportReport),
     let (mut mistakes, mut refused) = (ImportMistakes::default(), Refused::new());
     let mut report = ImportReport::new("AWS IoT Core");
     let mut registry = registry_of(&arguments.registry)?;
-    let export = export::read(&arguments.path, &mut mistakes, &mut refused, &mut report)?;
+    let export =
+        export::read(&arguments.path, arguments.text.encoding, &mut mistakes, &mut refused, &mut report)?;
     mistakes.check()?;
     if export.things.is_empty() {
         return Err(CliError::NotDone(format!(

@@ -12,7 +12,12 @@ fn imported(files: &[(&str, String)]) -> Result<(ImportedRegistry, String), Stri
     }
     let destination = Destination { out: "fleet".into(), overwrite: false, generate_passwords: false };
     let registry = RegistryArguments { registry_name: Some("plant-7".into()), registry_id: None };
-    let read = import(&AwsArguments { path: folder.path().to_owned(), registry, destination });
+    let read = import(&AwsArguments {
+        path: folder.path().to_owned(),
+        registry,
+        destination,
+        text: Default::default(),
+    });
     let (mut fleet, report) = read.map_err(|error| error.to_string())?;
     Ok((fleet.registries.remove(0), report.to_markdown()))
 }

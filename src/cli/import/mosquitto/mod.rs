@@ -10,7 +10,7 @@ mod passwords;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use rookery_engine::input::file;
+use rookery_engine::input::document::{self, TextEncoding};
 use rookery_engine::verify::stored::StoredHash;
 use zeroize::Zeroizing;
 
@@ -74,13 +74,14 @@ struct Permissions {
 pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportReport), CliError> {
     let (mut mistakes, mut users) = (ImportMistakes::default(), Users::default());
     let mut report = ImportReport::new("Mosquitto");
-    if let Some((location, text)) = read(arguments.dynsec.as_deref(), &mut mistakes) {
+    let encoding = arguments.text.encoding;
+    if let Some((location, text)) = read(arguments.dynsec.as_deref(), encoding, &mut mistakes) {
         dynamic::read(&text, &location, &mut users, &mut mistakes);
     }
-    if let Some((location, text)) = read(arguments.passwords.as_deref(), &mut mistakes) {
+    if let Some((location, text)) = read(arguments.passwords.as_deref(), encoding, &mut mistakes) {
         passwords::read(&text, &location, &mut users, &mut mistakes);
     }
-    if let Some((location, text)) = read(arguments.acl.as_deref(), &mut mistakes) {
+    if let Some((location, text)) = read(arguments.acl.as_deref(), encoding, &mut mistakes) {
         access_list::read(&text, &location, &mut users, &mut mistakes);
     }
     let mut registry = registry_of(&arguments.registry)?;
@@ -89,10 +90,14 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportRe
     Ok((ImportedFleet { registries: vec![registry], brokers: Vec::new() }, report))
 }
 
-fn read(path: Option<&Path>, mistakes: &mut ImportMistakes) -> Option<(FileLine, Zeroizing<String>)> {
+fn read(
+    path: Option<&Path>,
+    encoding: Option<TextEncoding>,
+    mistakes: &mut ImportMistakes,
+) -> Option<(FileLine, Zeroizing<String>)> {
     let path = path?;
     let location = FileLine::file(path.display().to_string());
-    match file::long_text(path, FILE_BYTES_MAX) {
+    match document::read(path, FILE_BYTES_MAX, encoding) {
         Ok(text) => Some((location, text)),
         Err(error) => {
             mistakes.add(&location, error);

@@ -1,4 +1,4 @@
-//! `rookery import csv`: a table with a device in each line. [`columns`] finds out what its columns are.
+//! `rookery import csv`: a table with a device in each line. [`columns`] says which of its columns are taken.
 
 mod columns;
 
@@ -8,22 +8,23 @@ use std::thread;
 
 use rookery_engine::domain::credential::PASSWORD_BYTES_MAX;
 use rookery_engine::domain::name::check_description;
-use rookery_engine::input::file;
+use rookery_engine::input::{document, file};
 use rookery_engine::verify::certificate::parse_pem;
 use rookery_engine::verify::hash::{HashCost, Hasher};
-use rookery_engine::verify::stored::StoredHash;
+use rookery_engine::verify::stored::{StoredHash, StoredHashError};
 use zeroize::Zeroizing;
 
-use self::columns::{Field, Mapping, Table};
+use self::columns::Mapping;
 use super::files::FILE_BYTES_MAX;
 use super::fleet::{ImportedCertificate, ImportedDevice, ImportedFleet, ImportedPassword};
 use super::labels::{self, Changed};
 use super::mistakes::{FileLine, ImportMistakes};
 use super::names::NameMapper;
 use super::registry_of;
-use super::report::{ImportReport, code};
+use super::report::{ImportReport, code, codes};
 use crate::arguments::import::CsvArguments;
 use crate::error::CliError;
+use crate::table::{DeviceTable, Field};
 
 /// The devices of a table, and the report on them.
 ///
@@ -34,7 +35,8 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
     let mut registry = registry_of(&arguments.registry)?;
     let mut report = ImportReport::new("a table");
     let path = file::expand(&arguments.file);
-    let text = file::long_text(&path, FILE_BYTES_MAX).map_err(CliError::reading(&path))?;
+    let text =
+        document::read(&path, FILE_BYTES_MAX, arguments.text.encoding).map_err(CliError::reading(&path))?;
     let location = FileLine::file(path.display().to_string());
     let mut mistakes = ImportMistakes::default();
     let Some(table) = columns::read(&text, &mapping, &location, &mut mistakes) else {
@@ -47,12 +49,13 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
         names: names(&table, &Field::Name),
         changed: Changed::new(),
         passwords: Vec::new(),
+        foreign_hashes: Vec::new(),
+        spaced_passwords: Vec::new(),
+        unknown_times: Vec::new(),
         mistakes: &mut mistakes,
     };
-    for (line, record) in &table.rows {
-        let cells =
-            table.columns.iter().zip(record).filter_map(|(field, cell)| Some((field.as_ref()?, cell)));
-        let device = reader.device(&location.at(*line), cells, registry.devices.len());
+    for row in &table.rows {
+        let device = reader.device(&location.at(row.line as u64), table.cells(row), registry.devices.len());
         registry.devices.push(device);
     }
     check_unique(&registry.devices, &table, &location, reader.mistakes);
@@ -65,10 +68,9 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
     Ok((ImportedFleet { registries: vec![registry], brokers: Vec::new() }, report))
 }
 
-fn names(table: &Table, field: &Field) -> NameMapper {
-    let column = table.columns.iter().position(|column| column.as_ref() == Some(field));
-    let cells = table.rows.iter().filter_map(|(_, record)| record.get(column?));
-    NameMapper::among(cells.map(str::trim))
+fn names(table: &DeviceTable<'_>, field: &Field) -> NameMapper {
+    let cells = table.rows.iter().flat_map(|row| table.cells(row));
+    NameMapper::among(cells.filter(|(other, _)| *other == field).map(|(_, cell)| cell))
 }
 
 /// What is known while lines become devices.
@@ -80,6 +82,10 @@ struct RowReader<'a> {
     changed: Changed,
     /// Passwords with the number of their device.
     passwords: Vec<(usize, Zeroizing<String>)>,
+    /// Entries of the report.
+    foreign_hashes: Vec<String>,
+    spaced_passwords: Vec<String>,
+    unknown_times: Vec<String>,
     mistakes: &'a mut ImportMistakes,
 }
 
@@ -91,20 +97,17 @@ impl RowReader<'_> {
         number: usize,
     ) -> ImportedDevice {
         let mut device = ImportedDevice::default();
-        for (field, cell) in cells.filter(|(_, cell)| !cell.trim().is_empty()) {
-            let text = cell.trim();
+        let (line, mut hash_error) = (location.line, None);
+        for (field, text) in cells {
             match field {
-                Field::Id | Field::Name if is_shortened(text) => self.mistakes.add(
-                    location,
-                    format!("{text} is what a spreadsheet makes of a long number: give the column the format text, and enter it anew"),
-                ),
                 Field::Id => device.id = self.ids.form(text),
                 Field::Name => device.name = self.names.form(text),
                 Field::Description => match check_description(text) {
                     Ok(()) => text.clone_into(&mut device.description),
                     Err(error) => self.mistakes.add(location, format!("description {error}")),
                 },
-                Field::CreatedAt => text.clone_into(&mut device.created_at),
+                Field::CreatedAt if is_time(text) => text.clone_into(&mut device.created_at),
+                Field::CreatedAt => self.unknown_times.push(format!("line {line}: {}", code(text))),
                 Field::Label(key) => {
                     device.labels.insert(key.clone(), labels::value(key, text, &mut self.changed));
                 }
@@ -114,8 +117,10 @@ impl RowReader<'_> {
                 Field::CertificateFile | Field::CertificatePem | Field::CertificateSha256 => {
                     device.certificates.extend(self.certificate(location, field, text));
                 }
-                // Spaces may belong to it.
-                Field::Password => self.password(location, number, Zeroizing::new(cell.to_owned())),
+                Field::Password => {
+                    self.spaced_passwords.extend((text != text.trim()).then(|| format!("line {line}")));
+                    self.password(location, number, Zeroizing::new(text.to_owned()));
+                }
                 Field::PasswordFile => match file::text(&self.folder.join(text)) {
                     Ok(password) => {
                         let password = Zeroizing::new(password.trim_end_matches(['\r', '\n']).to_owned());
@@ -125,10 +130,17 @@ impl RowReader<'_> {
                 },
                 Field::PasswordHash => match StoredHash::parse(text) {
                     Ok(_) => device.passwords.push(ImportedPassword::Hash(text.to_owned())),
-                    Err(error) => self.mistakes.add(location, format!("password_hash {error}")),
+                    Err(error @ StoredHashError::Damaged) => {
+                        self.mistakes.add(location, format!("password_hash {error}"));
+                    }
+                    Err(error) => hash_error = Some(error),
                 },
+                // No column has them: see `columns`.
+                Field::CertificateFingerprint | Field::PasswordEnv | Field::PasswordGenerate => {}
             }
         }
+        self.foreign_hashes
+            .extend(hash_error.map(|error| format!("{}, line {line}: {error}", codes(device.title()))));
         if device.id.is_empty() && device.name.is_empty() {
             self.mistakes.add(location, "the device has neither a name nor an id");
         }
@@ -177,11 +189,40 @@ impl RowReader<'_> {
         }
     }
 
-    fn report(&self, table: &Table, report: &mut ImportReport) {
+    fn report(&mut self, table: &DeviceTable<'_>, report: &mut ImportReport) {
+        let others = (1..).zip(&table.columns).filter(|(_, column)| column.fields.is_empty());
+        let others = others.filter_map(|(number, column)| match column.name.is_empty() {
+            true => {
+                column.first_line.map(|line| format!("column {number}, without a name, from line {line}"))
+            }
+            false => Some(code(&column.name)),
+        });
         report.missing(
             "Columns that were not taken",
             "Import again with `--map FIELD=COLUMN` if one of them matters, for example `--map label.site=COLUMN`.",
-            table.others.iter().map(|name| code(name)).collect(),
+            others.collect(),
+        );
+        report.missing(
+            "Lines that were left out or may be wrong",
+            "Look at them, and import again if the table has to change.",
+            table.notes.iter().map(|(line, remark)| format!("line {line}: {}", code(remark))).collect(),
+        );
+        report.missing(
+            "Password hashes that cannot be kept",
+            "Hashes of other kinds, such as bcrypt or salted SHA-256, are left out. These devices need new passwords: \
+             import with `--generate-passwords`, or from a column `password`.",
+            std::mem::take(&mut self.foreign_hashes),
+        );
+        report.missing(
+            "Passwords that begin or end with a space",
+            "The spaces are part of the password. If the device does not send them, remove them from the table.",
+            std::mem::take(&mut self.spaced_passwords),
+        );
+        report.missing(
+            "Times of creation that were not taken",
+            "These devices get the time of `rookery apply`. Day and month are not guessed: write `2026-03-24` or \
+             `2026-03-24T09:55:21Z`.",
+            std::mem::take(&mut self.unknown_times),
         );
         for (changed, heading) in
             [(&self.ids, "Ids that had to change"), (&self.names, "Names that had to change")]
@@ -196,30 +237,27 @@ impl RowReader<'_> {
     }
 }
 
-/// Whether a text is a number as spreadsheets show long ones: `4,90E+12`.
-fn is_shortened(text: &str) -> bool {
-    let Some((number, exponent)) = text.split_once("E+") else { return false };
-    let is_number = |text: &str| {
-        !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || b",.".contains(&byte))
-    };
-    is_number(number) && number.contains([',', '.']) && is_number(exponent)
+/// Whether `rookery apply` takes a text as the time of creation.
+fn is_time(text: &str) -> bool {
+    const SECONDS_MAX: i64 = (u64::MAX / 1_000_000_000).cast_signed();
+    text.parse::<prost_types::Timestamp>().is_ok_and(|time| (0..SECONDS_MAX).contains(&time.seconds))
 }
 
 fn check_unique(
     devices: &[ImportedDevice],
-    table: &Table,
+    table: &DeviceTable<'_>,
     location: &FileLine,
     mistakes: &mut ImportMistakes,
 ) {
     let (mut ids, mut names) = (HashMap::new(), HashMap::new());
-    for (device, (line, _)) in devices.iter().zip(&table.rows) {
+    for (device, line) in devices.iter().zip(table.rows.iter().map(|row| row.line as u64)) {
         for (seen, text, word) in [(&mut ids, &device.id, "id"), (&mut names, &device.name, "name")] {
             if text.is_empty() {
                 continue;
             }
-            if let Some(first) = seen.insert(text, *line) {
+            if let Some(first) = seen.insert(text, line) {
                 mistakes.add(
-                    &location.at(*line),
+                    &location.at(line),
                     format!("the device of line {first} has the {word} {text:?}, too"),
                 );
             }

@@ -12,7 +12,7 @@ fn import_bytes(bytes: &[u8], map: &[&str]) -> Result<(Vec<ImportedDevice>, Stri
     let destination = Destination { out: "fleet".into(), overwrite: false, generate_passwords: false };
     let registry = RegistryArguments { registry_name: Some("plant-7".into()), registry_id: None };
     let map = map.iter().map(|text| (*text).to_owned()).collect();
-    let read = import(&CsvArguments { file, map, registry, destination });
+    let read = import(&CsvArguments { file, map, registry, destination, text: Default::default() });
     let (mut fleet, report) = read.map_err(|error| error.to_string())?;
     Ok((fleet.registries.remove(0).devices, report.to_markdown()))
 }
@@ -61,11 +61,10 @@ fn credentials_are_taken_and_passwords_are_hashed() {
 
 #[test]
 fn mistakes_come_all_at_once_with_their_lines() {
-    let table =
-        "name,password_hash,certificate_file\na,x,\na,,none.pem\n4.90E+12,,\n,,c.pem\nb,,,more\nc,\"x\nd,,\n";
+    let table = "name,password_hash,certificate_file\na,$7$x,\na,,none.pem\n4.90E+12,,\n,,c.pem\nb,,,more\nc,\"x\nd,,\n";
     let error = import_bytes(table.as_bytes(), &[]).unwrap_err();
     for part in [
-        "d.csv:2: password_hash must be an Argon2id hash",
+        "d.csv:2: password_hash is cut off",
         "d.csv:3: cannot use none.pem",
         "d.csv:3: the device of line 2 has the name \"a\", too",
         "d.csv:4: 4.90E+12 is what a spreadsheet makes",
@@ -82,4 +81,36 @@ fn mistakes_come_all_at_once_with_their_lines() {
     for map in ["name", "colour=x"] {
         assert!(import_bytes(b"name\n", &[map]).unwrap_err().contains("--map must"), "{map}");
     }
+}
+
+#[test]
+fn one_column_gives_name_and_id() {
+    // The second `--map` was dropped, so no device could log in by its serial number.
+    let (devices, _) = import_bytes(b"Serial;serial\nSN-1;x\n", &["name=Serial", "id=Serial"]).unwrap();
+    assert_eq!((devices[0].id.as_str(), devices[0].name.as_str()), ("SN-1", "SN-1"));
+    let error = import_bytes(b"name,Name\na,b\n", &[]).unwrap_err();
+    assert!(error.contains("d.csv:1: Name: is there twice"), "{error}");
+    assert_eq!(import_bytes(b"name,Name\na,b\n", &["name=Name"]).unwrap().0[0].name, "b");
+}
+
+#[test]
+fn what_cannot_be_taken_is_reported_and_stops_nothing() {
+    let table = format!(
+        "id,password_hash,Created At,\na,{},24.03.2026,\nb,$2b$12$Secret,2026-03-24,x\nTotal,,,2\n",
+        "c".repeat(64)
+    );
+    let (devices, report) = import_bytes(table.as_bytes(), &[]).unwrap();
+    let taken: Vec<_> =
+        devices.iter().map(|it| (it.id.as_str(), it.passwords.len(), it.created_at.as_str())).collect();
+    assert_eq!(taken, [("a", 0, ""), ("b", 0, "2026-03-24")]);
+    for part in [
+        "Password hashes that cannot be kept: 2",
+        "- `b`, line 3",
+        "- line 2: `24.03.2026`",
+        "line 4: `is taken for a total",
+        "column 4, without a name",
+    ] {
+        assert!(report.contains(part), "{part}: {report}");
+    }
+    assert!(!report.contains("Secret"), "{report}");
 }

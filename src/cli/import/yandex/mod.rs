@@ -26,7 +26,7 @@ pub fn import(arguments: &YandexArguments) -> Result<(ImportedFleet, ImportRepor
     let (mut mistakes, mut export) = (ImportMistakes::default(), YandexExport::default());
     let mut report = ImportReport::new("Yandex IoT Core");
     let mut foreign = Vec::new();
-    for source in files::read(&arguments.path, &mut mistakes)? {
+    for source in files::read(&arguments.path, arguments.text.encoding, &mut mistakes)? {
         let location = source.location.clone();
         let mut reader =
             ObjectReader { export: &mut export, mistakes: &mut mistakes, location, stem: source.stem };

@@ -40,7 +40,13 @@ fn write(folder: &Path, files: &[(&str, &str)]) {
 fn arguments(path: &Path, registry: &[&str], broker: &[&str]) -> YandexArguments {
     let owned = |ids: &[&str]| ids.iter().map(|id| (*id).to_owned()).collect();
     let destination = Destination { out: "fleet".into(), overwrite: false, generate_passwords: false };
-    YandexArguments { path: path.to_owned(), registry: owned(registry), broker: owned(broker), destination }
+    YandexArguments {
+        path: path.to_owned(),
+        registry: owned(registry),
+        broker: owned(broker),
+        destination,
+        text: Default::default(),
+    }
 }
 
 fn read(path: &Path) -> Result<(ImportedFleet, String), String> {

@@ -1,0 +1,136 @@
+//! The files of a fleet: which are read, and in which form.
+
+use std::io;
+use std::path::{Path as FilePath, PathBuf};
+
+use rookery_engine::input::document::{self, TextEncoding};
+use rookery_engine::input::file;
+
+use super::{FleetFile, table};
+use crate::tree::location::{Location, Mistakes, Path};
+use crate::tree::node::{Content, Node};
+use crate::tree::{json, yaml};
+
+/// Longest file, in bytes: half a million devices with certificates.
+const FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;
+
+const FILE_KEYS: [&str; 2] = ["registries", "brokers"];
+
+/// What keys at the top begin with that only hold anchors, as in Compose files.
+const EXTENSION: &str = "x-";
+
+/// Reads a file, a folder (all `*.yaml` in it) or standard input (`-`).
+///
+/// # Errors
+/// If the path itself cannot be read. What is wrong with its content is among the mistakes.
+pub fn read(path: &FilePath, encoding: Option<TextEncoding>) -> io::Result<FleetFile> {
+    let mut fleet = FleetFile { encoding, ..FleetFile::default() };
+    if path.to_str() == Some("-") {
+        let text = document::read_stream(io::stdin().lock(), FILE_BYTES_MAX, encoding)?;
+        fleet.take_file("standard input", FilePath::new(""), &text);
+        return Ok(fleet);
+    }
+    let path = file::expand(path);
+    if ["csv", "tsv", "jsonl", "ndjson"].contains(&extension(&path).as_str()) {
+        return Err(file::invalid("has devices only: a registry in a fleet file names it in devices_from"));
+    }
+    if !path.is_dir() {
+        let text = document::read(&path, FILE_BYTES_MAX, encoding)?;
+        fleet.take_file(&path.display().to_string(), path.parent().unwrap_or(FilePath::new("")), &text);
+        return Ok(fleet);
+    }
+    for file in files_of(&path)? {
+        let name = file.display().to_string();
+        match document::read(&file, FILE_BYTES_MAX, encoding) {
+            Ok(text) => fleet.take_file(&name, &path, &text),
+            Err(error) => {
+                let file = fleet.mistakes.open(name);
+                fleet.mistakes.add(Location::new(file, 0, 0), &Path::Root, error);
+            }
+        }
+    }
+    Ok(fleet)
+}
+
+/// The fleet files of a folder, in the order of their names.
+fn files_of(folder: &FilePath) -> io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(folder)? {
+        let entry = entry?;
+        // macOS keeps attributes in `._NAME`, and Emacs locks by `.#NAME`.
+        let is_beside = matches!(entry.file_name().as_encoded_bytes(), [b'.', b'_' | b'#', ..]);
+        if !is_beside && ["yaml", "yml"].contains(&extension(&entry.path()).as_str()) {
+            files.push(entry.path());
+        }
+    }
+    files.sort();
+    if files.is_empty() { Err(file::invalid("has no *.yaml")) } else { Ok(files) }
+}
+
+fn extension(path: &FilePath) -> String {
+    path.extension().and_then(|end| end.to_str()).unwrap_or_default().to_ascii_lowercase()
+}
+
+/// Whether a text is meant as JSON. YAML may begin with a brace too, but then has no quotes around its keys.
+fn is_json(text: &str) -> bool {
+    let text = text.trim_start();
+    let is_comment = |text: &str| text.starts_with("//") || text.starts_with("/*");
+    let inside = text.strip_prefix('{').map(str::trim_start);
+    is_comment(text) || inside.is_some_and(|inside| inside.starts_with(['"', '}']) || is_comment(inside))
+}
+
+/// The devices of a file of their own: a table, one per line in JSON, or a list.
+pub(super) fn devices(
+    path: &FilePath,
+    encoding: Option<TextEncoding>,
+    mistakes: &mut Mistakes,
+) -> io::Result<Vec<Node>> {
+    let text = document::read(path, FILE_BYTES_MAX, encoding)?;
+    let (file, known) = (mistakes.open(path.display().to_string()), mistakes.count());
+    let devices = match extension(path).as_str() {
+        "csv" | "tsv" | "txt" => table::read(&text, file, mistakes),
+        "jsonl" | "ndjson" => json::read_lines(&text, file, mistakes),
+        "json" => json::read(&text, file, mistakes)
+            .map(|node| node.into_list(&Path::Root, mistakes))
+            .unwrap_or_default(),
+        "yaml" | "yml" => {
+            let documents = yaml::read(&text, file, mistakes);
+            documents.into_iter().flat_map(|node| node.into_list(&Path::Root, mistakes)).collect()
+        }
+        _ => return Err(file::invalid("its name must end in .csv, .tsv, .jsonl, .json or .yaml")),
+    };
+    if devices.is_empty() && mistakes.count() == known {
+        mistakes.note(Location::new(file, 0, 0), &Path::Root, "has no devices");
+    }
+    Ok(devices)
+}
+
+impl FleetFile {
+    /// Reads a whole file; paths in it are relative to `directory`.
+    pub(super) fn take_file(&mut self, name: &str, directory: &FilePath, text: &str) {
+        let (file, known) = (self.mistakes.open(name.to_owned()), self.mistakes.count());
+        let documents = match is_json(text) {
+            true => json::read(text, file, &mut self.mistakes).into_iter().collect(),
+            false => yaml::read(text, file, &mut self.mistakes),
+        };
+        if documents.is_empty() && self.mistakes.count() == known {
+            self.mistakes.add(Location::new(file, 0, 0), &Path::Root, "is empty");
+        }
+        for mut document in documents {
+            if let Content::Map(entries) = &mut document.content {
+                entries.retain(|(key, _)| !key.text.starts_with(EXTENSION));
+            }
+            let mut fields = document.into_fields(&FILE_KEYS, &Path::Root, &mut self.mistakes);
+            let path = Path::Key(&Path::Root, "registries");
+            let registries = fields.take("registries").map(|node| node.into_list(&path, &mut self.mistakes));
+            for (index, node) in registries.unwrap_or_default().into_iter().enumerate() {
+                self.registry(node, directory, &Path::Index(&path, index));
+            }
+            let path = Path::Key(&Path::Root, "brokers");
+            let brokers = fields.take("brokers").map(|node| node.into_list(&path, &mut self.mistakes));
+            for (index, node) in brokers.unwrap_or_default().into_iter().enumerate() {
+                self.broker(node, directory, &Path::Index(&path, index));
+            }
+        }
+    }
+}

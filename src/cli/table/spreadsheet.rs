@@ -1,0 +1,85 @@
+//! What spreadsheets add to a table, and what they make of its values.
+
+use super::header::Field;
+
+/// What a line with sums begins with, in lower case.
+const TOTALS: [&str; 12] = [
+    "total",
+    "totals",
+    "grand total",
+    "subtotal",
+    "sum",
+    "summe",
+    "gesamt",
+    "totale",
+    "итого",
+    "всего",
+    "合计",
+    "合計",
+];
+
+/// What a cell has whose formula has failed.
+const ERRORS: [&str; 12] = [
+    "#N/A",
+    "#REF!",
+    "#VALUE!",
+    "#NAME?",
+    "#DIV/0!",
+    "#NUM!",
+    "#NULL!",
+    "#NV",
+    "#WERT!",
+    "#Н/Д",
+    "#ЗНАЧ!",
+    "#ССЫЛКА!",
+];
+
+/// Whether the cells of a line that are not empty are a word such as `Total` and numbers. The word alone counts in the
+/// last line only, and never in lower case: that is how devices are called.
+pub(super) fn is_total<'a>(mut cells: impl Iterator<Item = &'a str>, is_last: bool) -> bool {
+    let Some(first) = cells.next() else { return false };
+    let (word, count) = first.split_once(':').unwrap_or((first, ""));
+    if word.starts_with(char::is_lowercase) || !TOTALS.contains(&word.trim().to_lowercase().as_str()) {
+        return false;
+    }
+    // `Total:1` can be a name, `Total: 1` cannot.
+    if count.starts_with(|next: char| !next.is_whitespace()) {
+        return false;
+    }
+    let is_amount =
+        |cell: &str| is_number(cell.split_whitespace().next().unwrap_or_default().trim_start_matches('-'));
+    let mut others = cells.chain(Some(count).filter(|count| !count.is_empty())).peekable();
+    (is_last || others.peek().is_some()) && others.all(is_amount)
+}
+
+/// What is wrong with a login or credential that a spreadsheet has destroyed.
+pub(super) fn damage(field: &Field, cell: &str) -> Option<String> {
+    let shown = match field {
+        Field::Id | Field::Name => cell,
+        _ if field.is_credential() => "the credential",
+        _ => return None,
+    };
+    if ERRORS.contains(&cell.trim()) {
+        return Some(format!("{} is the error of a formula, not a value", cell.trim()));
+    }
+    let (number, exponent) = cell.trim().split_once("E+")?;
+    (is_number(number) && is_number(exponent)).then(|| {
+        format!("{shown} is what a spreadsheet makes of a long number: give the column the format text, and enter it anew")
+    })
+}
+
+/// The text of `="0012"`, by which exports keep spreadsheets from dropping zeros.
+pub(super) fn without_formula(cell: &str) -> &str {
+    let text = cell.strip_prefix("=\"").and_then(|rest| rest.strip_suffix('"'));
+    text.filter(|text| !text.is_empty() && !text.contains('"')).unwrap_or(cell)
+}
+
+/// Whether a cell is like `12.0`.
+pub(super) fn is_whole_with_point(cell: &str) -> bool {
+    cell.strip_suffix(".0")
+        .is_some_and(|whole| !whole.is_empty() && whole.bytes().all(|it| it.is_ascii_digit()))
+}
+
+fn is_number(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || b",.".contains(&byte))
+}

@@ -1,0 +1,185 @@
+//! One key with its value: whether it is known, and what the value means for a key of its type.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+
+use super::Problem;
+use super::settings::Raw;
+
+/// Least similarity at which a known word is suggested for an unknown one.
+const LIKENESS_MIN: f64 = 0.85;
+
+/// Units of sizes. `MB` is not among them: it means 1000² to some and 1024² to others.
+const BYTE_UNITS: [(&str, u64); 9] = [
+    ("b", 1),
+    ("kib", 1 << 10),
+    ("mib", 1 << 20),
+    ("gib", 1 << 30),
+    ("tib", 1 << 40),
+    ("ki", 1 << 10),
+    ("mi", 1 << 20),
+    ("gi", 1 << 30),
+    ("ti", 1 << 40),
+];
+
+/// Units of times, in milliseconds.
+const TIME_UNITS: [(&str, u64); 5] =
+    [("ms", 1), ("s", 1000), ("m", 60_000), ("min", 60_000), ("h", 3_600_000)];
+
+/// All keys by section.
+static DEFAULTS: LazyLock<Value> =
+    LazyLock::new(|| serde_json::to_value(Raw::default()).expect("the defaults are plain values"));
+
+/// The value of one key, from the source with the highest precedence.
+pub struct GivenValue {
+    /// What it may mean. The first that has the type of the key is taken.
+    pub readings: Vec<Value>,
+    /// The file and line, or the variable.
+    pub source: String,
+}
+
+/// By section and key.
+pub type GivenValues = BTreeMap<(String, String), GivenValue>;
+
+/// What the name of a key says about its number.
+#[derive(Clone, Copy)]
+enum Unit {
+    Count,
+    Bytes,
+    /// With the milliseconds that one of it has.
+    Time(u64),
+}
+
+impl GivenValue {
+    /// The value in the type of its key.
+    ///
+    /// # Errors
+    /// The key is not known, or the value is of another type. The value is not repeated: it may be a misplaced secret.
+    pub fn typed(&self, section: &str, key: &str) -> Result<Value, Problem> {
+        let problem = |rule: String| Problem::at(&format!("{section}.{key}"), self.source.clone(), rule);
+        if let Some(rule) = section_mistake(section, true).or_else(|| key_mistake(section, key)) {
+            return Err(problem(rule));
+        }
+        // TOML has no null. These become one, and would pass for an optional key that is not set.
+        if self.readings.contains(&Value::Null) {
+            return Err(problem("must not be nan or inf".to_owned()));
+        }
+        let check = |value: &Value| Raw::deserialize(&json!({ section: { key: value } })).map(drop);
+        let unit = Unit::of(key);
+        let converted =
+            self.readings.iter().filter_map(Value::as_str).flat_map(|text| conversions(text, unit));
+        if let Some(value) = self.readings.iter().cloned().chain(converted).find(|value| check(value).is_ok())
+        {
+            return Ok(value);
+        }
+        let takes = |value: Value| check(&value).is_ok();
+        let largest = [u64::MAX, u32::MAX.into(), u16::MAX.into(), u8::MAX.into()]
+            .into_iter()
+            .find(|it| takes(json!(it)));
+        Err(problem(match (largest, takes(json!("")), takes(json!([""]))) {
+            (Some(largest), ..) => unit.rule(largest),
+            (_, true, true) => "must be a text or a list of texts".to_owned(),
+            (_, true, false) => "must be a text in quotes".to_owned(),
+            (_, false, true) => "must be a list of texts".to_owned(),
+            _ if takes(json!(true)) => "must be true or false".to_owned(),
+            _ => self
+                .readings
+                .iter()
+                .filter_map(|value| check(value).err())
+                .take(1)
+                .map(|it| it.to_string())
+                .collect(),
+        }))
+    }
+}
+
+/// What is wrong with a name at the top of the file, which has keys below it if it `is_table`.
+pub fn section_mistake(name: &str, is_table: bool) -> Option<String> {
+    match (DEFAULTS.get(name), section_of(name)) {
+        (Some(_), _) if is_table => None,
+        (Some(_), _) => Some(format!("must be a section: a line [{name}] with its keys below it")),
+        (None, Some(section)) if !is_table => Some(format!("belongs below a line [{section}]")),
+        (None, _) => Some(format!("unknown section; {}", suggestion(&DEFAULTS, name))),
+    }
+}
+
+fn key_mistake(section: &str, key: &str) -> Option<String> {
+    match (DEFAULTS[section].get(key), section_of(key)) {
+        (Some(_), _) => None,
+        (None, Some(other)) => Some(format!("unknown key; is it {other}.{key}?")),
+        (None, None) => Some(format!("unknown key; {}", suggestion(&DEFAULTS[section], key))),
+    }
+}
+
+fn section_of(key: &str) -> Option<&'static str> {
+    let (section, _) = DEFAULTS.as_object()?.iter().find(|(_, keys)| keys.get(key).is_some())?;
+    Some(section)
+}
+
+fn suggestion(known: &Value, word: &str) -> String {
+    let names: Vec<&str> = known.as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
+    let word = word.to_lowercase();
+    let rated = names.iter().map(|name| (name, strsim::jaro_winkler(name, &word)));
+    match rated.max_by(|(_, one), (_, other)| one.total_cmp(other)) {
+        Some((name, likeness)) if likeness >= LIKENESS_MIN => format!("is it {name}?"),
+        _ => format!("known are {}", names.join(", ")),
+    }
+}
+
+/// What a text means for keys of other types.
+fn conversions(text: &str, unit: Unit) -> impl Iterator<Item = Value> + use<> {
+    let flag = text.to_ascii_lowercase().parse().ok().map(Value::Bool);
+    // Brackets that were not read as a list are a mistake, unless they hold an IPv6 address.
+    let is_list = !text.starts_with('[') || text.contains("]:");
+    let list = is_list.then(|| text.split(',').map(str::trim).filter(|it| !it.is_empty()).collect());
+    [unit.number(text).map(Value::from), flag, list].into_iter().flatten()
+}
+
+impl Unit {
+    fn of(key: &str) -> Self {
+        let unit = key.split('_').find_map(|word| match word {
+            "bytes" => Some(Self::Bytes),
+            "ms" => Some(Self::Time(1)),
+            "s" => Some(Self::Time(1000)),
+            _ => None,
+        });
+        unit.unwrap_or(Self::Count)
+    }
+
+    /// A number as the manual writes it: `65,536`, `16 MiB`, `30 s`.
+    fn number(self, text: &str) -> Option<u64> {
+        let text = text.trim();
+        let (digits, word) =
+            text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != ',').unwrap_or(text.len()));
+        // `1,5` is one and a half in half of the world.
+        if digits.starts_with(',') || digits.split(',').skip(1).any(|group| group.len() != 3) {
+            return None;
+        }
+        let number: u64 = digits.replace(',', "").parse().ok()?;
+        let (units, own): (&[(&str, u64)], u64) = match self {
+            _ if word.is_empty() => return Some(number),
+            Self::Count => return None,
+            Self::Bytes => (&BYTE_UNITS, 1),
+            Self::Time(milliseconds) => (&TIME_UNITS, milliseconds),
+        };
+        let (_, factor) = units.iter().find(|(name, _)| name.eq_ignore_ascii_case(word.trim_start()))?;
+        number.checked_mul(*factor).filter(|all| all.is_multiple_of(own)).map(|all| all / own)
+    }
+
+    fn rule(self, largest: u64) -> String {
+        let range = if largest == u64::MAX { "from 0".to_owned() } else { format!("from 0 to {largest}") };
+        match self {
+            Self::Count => format!("must be a whole number {range}"),
+            Self::Bytes => {
+                format!("must be a whole number of bytes {range}, or of KiB, MiB or GiB: \"16 MiB\"")
+            }
+            Self::Time(1) => {
+                format!("must be a whole number of milliseconds {range}, or of s, min or h: \"2 s\"")
+            }
+            Self::Time(_) => format!("must be a whole number of seconds {range}, or of min or h: \"5 min\""),
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Files that people write or export, such as fleet files, tables and the configuration: in any encoding that is named,
+//! with any line ends, and as they are copied out of a manual.
+
+use std::io::{self, Read};
+use std::path::Path;
+use std::str::FromStr;
+
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use thiserror::Error;
+use zeroize::Zeroizing;
+
+use super::file;
+
+/// What files that hold no text begin with, and what to do with them.
+const SIGNATURES: [(&[u8], NoDocument); 3] = [
+    (b"PK\x03\x04", NoDocument::Workbook),
+    (b"\xd0\xcf\x11\xe0", NoDocument::Workbook),
+    (b"\x1f\x8b", NoDocument::Compressed),
+];
+
+/// Code pages by the names that Windows gives them, as far as the Encoding Standard does not know these.
+const CODE_PAGES: [(&str, &str); 5] = [
+    ("cp874", "windows-874"),
+    ("cp932", "shift_jis"),
+    ("cp936", "gbk"),
+    ("cp949", "euc-kr"),
+    ("cp950", "big5"),
+];
+
+/// What begins and ends a block of code in Markdown.
+const FENCE: &str = "```";
+
+/// An encoding, by one of its names in the WHATWG Encoding Standard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TextEncoding(&'static Encoding);
+
+/// No encoding has this name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("must name an encoding, such as windows-1252, windows-1251, koi8-r, shift_jis, gbk or utf-16le")]
+pub struct UnknownEncoding;
+
+impl FromStr for TextEncoding {
+    type Err = UnknownEncoding;
+
+    fn from_str(name: &str) -> Result<Self, UnknownEncoding> {
+        let code_page = CODE_PAGES.iter().find(|(page, _)| page.eq_ignore_ascii_case(name));
+        let label = code_page.map_or(name, |(_, label)| label);
+        Encoding::for_label_no_replacement(label.as_bytes()).map(Self).ok_or(UnknownEncoding)
+    }
+}
+
+/// Why the content of a file is no text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum NoDocument {
+    /// An older encoding. It is not guessed: a wrong guess would change texts and passwords without a sign.
+    #[error(
+        "must be UTF-8 text (line {line} is not): save it as UTF-8, or name its encoding, such as \
+         --encoding windows-1252 (Western) or --encoding windows-1251 (Cyrillic)"
+    )]
+    NotUtf8 {
+        /// The first line that is not, from 1.
+        line: usize,
+    },
+    /// It is not in the encoding that its first bytes or the user have named.
+    #[error("is no text in {encoding}: it is damaged, or in another encoding")]
+    Damaged {
+        /// The name of that encoding.
+        encoding: &'static str,
+    },
+    /// A spreadsheet's own format.
+    #[error("is a workbook (.xlsx, .xls, .ods) or an archive, not a text: save the sheet as CSV")]
+    Workbook,
+    /// Gzip.
+    #[error("is compressed with gzip: unpack it")]
+    Compressed,
+}
+
+/// The text of a file. `encoding` is that of a file which is not UTF-8 and has no byte-order mark, so one fleet may have
+/// files of an editor beside those of a spreadsheet.
+///
+/// # Errors
+/// Those of the system; `InvalidData` for a [`NoDocument`], and for more than `bytes_max`, of which nothing is read.
+pub fn read(path: &Path, bytes_max: u64, encoding: Option<TextEncoding>) -> io::Result<Zeroizing<String>> {
+    decode(file::content(path, bytes_max)?, encoding).map_err(file::invalid)
+}
+
+/// The same of a source whose length is not known before its end.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_stream(
+    source: impl Read,
+    bytes_max: u64,
+    encoding: Option<TextEncoding>,
+) -> io::Result<Zeroizing<String>> {
+    decode(file::read_up_to(source, bytes_max, 0)?, encoding).map_err(file::invalid)
+}
+
+fn decode(
+    mut bytes: Zeroizing<Vec<u8>>,
+    given: Option<TextEncoding>,
+) -> Result<Zeroizing<String>, NoDocument> {
+    if let Some((_, kind)) = SIGNATURES.iter().find(|(signature, _)| bytes.starts_with(signature)) {
+        return Err(*kind);
+    }
+    let (encoding, mark) = Encoding::for_bom(&bytes).unwrap_or_else(|| (encoding_of(&bytes, given), 0));
+    bytes.drain(..mark);
+    let mut text = Zeroizing::new(if encoding == UTF_8 {
+        // Without a copy: a file may have hundreds of megabytes.
+        String::from_utf8(std::mem::take(&mut *bytes)).map_err(|error| {
+            let valid = error.utf8_error().valid_up_to();
+            let bytes = Zeroizing::new(error.into_bytes());
+            NoDocument::NotUtf8 { line: bytes[..valid].split(|byte| *byte == b'\n').count() }
+        })?
+    } else {
+        let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes);
+        text.ok_or(NoDocument::Damaged { encoding: encoding.name() })?.into_owned()
+    });
+    // Spreadsheets on a Mac may end lines with CR alone.
+    if !text.contains('\n') && text.contains('\r') {
+        text = Zeroizing::new(text.replace('\r', "\n"));
+    }
+    remove_fence(&mut text);
+    Ok(text)
+}
+
+/// The encoding of a text without a byte-order mark.
+fn encoding_of(bytes: &[u8], given: Option<TextEncoding>) -> &'static Encoding {
+    const ESCAPE: u8 = 0x1b;
+    // UTF-16 and ISO-2022-JP can be valid UTF-8 as well, but then they have these two.
+    let has_controls = || bytes.contains(&0) || bytes.contains(&ESCAPE);
+    match (bytes, given) {
+        (_, Some(TextEncoding(given))) if !given.is_ascii_compatible() && has_controls() => given,
+        ([1..=0x7f, 0, ..], _) => UTF_16LE,
+        ([0, 1..=0x7f, ..], _) => UTF_16BE,
+        (_, Some(TextEncoding(given))) if std::str::from_utf8(bytes).is_err() => given,
+        _ => UTF_8,
+    }
+}
+
+/// Empties the first and the last line of a text that was copied with its Markdown fence. The lines keep their numbers.
+fn remove_fence(text: &mut String) {
+    let Some(inner) = text.trim().strip_prefix(FENCE).and_then(|rest| rest.strip_suffix(FENCE)) else {
+        return;
+    };
+    let Some(language_bytes) = inner.find('\n') else { return };
+    let (start, end) = (text.len() - text.trim_start().len(), text.trim_end().len());
+    text.truncate(end - FENCE.len());
+    text.replace_range(start..start + FENCE.len() + language_bytes, "");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn decoded(bytes: &[u8], encoding: Option<&str>) -> Result<String, NoDocument> {
+        let encoding = encoding.map(|name| name.parse().unwrap());
+        decode(Zeroizing::new(bytes.to_vec()), encoding).map(|text| text.to_string())
+    }
+
+    #[test]
+    fn the_named_encoding_is_that_of_files_which_are_not_unicode() {
+        assert_eq!(decoded(b"\xcc\xee\xf1\xea\xe2\xe0", Some("cp1251")).unwrap(), "Москва");
+        assert_eq!(decoded(b"caf\xe9 \x80", Some("Windows-1252")).unwrap(), "café €");
+        assert_eq!(decoded(b"\x95\x5c", Some("CP932")).unwrap(), "表");
+        assert_eq!(decoded(b"\x1c\x04\n\0", Some("utf-16le")).unwrap(), "М\n");
+        for encoding in [None, Some("windows-1251"), Some("utf-16le")] {
+            for bytes in
+                ["a,ж".as_bytes(), "\u{feff}a,ж".as_bytes(), b"a\0,\0\x36\x04", b"\xfe\xff\0a\0,\x04\x36"]
+            {
+                assert_eq!(decoded(bytes, encoding).unwrap(), "a,ж", "{bytes:?} {encoding:?}");
+            }
+        }
+        assert_eq!("ansi".parse::<TextEncoding>(), Err(UnknownEncoding));
+    }
+
+    #[test]
+    fn what_is_no_text_is_named() {
+        assert_eq!(decoded(b"name\r\na\r\ncaf\xe9\r\n", None), Err(NoDocument::NotUtf8 { line: 3 }));
+        assert_eq!(decoded(b"a\x81", Some("shift_jis")), Err(NoDocument::Damaged { encoding: "Shift_JIS" }));
+        assert_eq!(decoded(b"\xff\xfea\0b", None), Err(NoDocument::Damaged { encoding: "UTF-16LE" }));
+        assert_eq!(decoded(b"PK\x03\x04\x14\0", Some("cp1252")), Err(NoDocument::Workbook));
+    }
+
+    #[test]
+    fn line_ends_and_fences_keep_the_numbers_of_lines() {
+        assert_eq!(decoded(b"a\rb\r", None).unwrap(), "a\nb\n");
+        assert_eq!(decoded(b"\n```yaml\r\na: 1\r\n```\r\n", None).unwrap(), "\n\na: 1\r\n");
+        for text in ["```", "``````", "```\na"] {
+            assert_eq!(decoded(text.as_bytes(), None).unwrap(), text);
+        }
+    }
+
+    #[test]
+    fn a_file_over_the_limit_is_refused_by_its_length() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        // No memory would hold it.
+        file.as_file().set_len(1 << 40).unwrap();
+        let error = read(file.path(), 1 << 39, None).unwrap_err();
+        assert_eq!(error.to_string(), "must have at most 524288 MiB");
+        file.as_file().set_len(20_000).unwrap();
+        assert_eq!(read(file.path(), 20_000, None).unwrap().len(), 20_000);
+        assert_eq!(read_stream(io::repeat(b'x').take(20_000), 20_000, None).unwrap().len(), 20_000);
+        assert!(read_stream(io::repeat(b'x'), 20_000, None).is_err());
+    }
+}
