@@ -1,63 +1,38 @@
-"""Executes a page of docs/operations as it is written.
+"""Executes pages of docs/operations as they are written.
 
-    python guide.py PACKAGE UPGRADE DIRECTORY PAGE [INSTALLED]
+    python guide.py PACKAGE UPGRADE DIRECTORY PAGE...
 
-PACKAGE is the .deb that the machines start with, UPGRADE a later one, INSTALLED what machines.py says that has installed the
-first. A page's blocks of commands are executed in its order,
-after those of install.md:
-
-    ```sh                on n1
-    ```sh on n2 n3       on each of these
-    ```sh fails          must fail; what the next block ```text has, line by line, must be in the output
-    ```text              must be in the output of the block before
-    ```text file         is not executed: what a file holds
+PACKAGE is the .deb that the machines start with, UPGRADE a later one. install.md makes a cluster of the machines; then
+the pages follow on that cluster, so each must leave it healthy. page.py says what a page may contain.
 """
 
 import pathlib
-import re
 import shlex
 import sys
 
 import machines
-
-
-class Page:
-    def __init__(self, path):
-        self.path = path
-        text = path.read_text()
-        self.blocks = re.findall(r"^```(sh|text)([^\n]*)\n(.*?)^```$", text, re.M | re.S)
-        assert self.blocks, f"{path} has no blocks"
-        for (kind, words, content), (next_kind, next_words, _) in zip(self.blocks, self.blocks[1:] + [("", "", "")]):
-            # A block may fail for another reason than the one that it is there for.
-            assert words.strip() != "fails" or (next_kind, next_words) == ("text", ""), f"{path} does not say how it fails: {content}"
-        assert text.count("\n```") == 2 * len(self.blocks), f"{path} has blocks that are neither sh nor text"
+from page import missing_line, steps
 
 
 class Guide:
     """Somebody who types what a page says."""
 
-    def __init__(self, directory, package, installed):
-        self.machines = machines.Machines(directory, package, installed)
-        self.output = ""
+    def __init__(self, directory, package):
+        self.machines = machines.Machines(directory, package)
 
     def follow(self, page):
-        for kind, words, content in page.blocks:
-            words = words.split()
-            if kind == "text":
-                if words != ["file"]:
-                    for line in content.splitlines():
-                        assert line in self.output, f"{page.path}: the output has no {line!r}:\n{self.output}"
-                continue
-            nodes = words[1:] if words[:1] == ["on"] else ["n1"]
-            for node in nodes:
-                self.type(page, node, content, fails=words == ["fails"])
+        for step in steps(page):
+            for node in step.machines:
+                output = self.type(page, node, step.commands, step.fails)
+                missing = missing_line(step.output, output)
+                assert missing is None, f"{page}: the output has no {missing!r}:\n{output}"
 
     def type(self, page, node, script, fails=False):
         done = self.machines.execute(node, script)
-        self.output = done.stdout
-        told = f"{page.path}, on {node}:\n{script}\n-- ended with {done.returncode}:\n{done.stdout}"
+        told = f"{page}, on {node}:\n{script}\n-- ended with {done.returncode}:\n{done.stdout}"
         print(told)
         assert (done.returncode != 0) == fails and done.returncode not in (124, 137), told
+        return done.stdout
 
     def cron(self, page):
         """What /etc/cron.d has on n1 by now, each line once, as cron runs it."""
@@ -73,24 +48,26 @@ class Guide:
             assert done.stdout.strip() == "rookery", f"{name}: {done.stdout}"
 
 
-def main(package, upgrade, directory, name, installed=None):
+def main(package, upgrade, directory, *names):
     reason = machines.enter()
     if reason:
         print(f"not checked, because this user cannot make machines here: {reason}")
         return
     pages = pathlib.Path(__file__).parents[2] / "docs/operations"
-    guide = Guide(directory, package, installed)
+    guide = Guide(directory, package)
     try:
-        guide.follow(Page(pages / "install.md"))
+        guide.follow(pages / "install.md")
         guide.nobody_else_runs_it()
-        if name != "install":
+        for name in names:
             if name == "upgrade":
                 guide.machines.replace_package(upgrade)
-            guide.follow(Page(pages / f"{name}.md"))
-            guide.cron(Page(pages / f"{name}.md"))
+            guide.follow(pages / f"{name}.md")
+            if name == "backup":
+                guide.cron(pages / f"{name}.md")
+            guide.type(pages / f"{name}.md", "n1", "until rookery cluster status; do sleep 0.2; done")
     finally:
         guide.machines.close()
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:6])
+    main(*sys.argv[1:])

@@ -42,11 +42,10 @@ def enter():
 
 
 class Machines:
-    """Made when they are first asked for. All have `package` in root's home directory, and what `install` has left."""
+    """Made when they are first asked for. All have `package` in root's home directory."""
 
-    def __init__(self, directory, package=None, installed=None):
+    def __init__(self, directory, package=None):
         self.directory, self.package = pathlib.Path(directory), package and pathlib.Path(package)
-        self.installed = installed
         self.holders = {}
         ip("link set lo up")
         ip("link add switch type bridge")
@@ -68,9 +67,6 @@ class Machines:
         for part in parts.values():
             part.mkdir(parents=True)
             part.chmod(0o755)
-        if self.installed:
-            # Not a layer: it lies in this machine, which is one.
-            run("cp", "-a", f"{self.installed}/.", parts["changes"])
         layers = f"lowerdir=/,upperdir={parts['changes']},workdir={parts['work']}"
         run("mount", "-t", "overlay", "overlay", "-o", layers, parts["root"])
         run("mount", "-t", "proc", "proc", parts["root"] / "proc")
@@ -140,16 +136,6 @@ class Machines:
                 print(f"== {name}\n" + "\n".join(log.read_text(errors="replace").splitlines()[-40:]))
 
 
-def install(package, directory):
-    """Installs the package once. Prints the folder from which other machines have it, too."""
-    reason = enter()
-    if reason:
-        return
-    done = Machines(directory, package).execute("n9", "apt install ./rookery_*.deb")
-    assert done.returncode == 0, done.stdout
-    print(pathlib.Path(directory) / "n9/changes")
-
-
 def ip(words):
     run("ip", *words.split())
 
@@ -159,7 +145,3 @@ def run(*words):
     if done.returncode != 0:
         raise OSError(f"{' '.join(map(str, words))}: {done.stderr.strip()}")
     return done.stdout
-
-
-if __name__ == "__main__":
-    install(*sys.argv[1:3])

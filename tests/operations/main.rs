@@ -1,8 +1,8 @@
 //! The pages of `docs/operations`: every command that they show is executed, and what they show of the output is
 //! compared.
 //!
-//! The work is done by `guide.py` beside this file. Each page gets machines of its own, on which the package is
-//! installed as install.md says; so the node runs as another user than the one who types.
+//! The work is done by `guide.py` beside this file. The pages share two clusters, whose machines get the package as
+//! install.md says; so the node runs as another user than the one who types.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,8 +12,11 @@ use rookery_harness::{janitor, script};
 
 const REPOSITORY: &str = env!("CARGO_MANIFEST_DIR");
 
-const PAGES: [&str; 9] =
-    ["README", "install", "scale", "upgrade", "backup", "recover", "certificates", "metrics", "failures"];
+/// Pages that follow each other on one cluster. Those that show the output of an untouched cluster come first.
+const TROUBLE: [&str; 4] = ["README", "metrics", "failures", "recover"];
+
+/// The pages of a second cluster. Certificates are last: a node that is added later would lack their files.
+const MAINTENANCE: [&str; 4] = ["scale", "backup", "upgrade", "certificates"];
 
 fn python(program: &str, arguments: &[&Path]) -> String {
     let root = Path::new(REPOSITORY);
@@ -36,22 +39,10 @@ fn packages() -> &'static [PathBuf; 2] {
     })
 }
 
-/// A folder with what the installation of the first package changes on a machine, made once for all pages but its own.
-fn installed() -> &'static Path {
-    static INSTALLED: OnceLock<PathBuf> = OnceLock::new();
-    INSTALLED.get_or_init(|| {
-        let directory = janitor::new_directory("installed-");
-        PathBuf::from(python("tests/operations/machines.py", &[&packages()[0], &directory]).trim())
-    })
-}
-
-fn execute(page: &str) {
+fn execute(pages: [&str; 4]) {
     let [package, newer] = packages();
     let directory = janitor::new_directory("operations-");
-    let mut arguments = vec![package, newer, &directory, Path::new(page)];
-    if page != "install" {
-        arguments.push(installed());
-    }
+    let arguments = [[package.as_path(), newer, &directory].as_slice(), &pages.map(Path::new)].concat();
     println!("{}", python("tests/operations/guide.py", &arguments));
     // The machines of all pages together fill a small disk, and `rookery doctor` then finds a problem.
     fs::remove_dir_all(&directory).expect("the machines are gone");
@@ -67,53 +58,23 @@ fn every_page_is_tested() {
             entry.expect("it can be read").path().file_stem().unwrap_or_default().display().to_string()
         })
         .collect();
-    let mut expected = PAGES.map(str::to_owned).to_vec();
+    let mut expected = [["install"].as_slice(), &TROUBLE, &MAINTENANCE].concat();
     found.sort();
     expected.sort();
     assert_eq!(found, expected);
 }
 
 #[test]
-fn an_ordinary_look() {
-    execute("README");
+fn output_is_compared_by_whole_lines() {
+    python("tests/operations/page.py", &[]);
 }
 
 #[test]
-fn install() {
-    execute("install");
+fn install_inspect_repair_failures_and_recover() {
+    execute(TROUBLE);
 }
 
 #[test]
-fn scale() {
-    execute("scale");
-}
-
-#[test]
-fn upgrade() {
-    execute("upgrade");
-}
-
-#[test]
-fn back_up_and_restore() {
-    execute("backup");
-}
-
-#[test]
-fn recover_from_a_lost_majority() {
-    execute("recover");
-}
-
-#[test]
-fn renew_certificates() {
-    execute("certificates");
-}
-
-#[test]
-fn read_the_metrics() {
-    execute("metrics");
-}
-
-#[test]
-fn see_common_failures() {
-    execute("failures");
+fn install_scale_back_up_upgrade_and_renew_certificates() {
+    execute(MAINTENANCE);
 }

@@ -7,6 +7,7 @@ mod circles;
 mod manual;
 mod modules;
 mod repository;
+mod runbooks;
 mod shape;
 mod specification;
 mod standard;
