@@ -9,6 +9,7 @@ mod kubernetes;
 mod messages;
 mod operators;
 mod parallel;
+mod reference;
 mod refusals;
 mod resources;
 mod rules;
