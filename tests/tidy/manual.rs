@@ -65,12 +65,35 @@ fn links_lead_somewhere() {
 }
 
 #[test]
+fn the_guides_to_the_code_name_files_by_their_full_paths() {
+    let mut findings = Vec::new();
+    let guides = ["ARCHITECTURE.md", "CONTRIBUTING.md"];
+    for file in files(&guides).into_iter().filter(|file| guides.contains(&file.path.as_str())) {
+        for (number, line) in prose(&file.text) {
+            let code = line.split('`').skip(1).step_by(2);
+            for path in code.filter(|it| is_source_path(it) && !root().join(it).exists()) {
+                findings.push(Finding::new(&file.path, number, format!("{path} is no path from the root")));
+            }
+        }
+    }
+    report(findings);
+}
+
+/// A source file or folder, other than the files that every folder has.
+fn is_source_path(code: &str) -> bool {
+    let is_plain = code.chars().all(|letter| letter.is_ascii_alphanumeric() || "_-./".contains(letter));
+    let is_source = [".rs", ".js", ".proto", "/"].iter().any(|end| code.ends_with(end));
+    is_plain && is_source && !["mod.rs", "lib.rs", ".proto"].contains(&code)
+}
+
+#[test]
 fn the_manual_is_no_diary() {
     let mut findings = Vec::new();
     let manual = files(&[".md"]).into_iter().filter(|file| {
         ["README.md", "ARCHITECTURE.md"].contains(&file.path.as_str()) || file.path.starts_with("docs/")
     });
-    for file in manual {
+    // The reference of commands is their help, whose dates are examples.
+    for file in manual.filter(|file| file.path != "docs/commands.md") {
         for (number, line) in prose(&file.text) {
             let words = line.split(|letter: char| !letter.is_ascii_digit() && letter != '-');
             for date in words.filter(|word| is_date(word) && !DATES.contains(word)) {
