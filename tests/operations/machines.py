@@ -32,7 +32,7 @@ def enter():
     spaces = ["unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
     missing = [program for program in ("unshare", "nsenter", "chroot", "ip", "apt") if not shutil.which(program)]
     if missing:
-        return f"there is no {missing[0]}"
+        sys.exit(f"there is no {missing[0]}: the machines need Debian or Ubuntu, with util-linux and iproute2")
     tried = subprocess.run([*spaces, "true"], capture_output=True, text=True, check=False)
     if tried.returncode != 0:
         return tried.stderr.strip()

@@ -35,7 +35,7 @@ PARTS = re.compile(
 VARYING = re.compile(
     r"""
     \bare[0-9a-v]{17}\b                 # ids
-    | \b[0-9a-f]{12,}\b                 # hashes, ids of clusters and sessions
+    | "?\b[0-9a-f]{12,}\b"?             # hashes, ids of clusters and sessions; YAML quotes some
     | \d{4}-\d\d-\d\d[T\ ][\d:.]+Z?     # times
     | (?<=\d):[3-6]\d{4}\b              # ports of clients
     | \bleader\ n\d | (?<=\|\ )(?:leader|follower)\b  # who leads
