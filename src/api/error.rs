@@ -117,7 +117,7 @@ fn code_of_rejection(rejection: &Rejection) -> Code {
         | Rejection::NotAdmitted(_)
         | Rejection::SessionOver { .. } => Code::FailedPrecondition,
         Rejection::OldRevision { .. } => Code::Aborted,
-        Rejection::EpochOver { .. } => Code::Unavailable,
+        Rejection::EpochOver { .. } | Rejection::PartMissing => Code::Unavailable,
     }
 }
 
@@ -127,7 +127,7 @@ fn code_of_publish_error(error: &PublishError) -> Code {
         | PublishError::TooLarge { .. }
         | PublishError::PropertiesTooLarge { .. } => Code::InvalidArgument,
         PublishError::NotAllowed { .. } => Code::PermissionDenied,
-        PublishError::RegistryDisabled { .. } => Code::FailedPrecondition,
+        PublishError::RegistryDisabled { .. } | PublishError::OldFormat(_) => Code::FailedPrecondition,
         PublishError::NotFound { .. } => Code::NotFound,
         PublishError::StorageFull { .. } | PublishError::Overloaded => Code::ResourceExhausted,
         PublishError::Unavailable => Code::Unavailable,

@@ -93,6 +93,9 @@ pub enum PublishError {
         /// Which limit is reached.
         limit: String,
     },
+    /// The cluster does not write the format that the message needs.
+    #[error(transparent)]
+    OldFormat(rookery_engine::store::StoreError),
     /// Too much work is waiting; worth another try.
     #[error("too many messages are waiting")]
     Overloaded,

@@ -90,6 +90,15 @@ pub struct ServerLimits {
     pub shutdown_grace: Duration,
 }
 
+impl ServerLimits {
+    /// The defaults, with requests that hold a payload of this size also as JSON, where it is in base64.
+    pub fn for_payload(payload_bytes_max: usize) -> Self {
+        const OTHER_FIELDS_BYTES: usize = 128 * 1024;
+        let (usual, needed) = (Self::default(), payload_bytes_max.div_ceil(3) * 4 + OTHER_FIELDS_BYTES);
+        Self { request_bytes_max: usual.request_bytes_max.max(needed), ..usual }
+    }
+}
+
 impl Default for ServerLimits {
     fn default() -> Self {
         Self {

@@ -96,7 +96,8 @@ fn is_not_fenced(lease: Lease) -> Check {
 }
 
 fn storage_serves(parts: &ListenerParts<'_>) -> Check {
-    let status = parts.store.status();
+    let (status, lease, limits_tried) =
+        (parts.store.status(), parts.store.lease(), parts.store.limits_tried());
     let run = move || {
         let status = status.borrow();
         match status.state {
@@ -107,6 +108,9 @@ fn storage_serves(parts: &ListenerParts<'_>) -> Check {
             }
             NodeState::Starting | NodeState::StorageFailed | NodeState::ReplicaFailed | NodeState::Closed => {
                 Err(format!("{} {}", status.state, status.failure.as_deref().unwrap_or_default()))
+            }
+            _ if lease.is_valid() && !*limits_tried.borrow() => {
+                Err("the configured quotas are not in force yet".to_owned())
             }
             // The lease check covers whether there is a leader.
             _ => Ok(disk::shortage(&status)),

@@ -241,8 +241,8 @@ fn serve_api(
             }
         }
     });
-    let serving =
-        api::serve(Box::pin(streams), backend, ready, ServerLimits::default(), until_stopped(stopped));
+    let limits = ServerLimits::for_payload(parts.environment.settings.payload_bytes_max);
+    let serving = api::serve(Box::pin(streams), backend, ready, limits, until_stopped(stopped));
     listeners
         .others
         .push(service.spawn(task::essential("API server", serving).map(move |()| accepting.abort())));

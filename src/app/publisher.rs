@@ -71,6 +71,7 @@ fn refused(error: PublisherError, topic: &str) -> PublishError {
 fn not_stored(error: &StoreError) -> PublishError {
     match error {
         StoreError::Overloaded { .. } => PublishError::Overloaded,
+        StoreError::OldFormat { .. } => PublishError::OldFormat(error.clone()),
         StoreError::Rejected(Rejection::NotFound { id, .. }) => PublishError::NotFound { id: id.to_string() },
         StoreError::StorageFull { .. } | StoreError::Rejected(_) => {
             PublishError::StorageFull { limit: error.to_string() }

@@ -25,8 +25,8 @@ const QUEUE_BYTES: RangeInclusive<u64> = 64 * 1024..=u64::MAX;
 /// KiB.
 const BACKLOG_BYTES: RangeInclusive<u64> = 2 * 1024 * 1024..=u64::MAX;
 
-/// A message to a permanent topic is one command of the log, which is smaller than 512 KiB.
-const PAYLOAD_BYTES: RangeInclusive<u64> = 1..=480 * 1024;
+/// A stored message is one item of a snapshot.
+const PAYLOAD_BYTES: RangeInclusive<u64> = 1..=4 * 1024 * 1024;
 
 macro_rules! settings {
     ($($(#[$about:meta])* $name:ident $section:literal {

@@ -1,8 +1,9 @@
 //! Findings in English.
 
-use rookery_engine::domain::connection_event::{End, Refusal};
+use rookery_engine::domain::connection_event::{End, MessageFault, Refusal};
 use rookery_engine::domain::timestamp::Timestamp;
 
+use super::message::RefusedMessage;
 use super::words::{Words, minute, short};
 use super::{Finding, Permission, Resemblance, Rival};
 
@@ -87,6 +88,30 @@ fn refused(at: &str, why: Refusal, subject: &str, who: &Resemblance) -> Words {
         Resemblance::Address => format!("A client at the device's last address, {subject},"),
     };
     Words::new(format!("{client} tried to connect at {at} and was refused: {problem}."), remedy)
+}
+
+pub(super) fn refused_message(message: &RefusedMessage) -> Words {
+    let RefusedMessage { at, fault, topic, permission } = message;
+    let (why, remedy) = match (fault, permission) {
+        (MessageFault::NotAllowed, Permission::Given) => {
+            ("the topic was not allowed", "It is allowed by now.")
+        }
+        (MessageFault::NotAllowed, _) => {
+            ("the topic is not allowed", advice(End::PublishNotAllowed, *permission))
+        }
+        (MessageFault::BadTopic, _) => (
+            "the topic has a control character or non-character",
+            "Remove it from the topic: often it is the line end of a name that was read from a file.",
+        ),
+        (MessageFault::BadProperty, _) => (
+            "a property has a control character or non-character",
+            "Remove it from the property, or move that text into the payload.",
+        ),
+        (MessageFault::OverQuota, _) => {
+            ("it is over a quota or limit", "The log of the device names which. Raise it, or send less.")
+        }
+    };
+    Words::new(format!("Its message to {} was refused at {}: {why}.", short(topic), time(*at)), remedy)
 }
 
 /// What has happened to a session.

@@ -2,6 +2,7 @@
 
 use rookery_engine::domain::connection_event::Refusal;
 
+use super::message::RefusedMessage;
 use super::words::Words;
 use super::{Finding, english, russian};
 
@@ -29,6 +30,16 @@ pub fn say(finding: &Finding, language: Language) -> Words {
         Language::English => english::say(finding),
         Language::Russian => russian::say(finding),
     }
+}
+
+/// Adds a refused message to the words of a finding.
+pub fn with_message(words: &Words, message: &RefusedMessage, language: Language) -> Words {
+    let more = match language {
+        Language::English => english::refused_message(message),
+        Language::Russian => russian::refused_message(message),
+    };
+    let advice = format!("{} {}", more.advice, words.advice);
+    Words::new(format!("{} {}", words.sentence, more.sentence), advice.trim_end())
 }
 
 /// What is wrong with a refused client, as the rest of a sentence about it, and what to do. `None` if the refusal is

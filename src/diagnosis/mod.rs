@@ -4,6 +4,7 @@
 
 mod english;
 pub mod language;
+pub mod message;
 mod russian;
 mod words;
 

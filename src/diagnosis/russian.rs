@@ -1,8 +1,9 @@
 //! Findings in Russian.
 
-use rookery_engine::domain::connection_event::{End, Refusal};
+use rookery_engine::domain::connection_event::{End, MessageFault, Refusal};
 use rookery_engine::domain::timestamp::Timestamp;
 
+use super::message::RefusedMessage;
 use super::words::{Words, minute, short};
 use super::{Finding, Permission, Resemblance, Rival};
 
@@ -107,6 +108,28 @@ fn refused(moment: &Moment, why: Refusal, subject: &str, who: &Resemblance) -> W
         ),
     };
     Words::new(sentence, remedy)
+}
+
+pub(super) fn refused_message(message: &RefusedMessage) -> Words {
+    let RefusedMessage { at, fault, topic, permission } = message;
+    let (why, remedy) = match (fault, permission) {
+        (MessageFault::NotAllowed, Permission::Given) => ("топик не был разрешён", "Теперь он разрешён."),
+        (MessageFault::NotAllowed, _) => ("топик не разрешён", advice(End::PublishNotAllowed, *permission)),
+        (MessageFault::BadTopic, _) => (
+            "в топике есть управляющий или недопустимый символ",
+            "Уберите его из топика: часто это конец строки в имени, прочитанном из файла.",
+        ),
+        (MessageFault::BadProperty, _) => (
+            "в одном из свойств есть управляющий или недопустимый символ",
+            "Уберите его из свойства или перенесите этот текст в тело сообщения.",
+        ),
+        (MessageFault::OverQuota, _) => (
+            "превышена квота или лимит",
+            "Что именно, сказано в журнале устройства. Увеличьте значение или отправляйте меньше.",
+        ),
+    };
+    let at = Moment::new(*at).at;
+    Words::new(format!("Его сообщение в топик {} отклонено {at}: {why}.", short(topic)), remedy)
 }
 
 /// What has happened to a session.

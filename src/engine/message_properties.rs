@@ -45,6 +45,9 @@ pub fn encode(message: &pb::Message) -> Result<Bytes, InvalidProperty> {
         let refused = |rule: &dyn std::fmt::Display| InvalidProperty { field, rule: rule.to_string() };
         property.write(&mut bytes).map_err(|error| refused(&error))?;
         Properties::check(&bytes[start..]).map_err(|violation| refused(&violation))?;
+        if !property.is_sendable() {
+            return Err(refused(&"must have no control character and no non-character"));
+        }
     }
     Ok(bytes.into())
 }

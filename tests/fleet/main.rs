@@ -1,10 +1,12 @@
 //! Fleets on running nodes: what users write into the fleet file and what becomes of it, and who is online.
 
 mod files;
+mod gateways;
 mod moves;
 mod presence;
 mod prune;
 mod recipes;
+mod refused;
 
 use std::fs;
 use std::path::{Path, PathBuf};

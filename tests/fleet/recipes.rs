@@ -21,7 +21,7 @@ struct Recipe {
     refused: &'static [(&'static str, &'static str)],
 }
 
-const RECIPES: [Recipe; 3] = [
+const RECIPES: [Recipe; 4] = [
     Recipe {
         heading: "Home Assistant with Zigbee2MQTT and ESPHome",
         ways: &[
@@ -60,6 +60,14 @@ const RECIPES: [Recipe; 3] = [
             ),
         ],
         refused: &[(GATEWAY, "eu868/gateway/0016c001f153a14d/event/up")],
+    },
+    Recipe {
+        heading: "A Mosquitto at each site",
+        ways: &[
+            ("site-1", "sites/site-1/meter", "centre", "sites/+/meter"),
+            ("centre", "sites/site-2/lamp", "site-2", "sites/site-2/#"),
+        ],
+        refused: &[("site-1", "sites/site-2/lamp")],
     },
 ];
 

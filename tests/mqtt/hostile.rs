@@ -254,11 +254,11 @@ fn a11_protocol_names_and_levels() {
         let mut bystander = Bystander::connect(&fixture).await;
         let with =
             |name: &[u8], level| Connect { protocol_name: name.to_vec(), level, ..Connect::new("a11") };
-        for level in [0, 2, 3, 6, 0x84, 0xff] {
+        for level in [0, 2, 3, 6, 0x83, 0x85, 0xff] {
             let mut client = Client::tcp(node().address("mqtt")).await;
             assert_eq!(client.connect(&with(b"MQTT", level)).await, 1, "MQTT level {level}");
         }
-        for level in [4, 0, 0x83] {
+        for level in [4, 0, 0x84] {
             let mut client = Client::tcp(node().address("mqtt")).await;
             assert_eq!(client.connect(&with(b"MQIsdp", level)).await, 1, "MQIsdp level {level}");
         }

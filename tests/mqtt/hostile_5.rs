@@ -119,7 +119,7 @@ fn a27_slashes_in_every_topic_of_a_packet() {
         for (packet, reason) in [
             (format!("30 '{slashes}' {{}}"), 0x90),
             (format!("30 '{slashes}' {{23 0001}}"), 0x90),
-            (format!("30 't' {{08 '{slashes}'}}"), 0x95),
+            (format!("30 't' {{08 '{slashes}'}}"), 0x97),
         ] {
             let mut publisher = stage.connected().await;
             publisher.send_packet(&stage.encode(&packet).0).await;

@@ -11,6 +11,7 @@ mod hostile_5;
 mod hostile_resources;
 mod lifecycle;
 mod metrics;
+mod mistakes;
 mod monitoring;
 mod precedence;
 mod pressure;

@@ -231,18 +231,21 @@ fn a_device_at_its_limit_is_treated_as_with_state_topics() {
         let fixture = Fixture::create(&node).await;
         let rules = [Rule::new(&["#"], &["#"])];
         fixture.api.set_rules(fixture.entity(Role::R), &rules).await.expect("the rules are set");
-        // The limit is written down once the new cluster writes the format that has it.
+        // The limit is in force from the first message on.
         let mut device = fixture.connect(Role::D1).await;
-        for number in 0.. {
-            let message = retained(&number.to_string(), b"1", 1);
-            match device.try_publish_message(message).await {
-                Outcome::Acknowledged => assert!(number < 10_000, "there is no limit"),
-                Outcome::Closed => {
-                    assert!(number >= 2, "{number} fit");
-                    break;
-                }
-            }
+        retain(&mut device, "0", b"1").await;
+        retain(&mut device, "1", b"1").await;
+        assert_eq!(device.try_publish_message(retained("2", b"1", 1)).await, Outcome::Closed);
+        let connect = Connect::new("five").version_5(true);
+        let mut device = fixture.connect_with(Role::D1, &connect).await;
+        for quality in [1, 2, 2] {
+            assert_eq!(
+                device.try_publish_message(retained("2", b"1", quality)).await,
+                Outcome::Refused(0x97)
+            );
         }
+        retain(&mut device, "1", b"2").await;
+        node.wait_for_log(|line| line.contains("cannot be stored: number of retained topics"), "the quota");
         let mut device = fixture.connect(Role::D1).await;
         retain(&mut device, "0", b"2").await;
         device.publish("not retained", b"1").await;

@@ -1,6 +1,6 @@
 //! Section 11.6: further choices, and publishing over gRPC.
 
-use rookery_harness::{api::Entity, client::Outcome, fixture::Role, runtime::run};
+use rookery_harness::{api::Entity, fixture::Role, runtime::run};
 use serde_json::Value;
 use tonic::Code;
 
@@ -28,7 +28,7 @@ fn case_147_registry_has_no_me_device_topics() {
         let fixture = fixture().await;
         let mut registry = fixture.connect(Role::R).await;
         assert!(is_refused(registry.subscribe_one("$me/device/commands").await));
-        assert_eq!(registry.try_publish("$me/device/commands", b"x").await, Outcome::Closed);
+        assert_eq!(registry.try_publish("$me/device/commands", b"x").await, crate::setup::refusal());
     });
 }
 

@@ -1,7 +1,8 @@
 //! Section 11.1: which publishes are accepted, under which canonical topic, and which close the connection.
 
-use rookery_harness::{client::Outcome, fixture::Role, runtime::run};
+use rookery_harness::{fixture::Role, runtime::run};
 
+use crate::setup::refusal;
 use crate::{fixture, is_permanent, reader};
 
 macro_rules! accepted {
@@ -107,12 +108,12 @@ async fn accepted(role: Role, topic: &str, canonical: &str) {
     }
 }
 
-/// The connection ends without a PUBACK, and nobody who may read the device's topics sees the message.
+/// The publish is refused, and nobody who may read the device's topics sees the message.
 async fn closes(role: Role, topic: &str) {
     let fixture = fixture().await;
     let mut reader = fixture.subscriber(Role::R, "$devices/#").await;
     let mut publisher = fixture.connect(role).await;
-    assert_eq!(publisher.try_publish(&fixture.expand(topic), b"payload").await, Outcome::Closed, "{topic}");
+    assert_eq!(publisher.try_publish(&fixture.expand(topic), b"payload").await, refusal(), "{topic}");
     reader.expect_nothing().await;
 }
 
@@ -120,7 +121,8 @@ async fn closes_and_logs(role: Role, topic: &str) {
     let fixture = fixture().await;
     let topic = fixture.expand(topic);
     let mut publisher = fixture.connect(role).await;
-    assert_eq!(publisher.try_publish(&topic, b"payload").await, Outcome::Closed);
-    let expected = format!("disconnected: publish to topic \"{topic}\" not allowed");
+    assert_eq!(publisher.try_publish(&topic, b"payload").await, refusal());
+    let what = if crate::SPEAKS_5 { "message refused" } else { "disconnected" };
+    let expected = format!("{what}: publish to topic \"{topic}\" not allowed");
     fixture.node.wait_for_log(|line| line.contains(&expected), &expected);
 }

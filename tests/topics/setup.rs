@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use rookery_harness::{
     api::Entity,
     certificates,
-    client::Client,
+    client::{Client, Outcome},
     fixture::{Fixture, Role, unique_client_id},
     node::Node,
     packet::Connect,
@@ -40,6 +40,11 @@ pub async fn fixture_on(node: &Node) -> Fixture<'_> {
 /// Whether a filter was refused because its owner may not read it.
 pub fn is_refused(code: u8) -> bool {
     code == if crate::SPEAKS_5 { 0x87 } else { 0x80 }
+}
+
+/// What becomes of a forbidden publish: only MQTT 5 can answer it.
+pub fn refusal() -> Outcome {
+    if crate::SPEAKS_5 { Outcome::Refused(0x87) } else { Outcome::Closed }
 }
 
 /// The role that may read a canonical topic of the fixture.

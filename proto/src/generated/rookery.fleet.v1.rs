@@ -1884,7 +1884,7 @@ pub struct DeviceStatus {
     /// What the sentence follows from, the newest first.
     #[prost(message, repeated, tag = "7")]
     pub evidence: ::prost::alloc::vec::Vec<Evidence>,
-    /// A topic rule that would allow what the device was cut off for; absent if that is not the reason.
+    /// A topic rule that would allow the topic that the device was refused; absent if there is none.
     #[prost(message, optional, tag = "8")]
     pub missing_rule: ::core::option::Option<Rule>,
     /// Nodes that did not answer: what happened on them is missing.

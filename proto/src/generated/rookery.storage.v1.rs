@@ -816,6 +816,32 @@ impl ::prost::Name for Session {
         "type.googleapis.com/rookery.storage.v1.Session".into()
     }
 }
+/// A piece of the bytes of a command that is too large for one entry of the log.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CommandPart {
+    /// Names the command.
+    #[prost(fixed64, tag = "1")]
+    pub command: u64,
+    /// From 0.
+    #[prost(uint32, tag = "2")]
+    pub number: u32,
+    #[prost(bool, tag = "3")]
+    pub is_last: bool,
+    #[prost(fixed64, tag = "4")]
+    pub at: u64,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub data: ::prost::bytes::Bytes,
+}
+impl ::prost::Name for CommandPart {
+    const NAME: &'static str = "CommandPart";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.CommandPart".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.CommandPart".into()
+    }
+}
 /// What becomes of a refused message that cannot be answered with a reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -849,7 +875,7 @@ impl RefusedPublish {
 pub struct Command {
     #[prost(uint32, tag = "1")]
     pub version: u32,
-    #[prost(oneof = "command::Body", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20")]
+    #[prost(oneof = "command::Body", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21")]
     pub body: ::core::option::Option<command::Body>,
 }
 /// Nested message and enum types in `Command`.
@@ -880,6 +906,9 @@ pub mod command {
         /// From format 2 on.
         #[prost(message, tag = "20")]
         Put(super::Put),
+        /// From format 3 on.
+        #[prost(message, tag = "21")]
+        Part(super::CommandPart),
     }
 }
 impl ::prost::Name for Command {
@@ -1882,7 +1911,7 @@ impl ::prost::Name for PutBroker {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -1928,6 +1957,9 @@ pub mod snapshot_item {
         /// From format 2 on.
         #[prost(message, tag = "18")]
         Rules(super::RegistryRules),
+        /// From format 3 on.
+        #[prost(message, tag = "19")]
+        Part(super::CommandPart),
     }
 }
 impl ::prost::Name for SnapshotItem {

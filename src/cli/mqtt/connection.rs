@@ -39,7 +39,7 @@ const KEEP_ALIVE_S: u16 = 60;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Largest packet accepted: the largest message and its topic.
-const LIMITS: FrameLimits = FrameLimits { packet_bytes_max: 1024 * 1024 };
+const LIMITS: FrameLimits = FrameLimits { packet_bytes_max: 5 * 1024 * 1024 };
 
 /// The first byte of a TLS server's answer to a client that does not speak TLS.
 const TLS_ALERT: u8 = 0x15;

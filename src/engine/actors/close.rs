@@ -1,5 +1,6 @@
 //! Why a connection ends, and the texts of the connection log.
 
+use crate::actors::refusal::MessageRefusal;
 use crate::domain::connection_event::{Cause, End};
 use crate::mqtt::packet_type::PacketType;
 use crate::mqtt::reason::Reason;
@@ -27,6 +28,9 @@ pub enum CloseReason {
         /// The topic as the client wrote it.
         topic: String,
     },
+    /// A publish that is refused for another reason.
+    #[error("message {0}")]
+    MessageRefused(Box<MessageRefusal>),
     /// U-M10.
     #[error("message is too large")]
     MessageTooLarge,
@@ -101,6 +105,7 @@ impl CloseReason {
             | Self::Misused(_)
             | Self::Refused { .. } => return None,
             Self::PublishNotAllowed { .. } | Self::CredentialsRevoked => Reason::NotAuthorized,
+            Self::MessageRefused(refusal) => refusal.reason(),
             Self::MessageTooLarge | Self::AnswerTooLarge => Reason::PacketTooLarge,
             // Nothing is sent to a peer that does not speak the protocol or has just disconnected.
             Self::Violation(
@@ -123,6 +128,7 @@ impl CloseReason {
         let end = match self {
             Self::PublishNotAllowed { topic } => return (End::PublishNotAllowed, topic.clone()),
             Self::Violation(violation) => return (End::ProtocolViolation, violation.to_string()),
+            Self::MessageRefused(_) => return (End::Unnamed, self.to_string()),
             Self::Misused(cause) => return (End::ProtocolViolation, cause.problem.to_owned()),
             Self::NotStored(why) => return (End::NotStored, why.clone()),
             Self::Disconnected | Self::DisconnectedWithWill => End::Disconnected,

@@ -40,3 +40,4 @@ pub mod environment;
 
 pub mod connection;
 pub mod publisher;
+pub mod refusal;

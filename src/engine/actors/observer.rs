@@ -24,6 +24,7 @@ use crate::actors::message::OutgoingMessage;
 use crate::actors::routing::{fan_out, lookup};
 use crate::actors::shard::{Control, Shards};
 use crate::actors::space::Space;
+use crate::actors::space::namesakes::is_shared;
 use crate::actors::space::table::Spaces;
 use crate::actors::space_actor::SpaceActors;
 use crate::actors::space_actor::messages::{DeviceDeleted, MonitoringStored};
@@ -65,6 +66,8 @@ impl ApplyObserver for Observer {
             Event::PermanentSet { space, topic, payload, properties, qos, origin, .. } => {
                 let Some(space) = self.spaces.find(space) else { return };
                 let route = lookup::matching(&space, topic.clone(), topic.as_str(), catalog);
+                let fewer = Properties::from_checked(properties).without_unsendable();
+                let properties = fewer.as_deref().unwrap_or(properties);
                 let message = OutgoingMessage {
                     retain: topic.is_free(),
                     publisher: origin.filter(|session| self.is_own(*session)).map(OutboxSlot::from),
@@ -123,10 +126,9 @@ impl ApplyObserver for Observer {
                     post_always(&actor, MonitoringStored(device.clone()));
                 }
             }
-            Event::SessionOpened { .. }
-            | Event::SpaceCreated { .. }
-            | Event::CredentialRemoved { .. }
-            | Event::RegistryDisabled { .. } => {}
+            Event::SessionOpened { session } => self.session_opened(index, session),
+            Event::SpaceCreated { .. } | Event::CredentialRemoved { .. } | Event::RegistryDisabled { .. } => {
+            }
         }
     }
 
@@ -164,7 +166,25 @@ impl Observer {
         space.names_changed();
     }
 
+    fn session_opened(&self, index: u64, session: &Session) {
+        let Some(space) = self.space_of_namesakes(session) else { return };
+        let own = Some(session.id).filter(|id| self.is_own(*id));
+        if let Some(older) = space.namesakes.opened(&session.client_id, own)
+            && let Some(shard) = self.shards.get(usize::from(older.shard))
+        {
+            shard.control(Control::AwaitWill(OutboxSlot::from(older).into(), self.effects.hold(index)));
+        }
+    }
+
+    fn space_of_namesakes(&self, session: &Session) -> Option<Arc<Space>> {
+        let is_shared = is_shared(&session.principal, &session.client_id);
+        is_shared.then(|| self.spaces.find(&session.principal.space())).flatten()
+    }
+
     fn session_closed(&self, index: u64, session: &Session, cause: CloseCause) {
+        if let Some(space) = self.space_of_namesakes(session) {
+            space.namesakes.closed(&session.client_id, session.id);
+        }
         if !session.subscriptions.is_empty()
             && let Some(space) = self.spaces.find(&session.principal.space())
         {

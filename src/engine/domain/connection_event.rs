@@ -21,6 +21,8 @@ pub enum ConnectionEvent {
     Ended(End),
     /// A client was refused.
     Refused(Refusal),
+    /// A message was refused. Comes with its topic.
+    MessageRefused(MessageFault),
 }
 
 const CONNECTED: &str = "connected";
@@ -32,6 +34,7 @@ impl ConnectionEvent {
             Self::Connected => CONNECTED,
             Self::Ended(end) => end.code(),
             Self::Refused(refusal) => refusal.code(),
+            Self::MessageRefused(fault) => fault.code(),
         }
     }
 
@@ -40,7 +43,9 @@ impl ConnectionEvent {
         if code == CONNECTED {
             return Some(Self::Connected);
         }
-        End::parse(code).map(Self::Ended).or_else(|| Refusal::parse(code).map(Self::Refused))
+        let ended = End::parse(code).map(Self::Ended);
+        let refused = || Refusal::parse(code).map(Self::Refused);
+        ended.or_else(refused).or_else(|| MessageFault::parse(code).map(Self::MessageRefused))
     }
 
     /// The event and subject in a text of the connection log: records of the first releases have only the text.
@@ -114,6 +119,20 @@ coded!(
         ServerFailed = "server-failed",
         /// Known by a text only, which comes with it.
         Unnamed = "ended",
+    }
+);
+
+coded!(
+    /// Why a message was refused.
+    MessageFault {
+        /// Its publisher may not use the topic.
+        NotAllowed = "message-not-allowed",
+        /// Its topic has a character at which subscribers hang up.
+        BadTopic = "message-bad-topic",
+        /// One of its properties has.
+        BadProperty = "message-bad-property",
+        /// It is over a quota or limit.
+        OverQuota = "message-over-quota",
     }
 );
 

@@ -16,15 +16,19 @@ pub use super::narrow::{
 };
 use super::permission::{Action, decide};
 use super::principal::Principal;
+use crate::mqtt::characters::is_sendable;
 use crate::mqtt::topic::{TopicNameError, has_wildcard, validate_topic_name};
 
-/// Why a publish is refused. MQTT closes the connection; the API distinguishes malformed topics (INVALID_ARGUMENT) from
-/// the others (PERMISSION_DENIED, U-P6).
+/// Why a publish is refused. The API distinguishes malformed topics (INVALID_ARGUMENT) from the others
+/// (PERMISSION_DENIED, U-P6).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PublishRefusal {
     /// Not a valid MQTT topic name.
     #[error(transparent)]
     Malformed(#[from] TopicNameError),
+    /// Subscribers would hang up at its name.
+    #[error("topic must have no control character and no non-character")]
+    Unsendable,
     /// The topic or its subtopic is too long (U-T3).
     #[error("topic must have at most {limit} characters behind its kind or in a broker (got {characters})")]
     TooLong {
@@ -50,7 +54,7 @@ pub enum PublishRefusal {
 impl PublishRefusal {
     /// Whether the text itself is bad, for any principal.
     pub fn is_malformed(&self) -> bool {
-        matches!(self, Self::Malformed(_) | Self::TooLong { .. })
+        matches!(self, Self::Malformed(_) | Self::Unsendable | Self::TooLong { .. })
     }
 }
 
@@ -64,6 +68,9 @@ pub fn publish(
     names: &impl Names,
 ) -> Result<CanonicalTopic, PublishRefusal> {
     validate_topic_name(topic)?;
+    if !is_sendable(topic) {
+        return Err(PublishRefusal::Unsendable);
+    }
     let canonical = match principal {
         Principal::Broker(_) => free_topic(topic)?,
         Principal::Registry(registry) => session_topic(registry, None, topic, names)?,

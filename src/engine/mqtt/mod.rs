@@ -12,6 +12,7 @@
 //! A connection reads like this: [`frame::next_frame`] cuts one complete packet out of the received bytes,
 //! [`packet::connect::decode_first`] accepts the first one, [`packet::decode_client_packet`] all others.
 
+pub mod characters;
 pub mod packet_type;
 pub mod property_identifier;
 pub mod qos;

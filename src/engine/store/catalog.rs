@@ -14,8 +14,8 @@ use super::replica::{CatalogReplica, state_hash};
 use super::wire;
 use crate::clock;
 use crate::domain::catalog::{
-    Catalog, Change, Command, IdempotencyKey, LastSeen, Mutation, NewToken, Operation, Outcome, SetPermanent,
-    TokenCondition,
+    Catalog, Change, Command, CommandPart, IdempotencyKey, LastSeen, Mutation, NewToken, Operation, Outcome,
+    Rejection, SetPermanent, TokenCondition,
 };
 use crate::domain::id::{self, OperationId, TokenId};
 use crate::domain::quota::CatalogLimits;
@@ -28,6 +28,12 @@ const LOG_TARGET: &str = "rookery::store::catalog";
 /// Maximum number of devices in one command of monitoring data; longer lists are split. Keeps commands far below their
 /// limit.
 const LAST_SEEN_PER_COMMAND_MAX: usize = 1_000;
+
+/// The largest command that the log takes in one piece.
+const WHOLE_COMMAND_BYTES_MAX: usize = 512 * 1024;
+
+/// The size of the parts of a larger one: that of an ordinary entry.
+const PART_BYTES: usize = 255 * 1024;
 
 /// How long a change waits for a leader, and for this node to be a part of its cluster, if its caller gives no timeout.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
@@ -293,13 +299,37 @@ impl CatalogHandle {
         if let Err(error) = self.check_writable(&command) {
             return on_done(Err(error));
         }
-        self.proposer.try_submit(self.encode(&command), move |response| {
+        self.proposer.try_submit(self.submit_all_but_last_part(self.encode(&command)), move |response| {
             on_done(match response {
                 Ok(Ok(_)) => Ok(()),
+                Ok(Err(missing @ Rejection::PartMissing)) => {
+                    Err(StoreError::Unavailable { reason: missing.to_string(), may_have_applied: false })
+                }
                 Ok(Err(rejection)) => Err(rejection.into()),
                 Err(error) => Err(error.into()),
             });
         });
+    }
+
+    /// Returns a command that fits into one entry of the log: this one, or its last part. The others are proposed now,
+    /// so that nothing that the caller proposes later comes before them.
+    fn submit_all_but_last_part(&self, mut bytes: Bytes) -> Bytes {
+        if bytes.len() <= WHOLE_COMMAND_BYTES_MAX {
+            return bytes;
+        }
+        let (command, at, mut number) = (rand::random(), clock::now(), 0);
+        loop {
+            let piece = bytes.split_to(bytes.len().min(PART_BYTES));
+            let is_last = bytes.is_empty();
+            let part =
+                self.encode(&Command::Part(CommandPart { command, number, is_last, at, bytes: piece }));
+            if is_last {
+                return part;
+            }
+            // The answer to the last part says if one is missing.
+            self.proposer.try_submit(part, drop);
+            number += 1;
+        }
     }
 
     /// Notes when devices were last seen, without waiting. Later updates repeat what matters, so what cannot be stored

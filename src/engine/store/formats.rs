@@ -13,6 +13,9 @@ use crate::domain::rule::Rule;
 
 const THIRD_FORMAT: u32 = 3;
 
+/// The largest payload of older formats. With its topic and properties it is one command of the log.
+const WHOLE_PAYLOAD_BYTES_MAX: usize = 480 * 1024;
+
 impl CatalogHandle {
     /// Waits briefly until the log can have everything that is in a command.
     ///
@@ -68,9 +71,13 @@ fn of_rules(rules: &[Rule]) -> Option<&'static str> {
     is_below.then_some("topic rules below devices/{id}")
 }
 
-/// Older releases would keep such a message from new subscribers.
 fn of_message(message: &SetPermanent, catalog: &Catalog) -> Option<&'static str> {
+    if message.payload.len() > WHOLE_PAYLOAD_BYTES_MAX {
+        return Some("stored messages above 480 KiB");
+    }
+    // Older releases would keep such a message from new subscribers.
     let SpaceId::Registry(registry) = &message.space else { return None };
-    let device = message.topic.strip_prefix("devices/")?.split('/').next()?;
+    let below = message.topic.strip_prefix("devices/").filter(|_| !message.payload.is_empty())?;
+    let device = below.split('/').next()?;
     catalog.device_in_registry(registry, device).then_some("retained messages below devices/ID")
 }

@@ -3,33 +3,61 @@
 use std::time::Duration;
 
 use rookery_cluster::Lease;
+use tokio::sync::watch;
 
 use super::catalog::CatalogHandle;
 use super::duty::{Background, until_stored};
+use super::error::StoreError;
 use crate::domain::quota::CatalogLimits;
 
 const LOG_TARGET: &str = "rookery::store::limits";
 
 /// How long the start of a node waits for a change that can probably be made at once.
-const AT_ONCE: Duration = Duration::from_secs(2);
+const AT_ONCE: Duration = Duration::from_secs(5);
 
-/// Puts the configured limits in force: at once if that is possible, else by a task in the background.
-pub(super) async fn put_limits(
-    catalog: &CatalogHandle,
-    lease: Lease,
-    limits: CatalogLimits,
-) -> Option<Background> {
-    if lease.is_valid() {
-        let at_once = tokio::time::timeout(AT_ONCE, catalog.ensure_limits(limits.clone())).await;
-        if matches!(at_once, Ok(Ok(()))) {
-            return None;
+/// The task that puts the limits in force.
+pub(super) struct ConfiguredLimits {
+    /// Whether it has made its first attempt. A node whose attempt fails serves all the same, as on a full disk.
+    pub(super) is_tried: watch::Receiver<bool>,
+    _task: Background,
+}
+
+impl ConfiguredLimits {
+    /// Starts the task, which makes its first attempt as soon as the node serves. Waits briefly for that if it
+    /// `is_soon`.
+    pub(super) async fn put(
+        catalog: &CatalogHandle,
+        lease: Lease,
+        limits: CatalogLimits,
+        is_soon: bool,
+    ) -> Self {
+        let (tried, mut is_tried) = watch::channel(false);
+        let catalog = catalog.clone();
+        let task = Background(tokio::spawn(async move {
+            let attempt = || async {
+                let result = ensure(&catalog, &limits).await;
+                tried.send_replace(true);
+                result
+            };
+            if let Err(error) = until_stored(lease, "the configured limits of the catalog", attempt).await {
+                tracing::warn!(target: LOG_TARGET, %error, "the configured limits of the catalog are not in force");
+            }
+        }));
+        if is_soon {
+            // The task goes on if it takes longer.
+            let _ = tokio::time::timeout(AT_ONCE, is_tried.wait_for(|is_tried| *is_tried)).await;
         }
+        Self { is_tried, _task: task }
     }
-    let catalog = catalog.clone();
-    Some(Background(tokio::spawn(async move {
-        let attempt = || catalog.ensure_limits(limits.clone());
-        if let Err(error) = until_stored(lease, "the configured limits of the catalog", attempt).await {
-            tracing::warn!(target: LOG_TARGET, %error, "the configured limits of the catalog are not in force");
+}
+
+/// A new cluster writes the oldest format for a moment, which lacks some of the limits.
+async fn ensure(catalog: &CatalogHandle, limits: &CatalogLimits) -> Result<(), StoreError> {
+    match catalog.ensure_limits(limits.clone()).await {
+        Err(StoreError::OldFormat { what, needed, .. }) => {
+            catalog.until_format(what, needed).await?;
+            catalog.ensure_limits(limits.clone()).await
         }
-    })))
+        result => result,
+    }
 }

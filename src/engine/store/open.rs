@@ -13,7 +13,7 @@ use super::catalog::CatalogHandle;
 use super::certificates;
 use super::duty::Background;
 use super::error::OpenError;
-use super::limits::put_limits;
+use super::limits::ConfiguredLimits;
 use super::replica::{ApplyObserver, CatalogReplica};
 use crate::domain::quota::CatalogLimits;
 use crate::observe::histogram::Histogram;
@@ -51,7 +51,7 @@ pub struct Store {
     catalog: CatalogHandle,
     effects: Arc<Effects>,
     sync_times: Arc<Histogram>,
-    _limits: Option<Background>,
+    limits: ConfiguredLimits,
     _certificates: Option<Background>,
 }
 
@@ -74,16 +74,21 @@ pub async fn open(
     let replica = Arc::new(CatalogReplica::new(observer, options.node.release.formats));
     let node = ClusterNode::start(options.node, Arc::clone(&replica), Arc::clone(&effects), peers).await?;
     let catalog = CatalogHandle::new(replica, node.proposer(), node.reader(), node.lease());
-    let limits = put_limits(&catalog, node.lease(), options.limits).await;
+    let limits = ConfiguredLimits::put(&catalog, node.lease(), options.limits, node.lease().is_valid()).await;
     let certificates = certificates::start_cleaning(&catalog, node.status());
     let sync_times = options.sync_times;
-    Ok(Store { node, catalog, effects, sync_times, _limits: limits, _certificates: certificates })
+    Ok(Store { node, catalog, effects, sync_times, limits, _certificates: certificates })
 }
 
 impl Store {
     /// The handle to the catalog.
     pub fn catalog(&self) -> CatalogHandle {
         self.catalog.clone()
+    }
+
+    /// Whether the configured limits are in force, or the attempt has failed. Shortly after the node begins to serve.
+    pub fn limits_tried(&self) -> watch::Receiver<bool> {
+        self.limits.is_tried.clone()
     }
 
     /// The format that the cluster writes, as far as this node knows.

@@ -54,7 +54,11 @@ impl CatalogReplica {
         for event in &events {
             self.observer.applied(&catalog, index, event);
         }
-        result
+        drop(catalog);
+        match result {
+            Ok(Outcome::Parts(parts)) => self.apply_one(position, &parts.concat().into()),
+            result => result,
+        }
     }
 }
 

@@ -4,6 +4,7 @@ mod delivery;
 mod disk;
 mod five;
 mod joining;
+mod large;
 mod leader;
 mod membership;
 mod minority;

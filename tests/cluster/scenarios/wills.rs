@@ -64,3 +64,28 @@ fn a_will_is_out_before_its_client_says_anything_new() {
         });
     });
 }
+
+/// The older connection of a broker stays, and its will came when its keep-alive ran out.
+#[test]
+fn a_shared_login_that_is_back_on_any_node_has_no_late_will() {
+    on_three_nodes(|cluster| {
+        cluster.run(0, &["cluster", "set-lease", "10000"]);
+        run(async {
+            let site = Site::create(cluster).await;
+            let mut watcher = site.subscriber(0, &site.broker, "status").await;
+            for (from, to) in [(0, 1), (1, 2), (2, 0), (1, 1)] {
+                let connect = connect(&site.broker, &unique_client_id()).will("status", b"offline", 1, true);
+                let mut old = Client::connected_tcp(&cluster.node(from), &connect).await;
+                let mut new = Client::connected_tcp(&cluster.node(to), &connect).await;
+                old.publish_unacknowledged("$forbidden", b"").await;
+                old.expect_closed().await;
+                let online = Message { retain: true, ..Message::new("status", b"online", 1) };
+                site.connect(from, &site.broker).await.try_publish_message(online).await;
+                assert_eq!(watcher.receive().await.text(), "online", "from {from} to {to}");
+                new.fence().await;
+                new.abort().await;
+                assert_eq!(watcher.receive().await.text(), "offline", "from {from} to {to}");
+            }
+        });
+    });
+}

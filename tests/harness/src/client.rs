@@ -23,6 +23,8 @@ pub use crate::wire::new_source;
 pub enum Outcome {
     /// The PUBACK came, or the PUBCOMP.
     Acknowledged,
+    /// The PUBACK or PUBREC of MQTT 5 came with this reason, which is an error.
+    Refused(u8),
     /// The server closed the connection without one.
     Closed,
 }
@@ -217,6 +219,9 @@ impl Client {
             }
             Some(Packet::PubComp(completed)) if message.quality == 2 && completed == identifier => {
                 Outcome::Acknowledged
+            }
+            Some(Packet::Refused { packet_identifier, reason }) if packet_identifier == identifier => {
+                Outcome::Refused(reason)
             }
             None => Outcome::Closed,
             other => panic!("expected an acknowledgement or the end of the connection, got {other:?}"),

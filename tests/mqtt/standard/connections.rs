@@ -56,13 +56,13 @@ const ACCEPTED: &[Case] = &[
     (
         "3.1.2-28 3.2.2-1 3.2.2-8 3.2.2-9 3.2.2-22 4.12.0-6",
         "CONNACK says what differs from the standard's defaults, and nothing else",
-        "> 10 'MQTT' 05 c2 003c {19 00} 'x' LOGIN; < 20 00 00 {21 03e8 27 00043410 22 000a 2a 00}",
+        "> 10 'MQTT' 05 c2 003c {19 00} 'x' LOGIN; < 20 00 00 {21 03e8 27 00040006 22 000a 2a 00}",
     ),
     (
         "3.1.2-4 3.1.2-6 3.2.2-2 3.2.2-3 3.1.4-4",
         "a new session, whatever the client asks for",
-        "a > 10 'MQTT' 05 c2 003c {11 0000003c} 'x' LOGIN; a < 20 00 00 {11 00000000 21 03e8 27 00043410 22 000a 2a 00}
-         b > 10 'MQTT' 05 c0 003c {11 0000003c} 'x' LOGIN; b < 20 00 00 {11 00000000 21 03e8 27 00043410 22 000a 2a 00}",
+        "a > 10 'MQTT' 05 c2 003c {11 0000003c} 'x' LOGIN; a < 20 00 00 {11 00000000 21 03e8 27 00040006 22 000a 2a 00}
+         b > 10 'MQTT' 05 c0 003c {11 0000003c} 'x' LOGIN; b < 20 00 00 {11 00000000 21 03e8 27 00040006 22 000a 2a 00}",
     ),
     ("3.12.4-1", "PINGREQ", "> c0; < d0"),
     ("3.14.1-1", "flags of DISCONNECT", "quiet; > e1; < e0 81 ..; closed"),

@@ -262,6 +262,13 @@ pub enum Packet {
     UnsubAck(u16),
     /// PINGRESP.
     PingResp,
+    /// PUBACK or PUBREC of MQTT 5 with a reason that is an error.
+    Refused {
+        /// Packet identifier of the PUBLISH.
+        packet_identifier: u16,
+        /// Why.
+        reason: u8,
+    },
     /// DISCONNECT of MQTT 5 with its reason.
     Disconnect(u8),
     /// Anything else, which no test expects.

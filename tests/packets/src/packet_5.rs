@@ -40,6 +40,9 @@ pub fn decode(bytes: &[u8]) -> Option<(Packet, usize)> {
         2 | 9 | 11 => without_properties(first_byte, body),
         // The reason is left out if all went well; 0x10 says that nobody has subscribed.
         4..=7 if reason(2) < 0x80 => decoded(first_byte, &body[..2]),
+        4 | 5 => {
+            Packet::Refused { packet_identifier: u16::from_be_bytes([body[0], body[1]]), reason: reason(2) }
+        }
         14 => Packet::Disconnect(reason(0)),
         _ => decoded(first_byte, body),
     };

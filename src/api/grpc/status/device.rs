@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, Device, Owner, RegistryStatus};
-use rookery_engine::domain::connection_event::{ConnectionEvent, End};
+use rookery_engine::domain::connection_event::{ConnectionEvent, End, MessageFault};
 use rookery_engine::domain::missing_rule::missing_rule;
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::resolve;
@@ -21,6 +21,7 @@ use crate::api::error::ApiError;
 use crate::api::grpc::call::Backend;
 use crate::api::operators::{ClusterAnswers, ask_all};
 use crate::diagnosis::language::{self, Language};
+use crate::diagnosis::message::{RefusedMessage, refused_message};
 use crate::diagnosis::{DeviceFacts, Finding, Happening, Permission, Resemblance, diagnose};
 
 /// Most entries of the evidence.
@@ -80,8 +81,18 @@ impl Inquiry {
         let evidence = evidence.collect();
         let known = self.known(told.into_iter().map(|it| it.happening).collect(), silent_nodes);
         let mut finding = diagnose(&known);
-        let rule = self.rule_for(&mut finding);
-        let words = language::say(&finding, language);
+        let mut refused = refused_message(&known, &finding);
+        let rule = match (&mut finding, &mut refused) {
+            (Finding::Ended { end: End::PublishNotAllowed, subject: topic, permission, .. }, _)
+            | (_, Some(RefusedMessage { fault: MessageFault::NotAllowed, topic, permission, .. })) => {
+                self.rule_for(topic, permission)
+            }
+            _ => None,
+        };
+        let mut words = language::say(&finding, language);
+        if let Some(refused) = &refused {
+            words = language::with_message(&words, refused, language);
+        }
         pb::DeviceStatus {
             device_id: self.device.id.to_string(),
             device_name: self.device.name.to_string(),
@@ -170,12 +181,8 @@ impl Inquiry {
         (is_there && self.catalog.is_alone_at(&self.device.id, address)).then_some(Resemblance::Address)
     }
 
-    /// The rule that the device lacks, if that is why it was disconnected. Also records in the finding what becomes of
-    /// its topic.
-    fn rule_for(&self, finding: &mut Finding) -> Option<Rule> {
-        let Finding::Ended { end: End::PublishNotAllowed, subject, permission, .. } = finding else {
-            return None;
-        };
+    /// The rule that the device lacks for a topic that it was refused. Also records what becomes of the topic.
+    fn rule_for(&self, subject: &str, permission: &mut Permission) -> Option<Rule> {
         let principal =
             Principal::Device { device: self.device.id.clone(), registry: self.device.registry_id.clone() };
         let rule = missing_rule(&principal, subject, &self.catalog);

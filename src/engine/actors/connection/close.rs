@@ -16,6 +16,8 @@ use crate::actors::shard::link::Link;
 use crate::actors::shard::wills::SentWill;
 use crate::actors::shard::{self, ShardState, flusher};
 use crate::actors::space_actor::messages::DeviceDisconnected;
+use crate::domain::plain_text;
+use crate::mqtt::characters::is_sendable_character;
 use crate::mqtt::frame::{FrameLimits, next_frame};
 use crate::mqtt::packet::control::{DisconnectRef, encode_disconnect};
 use crate::mqtt::packet::{ClientPacket, decode_client_packet};
@@ -127,7 +129,9 @@ impl ConnectionActor {
     /// Sends an MQTT 5 client the reason why its connection ends.
     fn encode_reason(&self, shard: &mut ShardState, reason: &CloseReason) {
         let Some(code) = reason.reason().filter(|_| self.link.version.get().has_properties()) else { return };
-        let text = reason.to_string();
+        // It may repeat a topic.
+        let escape = |character: char, out: &mut String| out.extend(character.escape_default());
+        let text = plain_text::escaped(&reason.to_string(), is_sendable_character, escape).into_owned();
         let text = shard.get(self.slot.into()).and_then(|outbox| outbox.words(&text));
         shard.send_control(self.slot, |out| encode_disconnect(out, code, text));
     }
@@ -158,7 +162,7 @@ impl ConnectionActor {
             || reason.fires_will() && !shard.check_lease()
         {
             shard.handle().counters.wills_lost.add(1);
-        } else if reason.fires_will() {
+        } else if reason.fires_will() && !session.is_superseded() {
             return session.publish_will(&self.environment, shard, self.slot, &will);
         }
         None

@@ -15,6 +15,7 @@ use tracing::Span;
 use zeroize::Zeroizing;
 
 use super::publish::receive_maximum;
+use super::refuse::{announced_packet_bytes, is_bridge_state};
 use super::session::{LiveSession, Will};
 use super::topic_aliases::TOPIC_ALIAS_MAX;
 use super::{ConnectionActor, Flow, Phase};
@@ -38,8 +39,8 @@ use crate::domain::resolve;
 use crate::domain::session::SessionId;
 use crate::mqtt::frame::Frame;
 use crate::mqtt::packet::connect::{
-    ConnackProperties, ConnectRef, ConnectReturnCode, announced_version, check_client_identifier,
-    decode_first, encode_connack,
+    ConnackProperties, ConnectRef, ConnectReturnCode, announced_version, announces_bridge,
+    check_client_identifier, decode_first, encode_connack,
 };
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
@@ -55,6 +56,7 @@ pub struct Connecting {
     /// How long the client wants its session to be kept.
     session_expiry_s: u32,
     will: Option<Will>,
+    is_bridge: bool,
     /// The size of the CONNECT packet.
     bytes: usize,
     identity: Option<ClientIdentity>,
@@ -67,6 +69,8 @@ pub struct Connecting {
 
 /// The next stage of a CONNECT, run as soon as the node serves.
 enum ConnectStage {
+    /// Make sure that the log can hold what the client may ask for.
+    Format(LoginAttempt),
     /// Authenticate the client.
     Verify(LoginAttempt),
     /// Ask for a session.
@@ -105,7 +109,7 @@ impl ConnectionActor {
         context: &mut Context<Self>,
     ) -> Flow {
         match decode_first(frame) {
-            Ok(packet) => self.decide(shard, &packet, frame.len, context),
+            Ok(packet) => self.decide(shard, &packet, frame, context),
             Err(ConnectError::UnacceptableProtocolLevel { .. }) => {
                 self.refuse(shard, Reason::UnsupportedProtocolVersion, None)
             }
@@ -125,7 +129,7 @@ impl ConnectionActor {
         &mut self,
         shard: &mut ShardState,
         packet: &ConnectRef<'_>,
-        bytes: usize,
+        frame: &Frame<'_>,
         context: &mut Context<Self>,
     ) -> Flow {
         self.link.version.set(packet.version);
@@ -149,29 +153,35 @@ impl ConnectionActor {
                 Some("log in with a password or certificate"),
             );
         }
+        let username = packet.username.map(without_query);
         self.phase = Phase::Connecting(Box::new(Connecting {
             client_id: packet.client_id.into(),
-            login: packet.username.unwrap_or_default().into(),
+            login: username.unwrap_or_default().into(),
             keep_alive_s: packet.keep_alive_s,
             session_expiry_s: packet.properties.session_expiry_s,
             will: packet.will.as_ref().map(Will::from),
-            bytes,
+            is_bridge: announces_bridge(frame),
+            bytes: frame.len,
             identity: None,
             span: traces::connect(),
             session_lease: None,
             space_actor: None,
         }));
         let attempt = LoginAttempt {
-            username: packet.username.map(Into::into),
+            username: username.map(Into::into),
             password: packet.password.map(|password| Zeroizing::new(password.to_vec())),
             certificate: self.certificate.clone(),
             token: self.token.clone(),
             is_of_foreign_page: self.link.transport.borrow().is_of_foreign_page(),
             peer: self.peer,
         };
-        if !packet.version.has_properties() || self.environment.catalog.writes_mqtt_5() {
-            return self.proceed(shard, ConnectStage::Verify(attempt), context);
-        }
+        let has_options = packet.version.has_properties() || announces_bridge(frame);
+        let stage = if has_options { ConnectStage::Format(attempt) } else { ConnectStage::Verify(attempt) };
+        self.proceed(shard, stage, context)
+    }
+
+    /// Waits briefly until the log has options of subscriptions. Only a node that serves knows what its cluster writes.
+    fn await_format(&mut self, attempt: LoginAttempt, context: &mut Context<Self>) -> Flow {
         let catalog = self.environment.catalog.clone();
         let until = async move { catalog.until_mqtt_5().await }.into_actor(self);
         context.spawn(until.map(move |written, actor, context| {
@@ -198,7 +208,12 @@ impl ConnectionActor {
             }
         };
         match stage {
-            ConnectStage::Verify(attempt) => self.verify(shard, attempt, context),
+            ConnectStage::Format(attempt) if !self.environment.catalog.writes_mqtt_5() => {
+                self.await_format(attempt, context)
+            }
+            ConnectStage::Format(attempt) | ConnectStage::Verify(attempt) => {
+                self.verify(shard, attempt, context)
+            }
             ConnectStage::Open(identity) => {
                 let session_lease = SessionLease::new(self.slot.session(node), epoch);
                 self.open(shard, identity, session_lease, context)
@@ -349,7 +364,7 @@ impl ConnectionActor {
         // By now the will of the previous session, if any, is in this shard's inbox or already delivered.
         flusher::take_in(shard);
         self.environment.event_log.connected(&identity, self.peer, &connecting.client_id);
-        if let Some(will) = &connecting.will {
+        if let Some(will) = connecting.will.as_ref().filter(|will| !is_bridge_state(&will.topic)) {
             self.check_will(&identity, &will.topic);
         }
         let settings = &self.environment.settings;
@@ -365,10 +380,11 @@ impl ConnectionActor {
         }
         shard.handle().counters.connects_accepted.add(1);
         self.accept(shard, &connecting, session_lease.id);
-        let Connecting { client_id, session_expiry_s, will, span, .. } = *connecting;
+        let Connecting { client_id, session_expiry_s, will, is_bridge, span, .. } = *connecting;
         traces::connected(&span, ConnectReturnCode::Accepted as u8);
         let mut session = LiveSession::new(identity, session_lease, client_id, space, space_actor, will);
         session.is_to_be_kept = session_expiry_s > 0;
+        session.is_bridge = is_bridge;
         self.phase = Phase::Live(Box::new(session));
         Flow::Continue
     }
@@ -381,7 +397,7 @@ impl ConnectionActor {
             // A session lasts as long as its connection (U-M5).
             session_expiry_s: (connecting.session_expiry_s > 0).then_some(0),
             receive_maximum: Some(receive_maximum(&self.environment)),
-            packet_bytes_max: u32::try_from(self.packet_bytes_max).ok(),
+            packet_bytes_max: u32::try_from(announced_packet_bytes(&self.environment.settings)).ok(),
             assigned_client_id: assigned.as_deref(),
             topic_alias_maximum: TOPIC_ALIAS_MAX,
             shared_subscriptions: false,
@@ -445,6 +461,11 @@ impl Connecting {
         traces::connected(&self.span, reason.return_code() as u8);
         send_refusal(shard, slot, reason, None);
     }
+}
+
+/// The device SDKs of AWS append `?SDK=…&Version=…` to the user name by default. No id has a question mark.
+fn without_query(username: &str) -> &str {
+    username.split_once('?').filter(|(_, query)| query.contains('=')).map_or(username, |(login, _)| login)
 }
 
 /// The answer to a CONNECT that breaks a rule. A malformed login gets none, so that guessing reveals nothing.

@@ -12,6 +12,7 @@ mod connect;
 mod incoming;
 mod order;
 mod publish;
+mod refuse;
 mod retained;
 mod session;
 mod stream;

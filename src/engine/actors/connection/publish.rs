@@ -6,12 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Flow;
+use super::refuse::{is_bridge_state, version};
 use super::session::{LiveSession, Will};
 use crate::actors::address::slot::{OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::environment::Environment;
 use crate::actors::message::route::Route;
 use crate::actors::message::{COPIED_PAYLOAD_BYTES_MAX, OutgoingMessage, ReceivedPacket};
+use crate::actors::refusal::MessageRefusal;
 use crate::actors::routing::dispatcher::OwnedMessage;
 use crate::actors::routing::fan_out;
 use crate::actors::routing::lookup;
@@ -28,6 +30,9 @@ use crate::mqtt::qos::QoS;
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
 use crate::mqtt::violation::Violation;
+
+/// Bytes of a connection that may wait for the log; beyond them its socket is not read. A quarter of the log's queue.
+const STORING_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 impl LiveSession {
     /// Handles one PUBLISH of the client, or leaves it untouched if it has to be handled later. `received` are its
@@ -68,14 +73,18 @@ impl LiveSession {
             return self.publish(environment, shard, slot, &packet, None);
         };
         let max = environment.settings.storing_messages_max;
+        if let Some(state) = shard.get(slot.into()).and_then(|outbox| outbox.acknowledgements.as_mut()) {
+            while let Some(refused) = state.refused.pop() {
+                self.incoming.release(refused.get());
+            }
+        }
         if self.incoming.has(packet_identifier.get()) {
             let answer = PublishAnswer::new(packet.qos, packet_identifier, Reason::Success);
             shard.answer_publish(slot, answer, 0, max);
             return Flow::Continue;
         }
         let receive_maximum = receive_maximum(environment);
-        let version = shard.get(slot.into()).map(|outbox| outbox.version());
-        if version == Some(Version::V5) && self.incoming.len() >= usize::from(receive_maximum) {
+        if self.incoming.len() >= usize::from(receive_maximum) && version(shard, slot) == Version::V5 {
             return violated(shard, Violation::ReceiveMaximumExceeded { max: receive_maximum });
         }
         let flow = self.publish_now(environment, shard, slot, &packet, None);
@@ -97,16 +106,14 @@ impl LiveSession {
         if packet.payload.len() > settings.payload_bytes_max
             || packet.properties.len() > settings.properties_bytes_max
         {
-            shard.handle().counters.messages_received.add(1);
-            return Flow::Close(CloseReason::MessageTooLarge);
+            return self.refuse_size(environment, shard, slot, packet);
+        }
+        if !packet.properties.are_sendable() {
+            return self.refuse(environment, shard, slot, packet, MessageRefusal::BadProperty);
         }
         let route = match self.route(environment, shard, packet.topic) {
             Ok(route) => route,
-            Err(_) => {
-                shard.handle().counters.messages_received.add(1);
-                shard.handle().counters.publishes_refused.add(1);
-                return Flow::Close(CloseReason::PublishNotAllowed { topic: packet.topic.into() });
-            }
+            Err(refusal) => return self.refuse(environment, shard, slot, packet, refusal.into()),
         };
         let is_stored = route.is_stored(packet.retain);
         if !is_stored {
@@ -215,10 +222,12 @@ impl LiveSession {
         };
         let Some(pending) = shard.next_pending(slot) else { return Flow::Continue };
         let answer = PublishAnswer::new(packet.qos, packet_identifier, Reason::Success);
-        shard.answer_publish(slot, answer, 1, environment.settings.storing_messages_max);
+        let pending_max = (STORING_BYTES_MAX / packet.payload.len().max(1)).max(2);
+        shard.answer_publish(slot, answer, 1, pending_max.min(environment.settings.storing_messages_max));
+        let stored =
+            self.when_stored(environment, (version(shard, slot), packet.qos), route.topic.shared(), pending);
         dispatcher.store(&self.space, publisher, &route.topic, message, move |result| {
-            let result = result.map_err(|error| error.to_string());
-            handle.control(Control::Stored { pending, result });
+            handle.control(stored(result));
             arrived();
         });
         Flow::Continue
@@ -234,8 +243,10 @@ impl LiveSession {
         will: &Will,
     ) -> Option<SentWill> {
         let Ok(route) = self.route(environment, shard, &will.topic) else {
-            shard.handle().counters.wills_refused.add(1);
-            environment.event_log.will_refused(&self.identity, &will.topic);
+            if !is_bridge_state(&will.topic) {
+                shard.handle().counters.wills_refused.add(1);
+                environment.event_log.will_refused(&self.identity, &will.topic);
+            }
             return None;
         };
         let pending = shard.next_pending(slot)?;
@@ -285,7 +296,7 @@ fn violated(shard: &ShardState, violation: Violation) -> Flow {
 
 /// A client exceeds its publish rate: a QoS 0 message is dropped, and a QoS 1 message is handled later, which delays
 /// its PUBACK (U-M11).
-fn over_rate(shard: &mut ShardState, slot: OutboxSlot, qos: QoS) -> Flow {
+pub(super) fn over_rate(shard: &mut ShardState, slot: OutboxSlot, qos: QoS) -> Flow {
     if qos == QoS::AtMostOnce {
         shard.handle().counters.messages_received.add(1);
         shard.handle().counters.messages_dropped_over_rate.add(1);

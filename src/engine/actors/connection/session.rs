@@ -15,6 +15,7 @@ use crate::actors::session::authenticator::ClientIdentity;
 use crate::actors::session::lease::SessionLease;
 use crate::actors::shard::ShardState;
 use crate::actors::space::Space;
+use crate::actors::space::namesakes::is_shared;
 use crate::actors::space_actor::SpaceActor;
 use crate::actors::space_actor::activity::{Activity, Reporter};
 use crate::domain::catalog::RetainedReader;
@@ -41,8 +42,8 @@ pub struct Will {
 
 impl From<&WillRef<'_>> for Will {
     fn from(will: &WillRef<'_>) -> Self {
-        let (topic, payload, properties) =
-            (will.topic.into(), will.payload.into(), will.properties.to_vec().into());
+        let properties = will.properties.without_unsendable().unwrap_or_else(|| will.properties.to_vec());
+        let (topic, payload, properties) = (will.topic.into(), will.payload.into(), properties.into());
         Self { topic, payload, properties, qos: will.qos, retain: will.retain }
     }
 }
@@ -63,6 +64,8 @@ pub struct LiveSession {
     pub will: Option<Will>,
     /// Whether the client wanted its session to be kept after the connection. It is not (U-M5), as its CONNACK said.
     pub is_to_be_kept: bool,
+    /// Whether it is a bridge of MQTT 3.1 or 3.1.1, which cannot ask for the options that it needs.
+    pub is_bridge: bool,
     /// The route of the last publish: most clients publish to one topic.
     pub(super) last_route: Option<Rc<Route>>,
     /// Its retained messages that are in flight through the log.
@@ -98,6 +101,7 @@ impl LiveSession {
             space_actor,
             will,
             is_to_be_kept: false,
+            is_bridge: false,
             last_route: None,
             logged: Logged::default(),
             retained: RetainedReader::default(),
@@ -106,6 +110,12 @@ impl LiveSession {
             full_at_ns: 0,
             reporter,
         }
+    }
+
+    /// Whether a newer session has had its login and client identifier. That of a device ends the older one instead.
+    pub(super) fn is_superseded(&self) -> bool {
+        is_shared(&self.identity.principal, &self.client_id)
+            && !self.space.namesakes.is_newest(&self.client_id, self.session_lease.id)
     }
 
     /// The rate that limits the client, or its broker (U-M11).

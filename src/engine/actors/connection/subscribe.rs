@@ -47,8 +47,8 @@ impl LiveSession {
             filter: request.filter.into(),
             options: SubscriptionOptions {
                 qos: request.qos,
-                no_local: request.options.no_local,
-                retain_as_published: request.options.retain_as_published,
+                no_local: request.options.no_local || self.is_bridge,
+                retain_as_published: request.options.retain_as_published || self.is_bridge,
                 identifier: packet.identifier,
             },
             retain_handling: request.options.retain_handling,

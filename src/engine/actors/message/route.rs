@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use crate::actors::address::slot::LocalSlot;
+use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::space::{Space, SpaceEpochs};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::principal::SpaceId;
@@ -41,6 +41,8 @@ pub struct PacketOptions {
     pub retain_as_published: bool,
     /// Whether the connection that has published the message gets none.
     pub no_local: bool,
+    /// The one subscriber, if these are its options for its own messages only: some of its subscriptions have No Local.
+    pub only_from: Option<OutboxSlot>,
 }
 
 impl PacketOptions {
@@ -55,6 +57,7 @@ impl PacketOptions {
             identifiers: encoded.into(),
             retain_as_published: false,
             no_local: false,
+            only_from: None,
         }
     }
 }
@@ -70,6 +73,12 @@ pub(crate) struct NameTargets {
 }
 
 impl NameTargets {
+    /// Whether they get the messages of this publisher.
+    #[inline]
+    pub fn hear(&self, publisher: Option<&OutboxSlot>) -> bool {
+        self.options.only_from.is_none() || self.options.only_from.as_ref() == publisher
+    }
+
     /// Whether they get the name and the properties of a packet as its publisher has written them.
     #[inline]
     pub fn takes_received(&self, has_properties: bool) -> bool {

@@ -14,6 +14,7 @@ use crate::actors::space::Space;
 use crate::actors::space::table::Spaces;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::principal::SpaceId;
+use crate::mqtt::properties::Properties;
 use crate::mqtt::topic::validate_topic_name;
 use crate::store::CatalogHandle;
 
@@ -69,6 +70,8 @@ impl ChunkRouter {
                     unpacked.messages += 1;
                     if let Some(position) = topics.get(usize::from(topic)).copied().flatten() {
                         let (route, batches) = (&self.routes[position], &mut unpacked.batches);
+                        let fewer = properties.without_unsendable();
+                        let properties = fewer.as_deref().map_or(properties, Properties::from_checked);
                         let message = OutgoingMessage::new(payload, properties, qos);
                         fan_out::collect(route, &message, batches, &mut self.scratch);
                     }

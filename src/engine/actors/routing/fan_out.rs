@@ -107,6 +107,9 @@ pub(crate) fn deliver_burst(shard: &mut ShardState, shards: &[ShardTargets], bur
 fn deliver_here(shard: &mut ShardState, route: &Route, message: &OutgoingMessage<'_>) {
     let mut scratch = std::mem::take(&mut shard.scratch);
     for group in &route.names {
+        if !group.hear(message.publisher.as_ref()) {
+            continue;
+        }
         let mut encoder = Encoder::new(group, message);
         let left_out = message.publisher.filter(|_| group.options.no_local).map(LocalSlot::from);
         for targets in &group.shards {
@@ -171,6 +174,9 @@ pub fn collect(
     scratch: &mut Vec<u8>,
 ) {
     for group in &route.names {
+        if !group.hear(message.publisher.as_ref()) {
+            continue;
+        }
         let mut encoder = Encoder::new(group, message);
         for targets in &group.shards {
             // Sessions of an earlier process of this node are in the index until the node registers again, and may name

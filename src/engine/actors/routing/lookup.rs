@@ -18,7 +18,9 @@ use crate::domain::catalog::Catalog;
 use crate::domain::principal::Principal;
 use crate::domain::resolve::{self, PublishRefusal};
 use crate::domain::session::SessionId;
-use crate::domain::subscription::Grant;
+use crate::domain::subscription::{Grant, SubscriptionOptions};
+use crate::mqtt::characters::is_sendable;
+use crate::mqtt::qos::QoS;
 use crate::mqtt::topic;
 use crate::mqtt::version::Version;
 use crate::store::CatalogHandle;
@@ -91,7 +93,8 @@ pub fn matching(space: &Space, topic: CanonicalTopic, published_as: &str, catalo
     let found = space.matches(&topic, catalog);
     let mut names: Vec<NameTargets> = Vec::with_capacity(found.groups.len());
     let mut remotes = Vec::new();
-    for group in &found.groups {
+    // An alias may have any name, and a node of an older release takes any topic.
+    for group in found.groups.iter().filter(|group| is_sendable(&group.name)) {
         let here = on_this_node(&group.targets, space.own_node(), &mut remotes);
         by_options(here, &group.name, catalog, &mut names);
     }
@@ -134,17 +137,22 @@ fn by_options(
     let mut common: [ByShard; 2] = Default::default();
     let mut particular: BTreeMap<PacketOptions, ByShard> = BTreeMap::new();
     for (session, granted) in targets {
-        let shards = if granted.is_particular() {
-            particular.entry(options(session, granted, name, catalog)).or_default()
-        } else {
-            &mut common[usize::from(granted.has_properties())]
-        };
-        let index = shards.iter().position(|(shard, _)| *shard == session.shard).unwrap_or_else(|| {
-            shards.push((session.shard, Default::default()));
-            shards.len() - 1
-        });
-        let by_qos = &mut shards[index].1;
-        by_qos[usize::from(granted.qos().bits())].push(LocalSlot::from(OutboxSlot::from(session)));
+        if !granted.is_particular() {
+            add_target(&mut common[usize::from(granted.has_properties())], session, granted.qos());
+            continue;
+        }
+        let subscriptions = catalog.session(session).into_iter().flat_map(|it| it.subscriptions.iter());
+        // A message comes under the name that the session's own filters match, so these are found by matching.
+        let matching = subscriptions.filter(|(filter, _)| topic::matches(filter, name));
+        let mut asked: Vec<_> = matching.map(|(_, asked)| asked).collect();
+        let for_all = options(granted, &asked);
+        // What it publishes itself reaches it through the subscriptions without No Local alone.
+        asked.retain(|asked| !asked.no_local);
+        if let Some(qos) = asked.iter().map(|asked| asked.qos).max().filter(|_| for_all.no_local) {
+            let own = PacketOptions { only_from: Some(session.into()), ..options(granted, &asked) };
+            add_target(particular.entry(own).or_default(), session, qos.min(granted.qos()));
+        }
+        add_target(particular.entry(for_all).or_default(), session, granted.qos());
     }
     let mut add = |options, shards: &ByShard| {
         let shards = shards.iter().map(|(shard, by_qos)| ShardTargets::new(*shard, by_qos)).collect();
@@ -160,16 +168,22 @@ fn by_options(
     }
 }
 
-/// The options that a session has set on the filters that select this name. A message comes under the name that its own
-/// filters match, so these are found by matching.
-fn options(session: SessionId, granted: Grant, name: &str, catalog: &Catalog) -> PacketOptions {
-    let subscriptions = catalog.session(session).map(|session| session.subscriptions.iter());
-    let (mut identifiers, mut no_local, mut retain_as_published) = (BTreeSet::new(), true, false);
-    for (_, asked) in subscriptions.into_iter().flatten().filter(|(filter, _)| topic::matches(filter, name)) {
-        identifiers.extend(asked.identifier);
-        no_local &= asked.no_local;
-        retain_as_published |= asked.retain_as_published;
-    }
+#[inline]
+fn add_target(shards: &mut ByShard, session: SessionId, qos: QoS) {
+    let index = shards.iter().position(|(shard, _)| *shard == session.shard).unwrap_or_else(|| {
+        shards.push((session.shard, Default::default()));
+        shards.len() - 1
+    });
+    shards[index].1[usize::from(qos.bits())].push(LocalSlot::from(OutboxSlot::from(session)));
+}
+
+/// The options of a message that reaches a session through all of these subscriptions.
+fn options(granted: Grant, asked: &[SubscriptionOptions]) -> PacketOptions {
     let version = if granted.has_properties() { Version::V5 } else { Version::V3_1_1 };
-    PacketOptions { no_local, retain_as_published, ..PacketOptions::new(version, identifiers) }
+    let identifiers: BTreeSet<u32> = asked.iter().filter_map(|asked| asked.identifier).collect();
+    PacketOptions {
+        no_local: asked.iter().any(|asked| asked.no_local),
+        retain_as_published: asked.iter().any(|asked| asked.retain_as_published),
+        ..PacketOptions::new(version, identifiers)
+    }
 }

@@ -3,14 +3,20 @@
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::actors::close::CloseReason;
+use crate::actors::refusal::MessageRefusal;
 use crate::actors::session::authenticator::{ClientIdentity, LoginMethod, LoginRefusal};
+use crate::actors::session::repeats::Repeats;
 use crate::clock;
 use crate::domain::connection_event::{Cause, ConnectionEvent, Refusal};
 use crate::domain::log_options::LogLevel;
 use crate::domain::plain_text;
 use crate::domain::principal::Principal;
+use crate::domain::session::SessionId;
 use crate::mqtt::packet::connect::ConnectReturnCode;
 use crate::mqtt::packet_type::PacketType;
 use crate::mqtt::reason::Reason;
@@ -63,12 +69,13 @@ pub struct EventLog {
     catalog: CatalogHandle,
     /// What was written, for the owners of entities.
     pub records: ConnectionLog,
+    repeats: Arc<Mutex<Repeats>>,
 }
 
 impl EventLog {
     /// Writes to `records` what the log options in the catalog permit.
     pub fn new(catalog: CatalogHandle, records: ConnectionLog) -> Self {
-        Self { catalog, records }
+        Self { catalog, records, repeats: Arc::default() }
     }
 
     /// Logs one event for the operator, and for the entity if the options of its registry or broker permit it.
@@ -132,6 +139,24 @@ impl EventLog {
         let entry =
             EventRecord { message, event: Some(ConnectionEvent::Ended(end)), subject: one_line(subject) };
         self.note(level, identity.principal.id(), entry);
+    }
+
+    /// A message was refused. Its publisher may go on sending such messages, so not each is logged.
+    pub fn message_refused(
+        &self,
+        principal: &Principal,
+        session: SessionId,
+        topic: &str,
+        refusal: &MessageRefusal,
+    ) {
+        let fault = refusal.fault();
+        if !self.repeats.lock().is_due(clock::monotonic(), session, (topic, fault)) {
+            return;
+        }
+        let subject = one_line(topic);
+        let message = format!("message refused: publish to topic \"{subject}\" {refusal}");
+        let event = Some(ConnectionEvent::MessageRefused(fault));
+        self.note(Level::Warn, principal.id(), EventRecord { message, event, subject });
     }
 
     /// Filters were answered with 0x80.

@@ -94,7 +94,7 @@ impl SessionLeases {
         let (this, session_lease) = (Arc::clone(self), Arc::clone(session_lease));
         let takes_over = command.principal.device().is_some() && !command.client_id.is_empty();
         self.catalog.open_session_async(command, move |result| match result {
-            Ok(_) => {
+            Ok(opened) => {
                 if session_lease
                     .stage
                     .compare_exchange(ASKED, OPEN, Ordering::AcqRel, Ordering::Acquire)
@@ -104,7 +104,12 @@ impl SessionLeases {
                 } else {
                     // An older session may have been ended by another entry than this session's: its successor may have
                     // ended meanwhile, before the oldest connection was known to be closed.
-                    let after = if takes_over { this.spaces.last_end() } else { 0 };
+                    let after = match takes_over {
+                        true => this.spaces.last_end(),
+                        // From then on the older session of a registry or broker publishes no will.
+                        false if this.catalog.read(|it| it.has_namesake(session_lease.id)) => opened.index,
+                        false => 0,
+                    };
                     this.barrier.wait(after, move || done(Ok(())));
                 }
             }

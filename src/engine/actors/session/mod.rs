@@ -9,5 +9,6 @@ pub mod event_log;
 pub mod fence;
 pub mod gate;
 pub mod lease;
+mod repeats;
 pub mod reply;
 pub mod takeovers;

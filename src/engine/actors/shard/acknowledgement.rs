@@ -128,6 +128,14 @@ impl ShardState {
         }
     }
 
+    /// As [`Self::settle`], for a message that is refused. Only MQTT 5 can say so.
+    pub fn refuse(&mut self, pending: PendingSlot, reason: Reason) {
+        if let Some(outbox) = self.get(pending.target).filter(|outbox| outbox.version().has_properties()) {
+            outbox.acknowledgements().refuse(pending.number, reason);
+        }
+        self.settle(pending);
+    }
+
     /// Sends the PUBACKs at the front that wait for no receiver any more.
     fn send_due(&mut self, target: LocalSlot) {
         let tick = self.wheel.now();

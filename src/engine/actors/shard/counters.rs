@@ -107,7 +107,7 @@ counters! {
     internal messages_dropped_link_full,
     /// Sessions closed because their queue was full.
     counter sessions_closed_slow,
-    /// Publishes to forbidden topics.
+    /// Publishes refused: forbidden, with characters that clients reject, or over a quota.
     counter publishes_refused,
     /// Filters refused in SUBACK.
     counter filters_refused,

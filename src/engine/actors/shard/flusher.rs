@@ -123,6 +123,11 @@ fn apply(shard: &mut ShardState, control: Control) {
             Ok(()) => shard.settle(pending),
             Err(why) => apply(shard, Control::Close(pending.target, CloseReason::NotStored(why))),
         },
+        Control::Refused { pending, reason } => {
+            shard.handle().counters.publishes_refused.add(1);
+            shard.refuse(pending, reason);
+        }
+        Control::AwaitWill(target, guard) => shard.hold_for_will(target, guard.into()),
         Control::CloseAll(reason) => {
             for target in shard.targets() {
                 apply(shard, Control::Close(target, reason.clone()));

@@ -17,6 +17,7 @@ use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::forward::Ticket;
 use crate::mqtt::packet::burst::Burst;
+use crate::mqtt::reason::Reason;
 use crate::observe::histogram::Histogram;
 use crate::store::EffectGuard;
 
@@ -148,6 +149,16 @@ pub enum Control {
         /// Why it could not be stored.
         result: Result<(), String>,
     },
+    /// The message that the connection published is not stored, and the connection stays.
+    Refused {
+        /// The PUBACK that waits for this.
+        pending: PendingSlot,
+        /// What it says.
+        reason: Reason,
+    },
+    /// A newer session has the login and client identifier of a connection. If that has just ended, the entry takes
+    /// effect when its will is out.
+    AwaitWill(LocalSlot, EffectGuard),
     /// What the connection did not handle yet can be handled now.
     GoOn(LocalSlot),
     /// Asks what waits for a client; there is no answer if its connection has ended.

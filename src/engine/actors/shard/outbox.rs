@@ -70,6 +70,9 @@ pub struct Acknowledgements {
     pub pending: VecDeque<PendingAcknowledgement>,
     /// The number of the first of `pending`. The first of the connection has 0; the numbers wrap around.
     pub first_pending: u32,
+    /// QoS 2 messages whose PUBREC says that they are refused: no PUBREL follows, and their identifiers are free
+    /// (MQTT5-4.3.3-9). The connection takes them before its next such message.
+    pub refused: Vec<PacketIdentifier>,
 }
 
 impl Acknowledgements {
@@ -77,6 +80,16 @@ impl Acknowledgements {
     pub fn next_pending(&self) -> u32 {
         let pending = u32::try_from(self.pending.len()).expect("reading stops long before 2^32 are pending");
         self.first_pending.wrapping_add(pending)
+    }
+
+    /// The message that answer `number` waits for is refused.
+    pub fn refuse(&mut self, number: u32, reason: Reason) {
+        let at = number.wrapping_sub(self.first_pending) as usize;
+        let Some(PendingAcknowledgement { answer, .. }) = self.pending.get_mut(at) else { return };
+        answer.reason = reason;
+        if answer.packet_type == PacketType::Pubrec {
+            self.refused.push(answer.packet_identifier);
+        }
     }
 
     /// One more receiver has the message that PUBACK `number` waits for. Returns whether PUBACKs can be sent.

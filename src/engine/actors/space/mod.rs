@@ -3,6 +3,7 @@
 //!
 //! [`table`] has the spaces in use, [`traffic`] the load of each, and [`reindex`] follows a change of topic rules.
 
+pub mod namesakes;
 pub mod reindex;
 pub mod table;
 pub mod traffic;
@@ -54,6 +55,8 @@ pub struct Space {
     pub id: SpaceId,
     /// The traffic of its clients on this node.
     pub traffic: Arc<Traffic>,
+    /// Which sessions of its own login publish their will.
+    pub namesakes: namesakes::Namesakes,
     own_node: OwnNode,
     index: RwLock<SubscriptionIndex<SessionId>>,
     reindexing: Reindexing,
@@ -75,6 +78,7 @@ impl Space {
         Self {
             id,
             traffic: Arc::default(),
+            namesakes: namesakes::Namesakes::default(),
             own_node,
             index: RwLock::new(SubscriptionIndex::default()),
             reindexing: Reindexing::default(),

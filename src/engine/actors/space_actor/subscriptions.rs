@@ -80,7 +80,7 @@ fn stored_messages(
             // Only canonical topics are ever stored.
             let topic = CanonicalTopic::parse(&message.topic, registry).ok()?;
             let (payload, qos) = (message.payload.clone(), message.qos.min(granted));
-            let properties = message.properties_at(clock::now())?;
+            let properties = message.sendable_at(clock::now())?;
             Some(StoredDelivery { name: filter.name(&topic), payload, properties, qos, retain })
         }));
     }

@@ -34,7 +34,10 @@ impl Catalog {
                 self.limits = limits;
                 Ok(Outcome::Done)
             }
-            Command::OpenSession(input) => self.open_session(position.index, input, events),
+            Command::OpenSession(input) => {
+                self.forget_old_parts(input.at);
+                self.open_session(position.index, input, events)
+            }
             Command::CloseSession(input) => {
                 self.close_session(&input, events);
                 Ok(Outcome::Done)
@@ -45,6 +48,7 @@ impl Catalog {
                 Ok(Outcome::Done)
             }
             Command::Put(put) => self.put(put, events).map(Outcome::Put),
+            Command::Part(part) => self.add_part(part),
         }
     }
 

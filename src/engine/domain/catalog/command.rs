@@ -13,6 +13,7 @@ use smol_str::SmolStr;
 
 use super::entity::{Owner, TopicAliases};
 use super::operation::IdempotencyKey;
+use super::parts::CommandPart;
 use super::put::Put;
 use crate::domain::credential::{CertificateDigest, CredentialReference, Fingerprint};
 use crate::domain::id::{
@@ -61,6 +62,8 @@ pub enum Command {
     CleanCertificates(CleanCertificates),
     /// Makes an entity what a fleet file says. From format 2 on.
     Put(Put),
+    /// A piece of a command that is too large for one entry. From format 3 on.
+    Part(CommandPart),
 }
 
 /// A change made through the management API, with everything that must not be decided by each node for itself.

@@ -43,6 +43,8 @@ pub enum Outcome {
     },
     /// Of making an entity what a fleet file says.
     Put(PutResult),
+    /// Of the last part of a command: the bytes of that, to be applied in its place.
+    Parts(Vec<Bytes>),
     /// Of everything else.
     Done,
 }

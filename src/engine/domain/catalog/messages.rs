@@ -18,6 +18,7 @@ use crate::domain::names::Names as _;
 use crate::domain::principal::SpaceId;
 use crate::domain::quota::CatalogLimits;
 use crate::domain::timestamp::Timestamp;
+use crate::mqtt::characters::is_sendable;
 use crate::mqtt::properties::Properties;
 
 /// What one stored message counts for beyond its topic and payload, in bytes.
@@ -375,6 +376,13 @@ impl StoredMessage {
     pub fn expires_at(&self) -> Option<Timestamp> {
         let seconds = Properties::from_checked(&self.properties).expiry_s()?;
         Some(self.at.plus_seconds(seconds.into()))
+    }
+
+    /// The properties with which a subscriber gets it at a given time; `None` if none does. Older releases have stored
+    /// topics and properties at which clients hang up.
+    pub fn sendable_at(&self, now: Timestamp) -> Option<Bytes> {
+        let properties = self.properties_at(now).filter(|_| is_sendable(&self.topic))?;
+        Some(Properties::from_checked(&properties).without_unsendable().map_or(properties, Bytes::from))
     }
 
     /// Its properties at a given time, with the expiry interval counted down. `None` if it has expired.

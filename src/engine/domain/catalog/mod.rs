@@ -26,6 +26,7 @@ mod history;
 mod listing;
 mod messages;
 mod monitoring;
+mod parts;
 mod put;
 mod query;
 mod registries;
@@ -57,6 +58,7 @@ pub use event::{Event, Outcome};
 pub use messages::Selection;
 pub use operation::{IdempotencyKey, IdempotencyRecord, Operation, OperationMetadata, OperationResponse};
 pub use page::{Page, PageError, PageRequest, PageToken};
+pub use parts::CommandPart;
 pub use put::{
     Difference, Put, PutAttributes, PutChange, PutCredentials, PutEntity, PutResult, RegistryReference,
 };

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource, StoredMessage};
 use super::operation::{IdempotencyRecord, Operation};
+use super::parts::CommandPart;
 use super::rejection::Rejection;
 use super::state::{Catalog, NameScope};
 use crate::domain::credential::{Certificate, Password};
@@ -79,6 +80,8 @@ pub enum Record {
     Session(Arc<Session>),
     /// The certificate texts are known to hold nothing else.
     CertificatesAreClean,
+    /// A part of a command whose last one has yet to come.
+    Part(Arc<CommandPart>),
 }
 
 /// Records that do not make a valid state.
@@ -136,6 +139,7 @@ impl Catalog {
             .chain(self.sessions.epochs().map(|(node, epoch)| Record::Epoch { node, epoch }))
             .chain(self.sessions.iter().cloned().map(Record::Session))
             .chain(self.certificates_are_clean.then_some(Record::CertificatesAreClean))
+            .chain(self.parts.values().cloned().map(Record::Part))
     }
 
     /// Puts a state together from the records of [`Self::records`]. `applied_index` is the index at which they were
@@ -215,6 +219,7 @@ impl Catalog {
             Record::Epoch { node, epoch } => self.insert_epoch(node, epoch)?,
             Record::Session(session) => self.insert_session(session)?,
             Record::CertificatesAreClean => self.certificates_are_clean = true,
+            Record::Part(part) => drop(self.parts.insert((part.command, part.number), part)),
         }
         Ok(())
     }

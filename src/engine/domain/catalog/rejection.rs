@@ -144,6 +144,9 @@ pub enum Rejection {
     /// The identity must not have a session.
     #[error(transparent)]
     NotAdmitted(#[from] NotAdmitted),
+    /// The log has not taken every part of a large command.
+    #[error("a part of the message did not reach the log")]
+    PartMissing,
     /// The session has ended.
     #[error("session {id} has ended")]
     SessionOver {

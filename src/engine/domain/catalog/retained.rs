@@ -113,7 +113,7 @@ impl RetainedReader {
             return None;
         }
         let identifiers = granted.iter().filter_map(|it| it.identifier).collect();
-        Some(DueMessage { message, properties: message.properties_at(now)?, qos, identifiers })
+        Some(DueMessage { message, properties: message.sendable_at(now)?, qos, identifiers })
     }
 
     /// Advances past the next message.

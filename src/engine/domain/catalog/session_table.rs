@@ -73,10 +73,19 @@ impl Sessions {
         if client_id.is_empty() || principal.device().is_none() {
             return None;
         }
+        self.with_client_id(principal, client_id).next()
+    }
+
+    /// The sessions of an entity with this client identifier, in no particular order.
+    pub(super) fn with_client_id(
+        &self,
+        principal: &Principal,
+        client_id: &str,
+    ) -> impl Iterator<Item = SessionId> {
         let (space, entity) = (hash(&principal.space()), hash(principal.id()));
         let client = hash(client_id);
         let same_hash = self.by_owner.range((space, entity, client, FIRST)..=(space, entity, client, LAST));
-        same_hash.map(|(.., id)| *id).find(|id| {
+        same_hash.map(|(.., id)| *id).filter(move |id| {
             self.table
                 .get(id)
                 .is_some_and(|session| session.client_id == client_id && session.principal == *principal)

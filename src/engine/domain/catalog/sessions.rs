@@ -35,6 +35,12 @@ impl Catalog {
         }
     }
 
+    /// Whether another session has the login and the client identifier of this one, which is not empty.
+    pub fn has_namesake(&self, id: SessionId) -> bool {
+        let Some(session) = self.sessions.get(id).filter(|it| !it.client_id.is_empty()) else { return false };
+        self.sessions.with_client_id(&session.principal, &session.client_id).any(|other| other != id)
+    }
+
     pub(super) fn open_session(
         &mut self,
         index: u64,

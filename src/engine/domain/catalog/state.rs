@@ -12,6 +12,7 @@ use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Reso
 use super::listing::Listing;
 use super::messages::Messages;
 use super::operation::{IdempotencyKey, IdempotencyRecord, Operation};
+use super::parts::CommandPart;
 use super::rejection::Rejection;
 use super::session_table::Sessions;
 use crate::domain::credential::{Certificate, CertificateDigest, Password};
@@ -40,6 +41,8 @@ pub struct Catalog {
     pub(super) messages: Messages,
     pub(super) monitoring: OrdMap<DeviceId, Arc<MonitoringRecord>>,
     pub(super) sessions: Sessions,
+    /// By their command and their number.
+    pub(super) parts: OrdMap<(u64, u32), Arc<CommandPart>>,
     /// See [`Self::certificates_are_clean`].
     pub(super) certificates_are_clean: bool,
     pub(super) index: Indices,
@@ -116,7 +119,12 @@ impl Catalog {
     /// its cluster.
     #[must_use]
     pub fn without_sessions(&self) -> Self {
-        Self { sessions: Sessions::default(), certificates_are_clean: false, ..self.clone() }
+        Self {
+            sessions: Sessions::default(),
+            parts: OrdMap::new(),
+            certificates_are_clean: false,
+            ..self.clone()
+        }
     }
 
     /// Who logs in with this id, if anyone (U-D2, U-A7).

@@ -26,6 +26,9 @@ pub use crate::mqtt::reason::ConnectReturnCode;
 /// Longest client identifier, in bytes (U-M7).
 pub const CLIENT_IDENTIFIER_BYTES_MAX: usize = 256;
 
+/// Set in the protocol level by a bridge of MQTT 3.1 or 3.1.1: a convention of Mosquitto (`try_private`).
+const BRIDGE_BIT: u8 = 0x80;
+
 /// The connect flags (MQTT 3.1.2.3).
 pub(in crate::mqtt) mod flag {
     pub(in crate::mqtt) const USERNAME: u8 = 0b1000_0000;
@@ -176,7 +179,7 @@ pub fn decode_first<'a>(frame: &Frame<'a>) -> Result<ConnectRef<'a>, ConnectErro
 ///
 /// # Errors
 /// [`ConnectError::UnacceptableProtocolLevel`] as soon as name and level are read, for every level but 4 and 5 under
-/// `MQTT` and 3 under `MQIsdp` (U-M1), or the violation by which the connection must close.
+/// `MQTT` and 3 under `MQIsdp` (U-M1) and those of bridges, or the violation by which the connection must close.
 pub fn decode<'a>(frame: &Frame<'a>) -> Result<ConnectRef<'a>, ConnectError> {
     let mut reader = FieldReader::new(frame.body);
     let version = read_version(&mut reader)?;
@@ -221,6 +224,13 @@ pub fn announced_version(frame: &Frame<'_>) -> Option<Version> {
     is_connect.then(|| read_version(&mut FieldReader::new(frame.body)).ok()).flatten()
 }
 
+/// Whether a CONNECT says that its client is a bridge, whose subscriptions have No Local and Retain As Published.
+pub fn announces_bridge(frame: &Frame<'_>) -> bool {
+    let mut reader = FieldReader::new(frame.body);
+    let level = reader.binary("protocol name").and_then(|_| reader.byte("protocol level"));
+    level.is_ok_and(|level| level & BRIDGE_BIT != 0)
+}
+
 fn read_version(reader: &mut FieldReader<'_>) -> Result<Version, ConnectError> {
     let versions: &[Version] = match reader.binary("protocol name")? {
         b"MQTT" => &[Version::V3_1_1, Version::V5],
@@ -228,7 +238,11 @@ fn read_version(reader: &mut FieldReader<'_>) -> Result<Version, ConnectError> {
         _ => return Err(Violation::ProtocolName.into()),
     };
     let level = reader.byte("protocol level")?;
-    let version = versions.iter().find(|version| version.protocol_level() == level);
+    let is_meant = |version: &&Version| {
+        let own = version.protocol_level();
+        level == own || level == own | BRIDGE_BIT && !version.has_properties()
+    };
+    let version = versions.iter().find(is_meant);
     version.copied().ok_or(ConnectError::UnacceptableProtocolLevel(level))
 }
 

@@ -85,8 +85,8 @@ fn protocol_3_1_is_read_as_its_own_standard_has_it() {
 }
 
 #[test]
-fn a11_level_0_2_6_and_132_answer_return_code_1() {
-    for level in (0..=u8::MAX).filter(|level| !matches!(level, 4 | 5)) {
+fn a11_unknown_levels_answer_return_code_1() {
+    for level in (0..=u8::MAX).filter(|level| !matches!(level, 4 | 5 | 0x84)) {
         // The bytes after the level may be laid out differently, or not be there at all.
         for rest in [&b""[..], b"\x02", b"\x02\0\x3c\x05\x11\0\0\0\x0a\0\0", b"\xff\xff\xff\xff"] {
             let packet = [&b"\0\x04MQTT"[..], &[level], rest].concat();
@@ -98,7 +98,7 @@ fn a11_level_0_2_6_and_132_answer_return_code_1() {
 #[test]
 fn a11_level_of_one_name_under_the_other_answers_return_code_1() {
     assert_eq!(check(b"\0\x04MQTT\x03\x02"), Err(ConnectError::UnacceptableProtocolLevel(3)));
-    for level in [0, 4, 5, 0x83] {
+    for level in [0, 4, 5, 0x84] {
         let packet = [&b"\0\x06MQIsdp"[..], &[level, 2]].concat();
         assert_eq!(check(&packet), Err(ConnectError::UnacceptableProtocolLevel(level)));
     }

@@ -8,6 +8,7 @@ use crate::mqtt::property_identifier::{PropertyIdentifier, PropertyOwner};
 use reader::{PropertyReader, PropertyValue, read_value, skip_value};
 use writer::{put_data, put_number};
 
+use crate::mqtt::characters::is_sendable;
 use crate::mqtt::encode_error::EncodeError;
 use crate::mqtt::field::{FieldReader, field_length, put_field};
 use crate::mqtt::packet_type::PacketType;
@@ -87,6 +88,25 @@ impl<'a> Properties<'a> {
         self.parts.into_iter().flat_map(values).filter_map(|(property, value)| Property::new(property, value))
     }
 
+    /// Whether every client takes them all: see [`Property::is_sendable`].
+    #[inline]
+    pub fn are_sendable(&self) -> bool {
+        self.is_empty() || self.iter().all(|property| property.is_sendable())
+    }
+
+    /// The bytes of those that every client takes, if there are others. For a message whose publisher cannot be refused
+    /// any more: a will, or what an older release has accepted.
+    #[inline]
+    pub fn without_unsendable(&self) -> Option<Vec<u8>> {
+        (!self.are_sendable()).then(|| {
+            let mut bytes = Vec::new();
+            for property in self.iter().filter(Property::is_sendable) {
+                property.write(&mut bytes).expect("a property that was read can be written");
+            }
+            bytes
+        })
+    }
+
     /// The Message Expiry Interval in seconds.
     pub fn expiry_s(&self) -> Option<u32> {
         let at = self.expiry_at()?;
@@ -160,6 +180,15 @@ impl<'a> Property<'a> {
             }
             _ => return None,
         })
+    }
+
+    /// Whether its texts are free of the characters at which clients hang up.
+    pub fn is_sendable(&self) -> bool {
+        match *self {
+            Self::ContentType(text) | Self::ResponseTopic(text) => is_sendable(text),
+            Self::UserProperty(name, value) => is_sendable(name) && is_sendable(value),
+            Self::PayloadFormat(_) | Self::MessageExpiry(_) | Self::CorrelationData(_) => true,
+        }
     }
 
     /// Appends the property. Whether its value is allowed is for [`Properties::check`] to say.

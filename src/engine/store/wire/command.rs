@@ -17,7 +17,7 @@ use super::session::{
 };
 use super::{MQTT_5_FORMAT, WireError, is_known, required};
 use crate::domain::catalog::{
-    CertificateLocation, CleanCertificates, Command, LastSeen, Mutation, NewToken, SetPermanent,
+    CertificateLocation, CleanCertificates, Command, CommandPart, LastSeen, Mutation, NewToken, SetPermanent,
     TokenCondition,
 };
 use crate::domain::id::{DeviceId, OperationId, TokenId};
@@ -46,6 +46,7 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         }
         Command::CleanCertificates(clean) => Body::CleanCertificates(clean_to_wire(clean)),
         Command::Put(put) => Body::Put(put_to_wire(put)),
+        Command::Part(part) => Body::Part(part_to_wire(part)),
     };
     pb::Command { version: format, body: Some(body) }.encode_to_vec().into()
 }
@@ -77,7 +78,18 @@ pub fn decode_command(bytes: Bytes, newest: u32) -> Result<Command, WireError> {
         Body::ChangeSubscriptions(change) => Command::ChangeSubscriptions(subscriptions_from_wire(change)?),
         Body::CleanCertificates(clean) => Command::CleanCertificates(clean_from_wire(clean)?),
         Body::Put(put) => Command::Put(put_from_wire(put)?),
+        Body::Part(part) => Command::Part(part_from_wire(&part)),
     })
+}
+
+pub(super) fn part_to_wire(part: &CommandPart) -> pb::CommandPart {
+    let CommandPart { command, number, is_last, at, ref bytes } = *part;
+    pb::CommandPart { command, number, is_last, at: at.nanoseconds, data: bytes.clone() }
+}
+
+pub(super) fn part_from_wire(part: &pb::CommandPart) -> CommandPart {
+    let pb::CommandPart { command, number, is_last, at, ref data } = *part;
+    CommandPart { command, number, is_last, at: time(at), bytes: own(data) }
 }
 
 fn condition_to_wire(condition: TokenCondition) -> pb::create_token::Condition {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use rookery_proto::rookery::storage::v1 as pb;
 
+use super::command::{part_from_wire, part_to_wire};
 use super::operation::{operation_from_wire, operation_to_wire};
 use super::resource::{
     broker_from_wire, broker_to_wire, certificate_from_wire, certificate_to_wire, device_from_wire,
@@ -23,8 +24,8 @@ use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::rights::Rules;
 use pb::snapshot_item::Item;
 
-/// Longest item. No item comes near: the largest are a stored message and an operation with a certificate in it.
-const ITEM_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// Longest item. The largest is a stored message with a payload of 4 MiB.
+const ITEM_BYTES_MAX: u64 = 5 * 1024 * 1024;
 
 /// Why bytes are not a snapshot that can be used.
 #[derive(Debug, thiserror::Error)]
@@ -230,6 +231,7 @@ fn record_to_wire(record: &Record) -> Item {
         Record::Epoch { node, epoch } => Item::Epoch(pb::NodeEpoch { node: *node, epoch: *epoch }),
         Record::Session(session) => Item::Session(session_to_wire(session)),
         Record::CertificatesAreClean => Item::CertificatesAreClean(pb::CertificatesAreClean {}),
+        Record::Part(part) => Item::Part(part_to_wire(part)),
     }
 }
 
@@ -270,5 +272,6 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
         Item::Epoch(epoch) => Record::Epoch { node: epoch.node, epoch: epoch.epoch },
         Item::Session(session) => Record::Session(Arc::new(session_from_wire(session)?)),
         Item::CertificatesAreClean(_) => Record::CertificatesAreClean,
+        Item::Part(part) => Record::Part(Arc::new(part_from_wire(&part))),
     })
 }

@@ -145,3 +145,24 @@ fn stored_messages_are_listed_in_pages_by_topic_and_by_whom_they_count_for() {
     assert_eq!(page("", "r", "", 10, u64::MAX), found(&topics[3..], false));
     assert_eq!(page("#", "", "", 10, u64::MAX), found(&[], false), "no free topics");
 }
+
+#[test]
+fn what_an_older_release_has_stored_is_sent_without_what_clients_hang_up_at() {
+    use crate::domain::catalog::StoredMessage;
+    use crate::domain::timestamp::Timestamp;
+
+    let stored = |topic: &str, properties: &'static [u8]| StoredMessage {
+        topic: topic.into(),
+        payload: "17".into(),
+        properties: properties.into(),
+        qos: crate::mqtt::qos::QoS::AtMostOnce,
+        index: 1,
+        offset: 0,
+        at: Timestamp::default(),
+        publisher: None,
+    };
+    let sent = |message: StoredMessage| message.sendable_at(Timestamp::default());
+    assert_eq!(sent(stored("rooms/attic\r", b"")), None);
+    let with_line_break = stored("rooms/attic", b"\x26\0\x01k\0\x01\n\x03\0\x01t");
+    assert_eq!(sent(with_line_break).as_deref(), Some(&b"\x03\0\x01t"[..]));
+}

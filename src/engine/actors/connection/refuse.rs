@@ -1,0 +1,128 @@
+//! A PUBLISH that is not taken: it is answered, or ends its connection.
+
+use std::sync::Arc;
+
+use super::Flow;
+use super::publish::over_rate;
+use super::session::LiveSession;
+use crate::actors::address::slot::{OutboxSlot, PendingSlot};
+use crate::actors::close::CloseReason;
+use crate::actors::environment::{ConnectionSettings, Environment};
+use crate::actors::refusal::{MessageRefusal, keeps_connection};
+use crate::actors::shard::outbox::PublishAnswer;
+use crate::actors::shard::{Control, ShardState};
+use crate::actors::space_actor::activity::Activity;
+use crate::mqtt::packet::publish::PublishRef;
+use crate::mqtt::qos::QoS;
+use crate::mqtt::reason::Reason;
+use crate::mqtt::version::Version;
+use crate::store::StoreError;
+
+/// The least that a PUBLISH of MQTT 5 has beside its payload: type, length, a topic of one byte, and no properties.
+const PUBLISH_OVERHEAD_BYTES_MIN: usize = 6;
+
+/// The least Maximum Packet Size that is announced: it limits SUBSCRIBE too.
+const ANNOUNCED_BYTES_MIN: usize = 1024;
+
+/// The Maximum Packet Size of the CONNACK: no packet of this size has too large a payload, unless the limit is tiny.
+/// Larger ones are read as long as payload, topic and properties are within their own limits.
+pub(super) fn announced_packet_bytes(settings: &ConnectionSettings) -> usize {
+    (settings.payload_bytes_max + PUBLISH_OVERHEAD_BYTES_MIN).max(ANNOUNCED_BYTES_MIN)
+}
+
+/// Whether a topic is the one at which a Mosquitto bridge reports its state, as it does by default.
+pub(super) fn is_bridge_state(topic: &str) -> bool {
+    topic.strip_prefix("$SYS/broker/connection/").is_some_and(|rest| rest.ends_with("/state"))
+}
+
+impl LiveSession {
+    /// A payload or properties are above their limit. Only a packet above the announced size ends the connection.
+    #[cold]
+    pub(super) fn refuse_size(
+        &mut self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        packet: &PublishRef<'_>,
+    ) -> Flow {
+        let settings = &environment.settings;
+        let bytes = packet.payload.len() + packet.properties.len() + PUBLISH_OVERHEAD_BYTES_MIN;
+        if !version(shard, slot).has_properties() || bytes > announced_packet_bytes(settings) {
+            shard.handle().counters.messages_received.add(1);
+            return Flow::Close(CloseReason::MessageTooLarge);
+        }
+        let (key, max) = match packet.payload.len() > settings.payload_bytes_max {
+            true => ("limits.payload_bytes_max", settings.payload_bytes_max),
+            false => ("limits.properties_bytes_max", settings.properties_bytes_max),
+        };
+        self.refuse(environment, shard, slot, packet, MessageRefusal::OverLimit { key, max })
+    }
+
+    /// Counts and logs a refused message, and answers it if its connection stays.
+    #[cold]
+    pub(super) fn refuse(
+        &mut self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        packet: &PublishRef<'_>,
+        refusal: MessageRefusal,
+    ) -> Flow {
+        let is_bridge_state = is_bridge_state(packet.topic);
+        let choice = || environment.catalog.read(|catalog| catalog.refused_publish(&self.space.id));
+        let stays = is_bridge_state || keeps_connection(version(shard, slot), packet.qos, choice);
+        if stays && !self.is_within_rate(&environment.settings) {
+            return over_rate(shard, slot, packet.qos);
+        }
+        shard.handle().counters.messages_received.add(1);
+        if !is_bridge_state {
+            shard.handle().counters.publishes_refused.add(1);
+            if !stays && refusal == MessageRefusal::NotAllowed {
+                return Flow::Close(CloseReason::PublishNotAllowed { topic: packet.topic.into() });
+            }
+            let (principal, session) = (&self.identity.principal, self.session_lease.id);
+            environment.event_log.message_refused(principal, session, packet.topic, &refusal);
+        }
+        if !stays {
+            return Flow::Close(CloseReason::MessageRefused(Box::new(refusal)));
+        }
+        self.note(shard, Activity::Other);
+        if let Some((packet_identifier, pending)) = packet.packet_identifier.zip(shard.next_pending(slot)) {
+            let answer = PublishAnswer::new(packet.qos, packet_identifier, Reason::Success);
+            shard.answer_publish(slot, answer, 1, environment.settings.storing_messages_max);
+            match is_bridge_state {
+                true => shard.settle(pending),
+                false => shard.refuse(pending, refusal.reason()),
+            }
+        }
+        Flow::Continue
+    }
+
+    /// What tells the shard of the connection, from any thread, what has become of a message that was to be stored.
+    pub(super) fn when_stored(
+        &self,
+        environment: &Environment,
+        (version, qos): (Version, QoS),
+        topic: Arc<str>,
+        pending: PendingSlot,
+    ) -> impl FnOnce(Result<(), StoreError>) -> Control + use<> {
+        let (dispatcher, event_log) = (Arc::clone(&environment.dispatcher), environment.event_log.clone());
+        let (principal, session) = (self.identity.principal.clone(), self.session_lease.id);
+        move |result| {
+            let choice = || dispatcher.catalog.read(|catalog| catalog.refused_publish(&principal.space()));
+            let refusal = result.as_ref().err().and_then(MessageRefusal::of_store);
+            match refusal.filter(|_| keeps_connection(version, qos, choice)) {
+                Some(refusal) => {
+                    event_log.message_refused(&principal, session, &topic, &refusal);
+                    Control::Refused { pending, reason: refusal.reason() }
+                }
+                None => Control::Stored { pending, result: result.map_err(|error| error.to_string()) },
+            }
+        }
+    }
+}
+
+/// The version of MQTT that a connection speaks.
+pub(super) fn version(shard: &mut ShardState, slot: OutboxSlot) -> Version {
+    shard.get(slot.into()).map(|outbox| outbox.version()).unwrap_or_default()
+}

@@ -1,0 +1,102 @@
+//! Commands that are too large for one entry of the log, and come in parts.
+//!
+//! An entry must reach the other nodes within one heartbeat, or the log stands still. So a large message is cut up by
+//! its proposer, and the parts wait here until the last one has come. The catalog does not read them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::event::Outcome;
+use super::rejection::Rejection;
+use super::state::Catalog;
+use crate::domain::timestamp::Timestamp;
+
+/// Most parts that wait; at the limit the oldest is forgotten. A node proposes those of one command back to back.
+const PARTS_MAX: usize = 512;
+
+/// Parts are forgotten when a command is this much newer, in seconds: their proposer has failed.
+const PARTS_KEPT_S: u64 = 600;
+
+/// A piece of the bytes of a command.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CommandPart {
+    /// Names the command; a random number.
+    pub command: u64,
+    /// Counts the parts from 0.
+    pub number: u32,
+    /// Whether none follows.
+    pub is_last: bool,
+    /// When it was proposed.
+    pub at: Timestamp,
+    /// Its bytes.
+    pub bytes: Bytes,
+}
+
+impl Catalog {
+    /// Keeps a part. The last one takes all of its command out, whether they are complete or not.
+    pub(super) fn add_part(&mut self, part: CommandPart) -> Result<Outcome, Rejection> {
+        if !part.is_last {
+            self.forget_old_parts(part.at);
+            if self.parts.len() >= PARTS_MAX
+                && let Some(oldest) = self.parts.iter().min_by_key(|(_, part)| part.at).map(|(key, _)| *key)
+            {
+                self.parts.remove(&oldest);
+            }
+            self.parts.insert((part.command, part.number), Arc::new(part));
+            return Ok(Outcome::Done);
+        }
+        let earlier = self.parts.range((part.command, 0)..(part.command, part.number));
+        let keys: Vec<_> = earlier.map(|(key, _)| *key).collect();
+        let taken = keys.iter().filter_map(|key| self.parts.remove(key));
+        let pieces: Vec<Bytes> = taken.map(|it| it.bytes.clone()).chain([part.bytes]).collect();
+        match keys.len() == part.number as usize {
+            true => Ok(Outcome::Parts(pieces)),
+            false => Err(Rejection::PartMissing),
+        }
+    }
+
+    pub(super) fn forget_old_parts(&mut self, now: Timestamp) {
+        if self.parts.is_empty() {
+            return;
+        }
+        let old = self.parts.iter().filter(|(_, part)| part.at.plus_seconds(PARTS_KEPT_S) < now);
+        for key in old.map(|(key, _)| *key).collect::<Vec<_>>() {
+            self.parts.remove(&key);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn part(command: u64, number: u32, is_last: bool, seconds: u64) -> CommandPart {
+        let (at, bytes) = (Timestamp::default().plus_seconds(seconds), format!("{command}.{number}").into());
+        CommandPart { command, number, is_last, at, bytes }
+    }
+
+    #[test]
+    fn parts_are_joined_across_other_commands_and_a_snapshot() {
+        let mut catalog = Catalog::new();
+        for (command, number) in [(2, 0), (1, 0), (2, 1)] {
+            assert_eq!(catalog.add_part(part(command, number, false, 0)), Ok(Outcome::Done));
+        }
+        let mut catalog = Catalog::from_records(0, catalog.records()).unwrap();
+        let whole = ["2.0", "2.1", "2.2"].map(Bytes::from).to_vec();
+        assert_eq!(catalog.add_part(part(2, 2, true, 0)), Ok(Outcome::Parts(whole)));
+        assert_eq!(catalog.add_part(part(1, 2, true, 0)), Err(Rejection::PartMissing));
+        assert!(catalog.parts.is_empty());
+    }
+
+    #[test]
+    fn parts_of_a_proposer_that_failed_do_not_pile_up() {
+        let mut catalog = Catalog::new();
+        for command in 0..2 * PARTS_MAX as u64 {
+            catalog.add_part(part(command, 0, false, 0)).unwrap();
+        }
+        assert_eq!(catalog.parts.len(), PARTS_MAX);
+        catalog.add_part(part(u64::MAX, 0, false, PARTS_KEPT_S + 1)).unwrap();
+        assert_eq!(catalog.parts.len(), 1);
+    }
+}

@@ -1,0 +1,129 @@
+//! Messages of 4 MiB in a cluster, and what a cluster refuses while it writes format 2.
+
+use rookery_harness::{
+    client::{Client, Outcome},
+    cluster::{Cluster, Options, network::Way},
+    janitor,
+    packet::Message,
+    runtime::run,
+};
+
+use super::{
+    on_own_nodes,
+    site::{Site, connect, others},
+};
+
+const PAYLOAD_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+fn options(voters: usize, more: &[(&str, &str)]) -> Options {
+    let limit = ("ROOKERY_LIMITS__PAYLOAD_BYTES_MAX".to_owned(), PAYLOAD_BYTES_MAX.to_string());
+    let more = more.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    Options { voters, environment: more.chain([limit]).collect(), ..Options::three(Way::of_choice()) }
+}
+
+/// No two parts of it are equal.
+fn payload() -> Vec<u8> {
+    (0..251).collect::<Vec<u8>>().repeat(PAYLOAD_BYTES_MAX / 251 + 1)[..PAYLOAD_BYTES_MAX].to_vec()
+}
+
+fn retained(topic: &str, payload: &[u8]) -> Message {
+    Message { retain: true, ..Message::new(topic, payload, 1) }
+}
+
+fn complaint(cluster: &Cluster, arguments: &[&str]) -> String {
+    let output = cluster.command(0, arguments);
+    assert!(!output.status.success(), "{arguments:?}");
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+#[test]
+fn the_largest_messages_reach_every_node_and_outlive_a_restart() {
+    on_own_nodes(options(3, &[]), |cluster| {
+        // A busy machine may stop a node for longer than the default.
+        cluster.run(0, &["cluster", "set-lease", "10000"]);
+        cluster.wait_until("format 3", || {
+            (0..3).all(|node| cluster.status(node).is_ok_and(|it| it.format >= 3))
+        });
+        let (payload, folder) = (payload(), janitor::new_directory("large-"));
+        let file = folder.join("payload").display().to_string();
+        std::fs::write(&file, &payload).expect("the folder is writable");
+        run(async {
+            let (site, leader) = (Site::create(cluster).await, cluster.leader(0));
+            let [follower, last] = others(cluster, leader)[..] else { panic!("there are three nodes") };
+            let (state, three_parts) = (site.topic("state"), &payload[..600_000]);
+            let mut readers = Vec::new();
+            for node in [leader, last] {
+                readers.push(site.subscriber(node, &site.broker, "#").await);
+            }
+            let mut writer = site.connect(follower, &site.broker).await;
+            for message in [Message::new("live", &payload, 1), retained("kept", three_parts)] {
+                assert_eq!(writer.try_publish_message(message.clone()).await, Outcome::Acknowledged);
+                for reader in &mut readers {
+                    let heard = reader.receive().await;
+                    assert!(
+                        heard.topic == message.topic && heard.payload == message.payload,
+                        "{}",
+                        heard.topic
+                    );
+                }
+            }
+            cluster.run(last, &["message", "publish", site.device.id(), "-t", &state, "-f", &file]);
+            // A node that had lost its lease would have lost its sessions.
+            for client in readers.iter_mut().chain([&mut writer]) {
+                client.fence().await;
+            }
+
+            cluster.wait_until("a snapshot", || {
+                cluster.command(follower, &["node", "snapshot"]).status.success()
+            });
+            cluster.stop(follower);
+            cluster.restart(follower);
+            cluster.wait_until_ready(follower);
+            for (entity, topic, payload) in
+                [(&site.broker, "kept", three_parts), (&site.registry, &state, &payload)]
+            {
+                assert!(
+                    site.subscriber(follower, entity, topic).await.receive().await.payload == payload,
+                    "{topic}"
+                );
+            }
+        });
+        cluster.equal_states();
+        let backup = folder.join("backup").display().to_string();
+        cluster.run(0, &["backup", "create", &backup]);
+        cluster.run(0, &["backup", "verify", &backup]);
+    });
+}
+
+#[test]
+fn a_cluster_that_writes_format_2_says_what_it_cannot_keep() {
+    const WHY: &str = "need format 3, and the cluster still writes format 2";
+    on_own_nodes(options(1, &[("ROOKERY_CLUSTER__HOLD_FORMAT", "2")]), |cluster| {
+        run(async {
+            let site = Site::create(cluster).await;
+            let registry = site.registry.id();
+            let said = complaint(cluster, &["registry", "update", registry, "--refused-publish", "drop"]);
+            assert!(said.contains(&format!("refused_publish: drop {WHY}")), "{said}");
+            let rule = |pattern| ["registry", "rule", "add", "--registry-id", registry, "--publish", pattern];
+            let said = complaint(cluster, &rule("devices/{id}/#"));
+            assert!(said.contains(&format!("topic rules below devices/{{id}} {WHY}")), "{said}");
+            cluster.run(0, &rule("devices/+/#"));
+
+            let connect = connect(&site.device, "five").version_5(true);
+            let mut device = Client::connected_tcp(&cluster.node(0), &connect).await;
+            let below = format!("devices/{}/level", site.device.id());
+            let large = vec![1; 480 * 1024 + 1];
+            for (what, message) in
+                [("below devices/ID", retained(&below, b"1")), ("480 KiB", retained("devices/a", &large))]
+            {
+                assert_eq!(device.try_publish_message(message).await, Outcome::Refused(0x97), "{what}");
+                cluster.node(0).wait_for_log(|line| line.contains(&format!("{what} {WHY}")), what);
+            }
+            assert_eq!(
+                device.try_publish_message(retained("devices/a", &large[1..])).await,
+                Outcome::Acknowledged
+            );
+            device.publish(&below, &large).await;
+        });
+    });
+}
