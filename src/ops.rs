@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
+use hyper::header::{ACCEPT, ALLOW, CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::GracefulShutdown;
 use rookery_engine::observe::health::Checks;
-use rookery_engine::observe::metrics::Metrics;
+use rookery_engine::observe::metrics::{Metrics, in_prometheus_text};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -34,6 +34,7 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 
 /// What the listener shows.
@@ -81,6 +82,7 @@ impl Operations {
     /// hyper leaves the body out when it answers HEAD.
     fn answer<Body>(&self, request: &Request<Body>) -> Response<String> {
         let page: fn(&Self) -> Response<String> = match request.uri().path() {
+            "/metrics" if wants_plain_text(request) => |it| plain_metrics(&it.metrics),
             "/metrics" => |it| metrics(&it.metrics),
             "/livez" => |it| health(&it.alive),
             "/readyz" => |it| health(&it.ready),
@@ -98,6 +100,19 @@ impl Operations {
 fn metrics(metrics: &Metrics) -> Response<String> {
     match metrics.encode() {
         Ok(text) => response(StatusCode::OK, OPEN_METRICS, text),
+        Err(_) => response(StatusCode::INTERNAL_SERVER_ERROR, PLAIN_TEXT, String::new()),
+    }
+}
+
+/// Whether a client asks for the older text format of Prometheus, and not for OpenMetrics too.
+fn wants_plain_text<Body>(request: &Request<Body>) -> bool {
+    let accepted = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    accepted.contains("text/plain") && !accepted.contains("application/openmetrics-text")
+}
+
+fn plain_metrics(metrics: &Metrics) -> Response<String> {
+    match metrics.encode() {
+        Ok(text) => response(StatusCode::OK, PROMETHEUS_TEXT, in_prometheus_text(&text)),
         Err(_) => response(StatusCode::INTERNAL_SERVER_ERROR, PLAIN_TEXT, String::new()),
     }
 }

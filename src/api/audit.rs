@@ -9,12 +9,15 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rookery_engine::clock;
+use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::id::TokenId;
 use rookery_engine::domain::token::ApiToken;
 use rookery_engine::observe::audit_log::{AuditLog, AuditRecord};
 use rookery_engine::observe::refusals::LogThrottle;
 use smol_str::SmolStr;
 use tonic::{Code, Status};
+
+use super::request_id::RequestId;
 
 /// The log target of the lines.
 const TARGET: &str = "rookery::audit";
@@ -40,6 +43,23 @@ pub struct AuditedCall {
     pub resource_id: String,
     /// The folder of that resource.
     pub folder_id: String,
+    /// What that resource is called.
+    pub resource_name: String,
+    /// The id of the call.
+    pub request_id: RequestId,
+}
+
+impl AuditedCall {
+    /// Says what the call is about. A resource that the call has deleted keeps the name that it had before.
+    pub fn set_resource(&mut self, id: &str, catalog: &Catalog) {
+        let of_entity = catalog.principal(id).map(|entity| catalog.name_of(&entity).to_owned());
+        match of_entity.or_else(|| Some(catalog.token(&TokenId::new(id))?.name.to_string())) {
+            Some(name) => self.resource_name = name,
+            None if self.resource_id != id => self.resource_name.clear(),
+            None => {}
+        }
+        id.clone_into(&mut self.resource_id);
+    }
 }
 
 /// The key by which refused calls count as similar.
@@ -59,6 +79,8 @@ pub struct Auditor {
     /// A separate throttle for callers without a valid token, so that they cannot crowd out the others.
     strangers: Mutex<LogThrottle<RefusalKey>>,
     known: Mutex<LogThrottle<RefusalKey>>,
+    /// For failed calls that get no record, by their ids.
+    failures: Mutex<LogThrottle<SmolStr>>,
 }
 
 impl Auditor {
@@ -70,22 +92,39 @@ impl Auditor {
     /// Records how a call ended, in both logs.
     pub fn note(&self, call: AuditedCall, outcome: Result<(), &Status>) {
         let Some(record) = self.record(call, outcome) else { return };
-        let AuditRecord { event_type, subject_id, subject_name, address, resource_id, .. } = &record;
+        let AuditRecord { event_type, subject_id, subject_name, address, resource_id, request_id, .. } =
+            &record;
         match outcome {
             Ok(()) => {
                 let folder_id = &record.folder_id;
-                tracing::info!(target: TARGET, subject_id, subject_name, address, resource_id, folder_id, "{event_type}");
+                tracing::info!(
+                    target: TARGET, subject_id, subject_name, address, resource_id, folder_id, request_id,
+                    "{event_type}"
+                );
             }
             Err(_) => {
                 let (error, left_out) = (&record.error, record.left_out);
                 let code = Code::from_i32(record.code);
                 tracing::warn!(
                     target: TARGET, subject_id, subject_name, address, resource_id, ?code, error, left_out,
-                    "{event_type} refused"
+                    request_id, "{event_type} refused"
                 );
             }
         }
         self.log.write(record);
+    }
+
+    /// Logs a failed call that gets no record, so that its id can be looked up: at most 100 a minute, the rest at the
+    /// level debug. NOT_FOUND is the usual answer to a look-up by name, and counts only if the caller sent an id.
+    pub fn log_failure(&self, call: &AuditedCall, status: &Status) {
+        let (event_type, code, request_id) = (call.event_type, status.code(), call.request_id.text.as_str());
+        let error: String = status.message().chars().take(ERROR_CHARACTERS_MAX).collect();
+        let is_notable = code != Code::NotFound || call.request_id.is_given;
+        if is_notable && self.failures.lock().note(clock::monotonic(), request_id.into()).is_some() {
+            tracing::info!(target: "rookery::api", request_id, ?code, error, "{event_type} failed");
+        } else {
+            tracing::debug!(target: "rookery::api", request_id, ?code, error, "{event_type} failed");
+        }
     }
 
     /// Records one change of a call that makes many, in the audit log only.
@@ -105,7 +144,8 @@ impl Auditor {
                 (code, error, self.left_out(&call, code)?)
             }
         };
-        let AuditedCall { event_type, token, address, resource_id, folder_id } = call;
+        let AuditedCall { event_type, token, address, resource_id, folder_id, resource_name, request_id } =
+            call;
         Some(AuditRecord {
             at_ns: clock::now().nanoseconds,
             event_type: event_type.to_owned(),
@@ -113,10 +153,12 @@ impl Auditor {
             subject_name: token.map(|token| token.name.to_string()).unwrap_or_default(),
             address: address.map(|address| address.to_canonical().to_string()).unwrap_or_default(),
             resource_id,
+            resource_name,
             folder_id,
             code,
             error,
             left_out,
+            request_id: request_id.text.into(),
         })
     }
 

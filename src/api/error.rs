@@ -2,8 +2,9 @@
 //! operation (U-P2).
 
 use prost::Message;
+use prost_types::Any;
 use rookery_engine::domain::catalog::{PageError, Rejection, Resource};
-use rookery_engine::store::StoreError;
+use rookery_engine::store::{MembershipError, StoreError};
 use rookery_engine::verify::pool::PoolError;
 use rookery_proto::google::rpc as pb;
 use tonic::{Code, Status};
@@ -48,6 +49,12 @@ pub enum ApiError {
     /// The caller's token was revoked during the call.
     #[error("the token was revoked")]
     Revoked,
+    /// The node has yet to join or found its cluster, for this reason.
+    #[error("this node waits for its cluster: {0}")]
+    NoCluster(String),
+    /// A change of the cluster's members is refused, or not possible now.
+    #[error(transparent)]
+    Membership(#[from] MembershipError),
     /// The new password cannot be hashed now.
     #[error(transparent)]
     Passwords(#[from] PoolError),
@@ -89,6 +96,8 @@ impl ApiError {
             Self::OtherFolder { .. } => Code::AlreadyExists,
             Self::Denied(_) => Code::PermissionDenied,
             Self::Revoked => Code::Unauthenticated,
+            Self::Membership(MembershipError::Refused { .. }) => Code::FailedPrecondition,
+            Self::Membership(MembershipError::Unavailable { .. }) | Self::NoCluster(_) => Code::Unavailable,
             Self::Passwords(PoolError::Busy { .. }) => Code::ResourceExhausted,
             Self::Passwords(PoolError::Closing) => Code::Unavailable,
             Self::Store(error) => code_of_store_error(error),
@@ -136,29 +145,37 @@ fn code_of_publish_error(error: &PublishError) -> Code {
 
 impl From<ApiError> for Status {
     fn from(error: ApiError) -> Self {
-        let (code, message) = (error.code(), error.to_string());
+        let (code, message) = (error.code(), shortened(&error.to_string()));
         match error {
-            ApiError::Invalid(violations) => status_about(code, &message, violations),
-            ApiError::Publish(refusal @ PublishError::NotAllowed { .. }) => {
-                status_about(code, &message, vec![FieldViolation::new("topic", refusal)])
-            }
-            _ => Self::new(code, shortened(&message)),
+            ApiError::Invalid(violations) => with_detail(code, message, bad_request(violations)),
+            ApiError::Publish(PublishError::NotAllowed { .. }) => topic_not_allowed(message),
+            ApiError::NoCluster(_) => with_detail(code, message, error_info("NO_CLUSTER")),
+            _ => Self::new(code, message),
         }
     }
 }
 
-/// A status whose details name the fields of the request that it is about, so that clients need not read its words.
-pub fn status_about(code: Code, message: &str, violations: Vec<FieldViolation>) -> Status {
-    let field_violations = violations
-        .into_iter()
-        .map(|violation| pb::bad_request::FieldViolation {
-            field: violation.field,
-            description: shortened(&violation.rule),
-        })
-        .collect();
-    let (message, details) = (shortened(message), vec![any(&pb::BadRequest { field_violations })]);
-    let body = pb::Status { code: code.into(), message: message.clone(), details };
+/// PERMISSION_DENIED that no role changes: the entity may not use the topic.
+pub fn topic_not_allowed(message: String) -> Status {
+    with_detail(Code::PermissionDenied, message, error_info("TOPIC_NOT_ALLOWED"))
+}
+
+fn with_detail(code: Code, message: String, detail: Any) -> Status {
+    let body = pb::Status { code: code.into(), message: message.clone(), details: vec![detail] };
     Status::with_details(code, message, body.encode_to_vec().into())
+}
+
+fn error_info(reason: &str) -> Any {
+    any(&pb::ErrorInfo { reason: reason.to_owned(), domain: "rookery".to_owned() })
+}
+
+fn bad_request(violations: Vec<FieldViolation>) -> Any {
+    let violations = violations.into_iter().map(|violation| pb::bad_request::FieldViolation {
+        field: violation.field,
+        description: shortened(&violation.rule),
+        reason: if violation.is_pattern_mismatch { "PATTERN_MISMATCH" } else { "" }.to_owned(),
+    });
+    any(&pb::BadRequest { field_violations: violations.collect() })
 }
 
 /// Longest message, in bytes: it travels in a header and grows by percent-encoding.

@@ -9,8 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use rookery_engine::clock;
 use rookery_engine::domain::id::TokenId;
 use rookery_engine::domain::principal::Principal;
+use rookery_engine::domain::resolve;
+use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::mqtt::client_side::{
     ServerPacket, decode_server_packet, encode_connect, encode_disconnect, encode_subscribe,
 };
@@ -22,6 +25,7 @@ use rookery_engine::mqtt::packet_type::PacketType;
 use rookery_engine::mqtt::qos::{PacketIdentifier, QoS};
 use rookery_engine::mqtt::reason::Reason;
 use rookery_engine::mqtt::version::Version;
+use rookery_engine::store::CatalogHandle;
 use rookery_proto::rookery::messages::v1 as pb;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -58,6 +62,36 @@ pub trait SessionOpener: Send + Sync {
     ) -> BoxFuture<'_, Result<DuplexStream, ApiError>>;
 }
 
+/// Gives stored messages their own time: a packet does not say when it was published.
+pub struct StoredTimes {
+    catalog: CatalogHandle,
+    reader: Principal,
+    begun: Timestamp,
+}
+
+impl StoredTimes {
+    /// For a view of this registry or broker that is about to begin.
+    pub fn new(catalog: CatalogHandle, reader: Principal) -> Self {
+        Self { catalog, reader, begun: clock::now() }
+    }
+
+    /// The message with the time at which it was stored, if it is the stored one of its topic.
+    pub fn corrected(&self, mut message: pb::Message) -> pb::Message {
+        let stored_at = self.catalog.read(|catalog| {
+            let topic = resolve::canonical(&self.reader, &message.topic, catalog).ok()?;
+            let stored = catalog.stored_message(&self.reader.space(), topic.as_str())?;
+            // Permanent topics store every message, and their messages may come without RETAIN.
+            let is_same = (message.retain || topic.is_permanent()) && stored.payload == message.payload;
+            is_same.then_some(stored.at)
+        });
+        if let Some(at) = stored_at {
+            message.at = Some(convert::timestamp(at));
+            message.retain |= at < self.begun;
+        }
+        message
+    }
+}
+
 /// The client of one view.
 pub struct Viewer {
     stream: DuplexStream,
@@ -80,7 +114,7 @@ impl Viewer {
     ///
     /// # Errors
     /// Why there is no session, or no subscription.
-    pub async fn subscribe(stream: DuplexStream, client_id: &str, filter: &str) -> Result<Self, Status> {
+    pub async fn subscribe(stream: DuplexStream, client_id: &str, filters: &[&str]) -> Result<Self, Status> {
         let mut viewer = Self { stream, received: Vec::new(), consumed: 0 };
         let connect = ConnectRef {
             // With MQTT 5, messages keep their properties.
@@ -101,8 +135,9 @@ impl Viewer {
         }
         packet.clear();
         let options = SubscribeOptions { retain_as_published: true, ..SubscribeOptions::default() };
-        let request = SubscribeRequest { filter, qos: QoS::AtMostOnce, options };
-        encode_subscribe(&mut packet, Version::V5, PacketIdentifier::FIRST, None, [request])
+        let requests: Vec<_> =
+            filters.iter().map(|filter| SubscribeRequest { filter, qos: QoS::AtMostOnce, options }).collect();
+        encode_subscribe(&mut packet, Version::V5, PacketIdentifier::FIRST, None, requests.iter().copied())
             .map_err(unusable)?;
         viewer.send(&packet).await?;
         // The SUBACK comes before all messages.
@@ -133,8 +168,8 @@ impl Viewer {
         Some(frame)
     }
 
-    /// Forwards messages until the caller or the session has gone.
-    pub async fn run(mut self, caller: ViewSender) {
+    /// Forwards messages, each as `corrected` makes it, until the caller or the session has gone.
+    pub async fn run(mut self, caller: ViewSender, corrected: impl Fn(pb::Message) -> pb::Message) {
         let ViewSender { sender, room } = caller;
         let mut second = interval(SECOND);
         second.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -162,7 +197,7 @@ impl Viewer {
                     let Ok(ServerPacket::Publish(publish, _)) = decode_server_packet(&frame, Version::V5) else {
                         continue;
                     };
-                    Some(convert::message::received(&publish))
+                    Some(corrected(convert::message::received(&publish)))
                 }
             };
             let bytes = message.as_ref().map_or(0, prost::Message::encoded_len);
@@ -243,7 +278,7 @@ mod tests {
         let (near, mut session) = tokio::io::duplex(1024);
         let viewer = Viewer { stream: near, received: Vec::new(), consumed: 0 };
         let (caller, mut answers) = ViewSender::new();
-        let viewing = tokio::spawn(viewer.run(caller));
+        let viewing = tokio::spawn(viewer.run(caller, |message| message));
         let mut packet = Vec::new();
         let publish = PublishRef { topic: "a", payload: &[7; 20_000], ..PublishRef::default() };
         encode_publish(&mut packet, Version::V5, &publish).unwrap();

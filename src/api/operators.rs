@@ -8,8 +8,9 @@ use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::resolve::TopicOptions;
 use rookery_engine::domain::session::SessionId;
+use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::mqtt::qos::QoS;
-use rookery_engine::store::ClusterMember;
+use rookery_engine::store::{ClusterMember, MembershipError};
 use rookery_proto::rookery::admin::v1::ClusterEvent;
 use rookery_proto::rookery::node::v1::{Answer, answer, question};
 use tokio::sync::broadcast;
@@ -64,6 +65,13 @@ pub trait Operators: Send + Sync + 'static {
     /// The cluster as this node knows it.
     fn overview(&self) -> Overview;
 
+    /// Since when this node does not serve; `None` while it does. Until then its catalog followed the cluster, so what
+    /// that says of sessions is at least as old.
+    fn stale_since(&self) -> Option<Timestamp>;
+
+    /// What this node waits for, as long as it belongs to no cluster.
+    fn waits_for_cluster(&self) -> Option<String>;
+
     /// The key that signs tokens of service accounts ([`super::iam`]), the same on all nodes.
     fn token_key(&self) -> Zeroizing<[u8; 32]>;
 
@@ -77,7 +85,7 @@ pub trait Operators: Send + Sync + 'static {
     ///
     /// # Errors
     /// The rule that forbids it, or why it could not be done.
-    fn change(&self, change: MemberChange) -> BoxFuture<'_, Result<(), String>>;
+    fn change(&self, change: MemberChange) -> BoxFuture<'_, Result<(), MembershipError>>;
 
     /// The subscriptions that a message to `topic` would reach, on all nodes; one entry for each delivered copy.
     fn matches(&self, space: &SpaceId, topic: &CanonicalTopic, catalog: &Catalog) -> Vec<Match>;
@@ -145,6 +153,7 @@ pub async fn ask_all<T>(
             None => answers.silent_nodes.push(name.clone()),
         }
     }
+    answers.silent_nodes.sort_unstable();
     answers
 }
 

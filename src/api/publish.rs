@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+pub use rookery_engine::actors::publisher::PublishReceipt;
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::mqtt::qos::QoS;
 
@@ -39,7 +40,7 @@ pub trait Publisher: Send + Sync {
         &'a self,
         principal: Principal,
         message: ApiMessage<'a>,
-    ) -> BoxFuture<'a, Result<(), PublishError>>;
+    ) -> BoxFuture<'a, Result<PublishReceipt, PublishError>>;
 }
 
 /// Why a message was not accepted.

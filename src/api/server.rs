@@ -1,5 +1,6 @@
 //! The gRPC server: all services behind one access check, with every limit set.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -63,9 +64,11 @@ use super::grpc::settings::SettingsApi;
 use super::grpc::space::SpaceApi;
 use super::grpc::status::StatusApi;
 use super::grpc::token::TokenApi;
+use super::headers::HeadersLayer;
 use super::iam::Bearers;
 use super::rest::RestLayer;
 use super::tracing::TraceLayer;
+use super::validate::descriptors;
 
 /// Limits of the API server. Connections as such are limited where they are accepted.
 #[derive(Debug, Clone)]
@@ -145,6 +148,7 @@ pub async fn serve(
         // Before the server's own timeout, which answers in gRPC.
         call_timeout: limits.call_timeout.mul_f64(0.95),
     };
+    let headers = HeadersLayer(Arc::clone(&backend.operators));
     let bearers = Bearers::new(backend.catalog, backend.operators);
     let server = Server::builder()
         .accept_http1(true)
@@ -156,6 +160,7 @@ pub async fn serve(
         .http2_max_header_list_size(limits.header_bytes_max)
         .http2_max_pending_accept_reset_streams(Some(limits.reset_streams_max));
     let service = ServiceBuilder::new()
+        .layer(headers)
         .layer(rest)
         .layer(AccessLayer::new(bearers, backend.auditor, limits.request_bytes_max))
         .layer(TraceLayer)
@@ -186,14 +191,11 @@ fn services(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Resu
             $server::new($api).max_decoding_message_size(limits.request_bytes_max)
         };
     }
-    let reflection = || {
-        tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
-    };
+
     let services = Services::default()
         .with(limited!(anonymous HealthServer, health))
-        .with(reflection().build_v1()?)
-        .with(reflection().build_v1alpha()?)
+        .with(reflection("v1").build_v1()?)
+        .with(reflection("v1alpha").build_v1alpha()?)
         .with(limited!(RegistryServiceServer, RegistryApi::new(backend.clone())))
         .with(limited!(DeviceServiceServer, DeviceApi::new(backend.clone())))
         .with(limited!(BrokerServiceServer, BrokerApi::new(backend.clone())))
@@ -219,4 +221,15 @@ fn services(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Resu
         .with(limited!(StatusServiceServer, StatusApi::new(backend.clone())))
         .with(limited!(FleetServiceServer, FleetApi::new(backend.clone())));
     Ok(services)
+}
+
+/// Describes what this port serves. The definitions also have the services between nodes, which it does not.
+fn reflection(version: &str) -> tonic_reflection::server::Builder<'static> {
+    let names = descriptors().services().map(|service| service.full_name().to_owned());
+    let others = ["grpc.health.v1.Health".to_owned(), format!("grpc.reflection.{version}.ServerReflection")];
+    let builder = tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
+    let served = names.filter(|name| !name.starts_with("rookery.cluster.")).chain(others);
+    served.fold(builder, |builder, name| builder.with_service_name(name))
 }

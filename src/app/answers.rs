@@ -13,6 +13,7 @@ use prost_types::Timestamp;
 use rookery_engine::actors::address::slot::OutboxSlot;
 use rookery_engine::actors::close::CloseReason;
 use rookery_engine::actors::environment::Environment;
+use rookery_engine::actors::session::fence;
 use rookery_engine::actors::shard::counters::CounterTotals;
 use rookery_engine::actors::shard::{Control, Inspection};
 use rookery_engine::clock;
@@ -29,7 +30,7 @@ use tonic::Status;
 use super::certificates::CertificateState;
 use super::drain::Drain;
 use super::trust::SharedTrust;
-use super::{audit_log, connection_log, device_history, disk};
+use super::{audit_log, connection_log, device_history, disk, serving};
 use crate::api::operators;
 use crate::logging;
 
@@ -289,10 +290,10 @@ impl NodeAnswers {
     }
 
     fn why_fenced(&self) -> String {
-        match &*self.store.lease().state().borrow() {
-            rookery_engine::store::LeaseState::Fenced { reason, .. } => reason.clone(),
-            rookery_engine::store::LeaseState::Serving { .. } => "the lease has run out".to_owned(),
-        }
+        let lease = self.store.lease();
+        let since = serving::fenced_since(&lease).unwrap_or_else(clock::now);
+        let seconds = clock::now().seconds().saturating_sub(since.seconds());
+        format!("{} (not serving for {seconds} s)", fence::reason(&lease))
     }
 
     fn links(&self, own_id: u64) -> Vec<LinkDetails> {

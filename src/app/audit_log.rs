@@ -20,6 +20,7 @@ pub async fn list(
         until_ns: request.until.as_ref().map(nanoseconds),
         subject_id: request.subject_id.clone(),
         resource_id: request.resource_id.clone(),
+        request_id: request.request_id.clone(),
         limit: usize::try_from(request.limit).unwrap_or_default(),
     };
     let reading = tokio::task::spawn_blocking(move || log.read(&query)).await;
@@ -43,5 +44,7 @@ fn record(record: audit_log::AuditRecord) -> AuditRecord {
         error: record.error,
         node: String::new(),
         left_out: record.left_out,
+        resource_name: record.resource_name,
+        request_id: record.request_id,
     }
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_background::task::{self, FailurePolicy};
-use rookery_engine::actors::address::own_node::OwnNode;
 use rookery_engine::actors::session::fence;
 use rookery_engine::actors::session::gate::ConnectGate;
 use rookery_engine::actors::shard::Shards;
@@ -13,8 +12,8 @@ use rookery_engine::observe::health::{Check, Checks};
 use rookery_engine::store::{Lease, NodeState};
 
 use super::certificates::CertificateState;
-use super::disk;
 use super::parts::ListenerParts;
+use super::{disk, serving};
 
 /// A connection thread that makes no progress for this long counts as dead.
 const SHARD_SILENCE_MAX: Duration = Duration::from_secs(20);
@@ -29,7 +28,7 @@ pub fn readiness(parts: &ListenerParts<'_>, certificate: &Arc<CertificateState>)
     Checks(vec![
         shards_move(&parts.environment.shards),
         not_draining(&parts.environment.gate),
-        has_joined(parts.environment.own_node.clone()),
+        has_joined(parts),
         is_trusted(certificate),
         is_not_fenced(parts.environment.lease.clone()),
         storage_serves(parts),
@@ -72,10 +71,14 @@ fn not_draining(gate: &Arc<ConnectGate>) -> Check {
     Check { name: "accepting", run: Arc::new(run) }
 }
 
-fn has_joined(own_node: OwnNode) -> Check {
+fn has_joined(parts: &ListenerParts<'_>) -> Check {
+    let (own_node, status) = (parts.environment.own_node.clone(), parts.store.status());
     let run = move || match own_node.get() {
         Some(_) => Ok(None),
-        None => Err("the node has still to join its cluster".to_owned()),
+        None => {
+            let why = serving::waits_for_cluster(&status.borrow()).map(|why| format!(": {why}"));
+            Err(format!("the node has still to join its cluster{}", why.unwrap_or_default()))
+        }
     };
     Check { name: "membership", run: Arc::new(run) }
 }

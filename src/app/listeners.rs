@@ -116,6 +116,7 @@ pub async fn open(
     let shares = descriptors::shares(config.limits.connections_max, API_CONNECTIONS_MAX);
     let mut api_settings = ListenerSettings::new("api", ConnectionLimit::new(shares.api));
     api_settings.pending_handshakes_max = API_CONNECTIONS_MAX;
+    api_settings.lists_refused = false;
 
     let on_acceptor = acceptor.enter();
     let mqtt = bind_mqtt(config, &ConnectionLimit::new(shares.mqtt), &tls)?;

@@ -24,6 +24,7 @@ mod publisher;
 mod release;
 mod renewal;
 mod samples;
+mod serving;
 mod stop;
 mod threads;
 mod trust;

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use prost::Message as _;
 use rookery_background::task;
 use rookery_engine::actors::space::table::Spaces;
-use rookery_engine::clock;
+
 use rookery_engine::domain::address::CanonicalTopic;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::principal::SpaceId;
@@ -15,13 +15,13 @@ use rookery_engine::domain::resolve::TopicOptions;
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::domain::subscription::Grant;
 use rookery_engine::domain::timestamp::Timestamp;
-use rookery_engine::store::{self, ClusterMember, Store};
+use rookery_engine::store::{self, ClusterMember, MembershipError, Store};
 use rookery_proto::rookery::admin::v1::ClusterEvent;
 use rookery_proto::rookery::node::v1::{Answer, Question, question};
 use tokio::sync::broadcast;
 use zeroize::Zeroizing;
 
-use super::topic_options;
+use super::{serving, topic_options};
 use crate::api::convert::timestamp;
 use crate::api::operators::{Match, MemberChange, Operators, Overview};
 use crate::config::Config;
@@ -79,8 +79,7 @@ impl ClusterOperators {
     }
 
     fn event(&self, event: &store::ClusterEvent) -> ClusterEvent {
-        let age_ns = store::now_ns().saturating_sub(event.at_ns);
-        let at = Timestamp::from_nanoseconds(clock::now().nanoseconds.saturating_sub(age_ns));
+        let at = serving::time_of_day(event.at_ns);
         let members = self.store.members();
         let members = members.borrow();
         let member = members.iter().find(|member| member.node_id == event.node_id);
@@ -118,6 +117,14 @@ impl Operators for ClusterOperators {
         }
     }
 
+    fn stale_since(&self) -> Option<Timestamp> {
+        serving::fenced_since(&self.store.lease())
+    }
+
+    fn waits_for_cluster(&self) -> Option<String> {
+        serving::waits_for_cluster(&self.store.status().borrow())
+    }
+
     fn token_key(&self) -> Zeroizing<[u8; 32]> {
         self.store.derived_key("tokens of service accounts").unwrap_or_else(|| self.own_token_key.clone())
     }
@@ -142,7 +149,7 @@ impl Operators for ClusterOperators {
         Box::pin(async move { self.store.backup().await.map_err(|error| error.to_string()) })
     }
 
-    fn change(&self, change: MemberChange) -> BoxFuture<'_, Result<(), String>> {
+    fn change(&self, change: MemberChange) -> BoxFuture<'_, Result<(), MembershipError>> {
         Box::pin(async move {
             let changed = match change {
                 MemberChange::Remove(node_id) => self.store.remove_node(node_id).await,
@@ -150,7 +157,7 @@ impl Operators for ClusterOperators {
                 MemberChange::TransferLeadership(node_id) => self.store.transfer_leader(node_id).await,
                 MemberChange::SetLease(lease_ms) => self.store.set_lease(lease_ms).await,
             };
-            changed.map(|_| ()).map_err(|error| error.to_string())
+            changed.map(drop)
         })
     }
 

@@ -9,7 +9,7 @@ use rookery_engine::domain::catalog::{Refused, Rejection};
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::store::StoreError;
 
-use crate::api::publish::{ApiMessage, PublishError, Publisher};
+use crate::api::publish::{ApiMessage, PublishError, PublishReceipt, Publisher};
 
 /// The payload size that the published API accepts regardless of the configuration, in bytes.
 const PUBLISHED_BYTES_MAX: usize = 262_144;
@@ -22,7 +22,7 @@ impl Publisher for MessagePath {
         &'a self,
         principal: Principal,
         message: ApiMessage<'a>,
-    ) -> BoxFuture<'a, Result<(), PublishError>> {
+    ) -> BoxFuture<'a, Result<PublishReceipt, PublishError>> {
         Box::pin(async move {
             match self.0.catalog.read(|catalog| catalog.admits(&principal)) {
                 Ok(()) => {}

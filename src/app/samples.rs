@@ -17,8 +17,8 @@ use rookery_engine::store::NodeStatus;
 use rookery_engine::verify::password::PasswordVerifier;
 
 use super::certificates::CertificateState;
-use super::health;
 use super::parts::ListenerParts;
+use super::{health, serving};
 use crate::logging;
 use crate::ops::Operations;
 
@@ -123,6 +123,11 @@ fn space_samples(environment: &Environment) -> Vec<Sample> {
             "serving",
             "1 while the node may serve clients",
             u64::from(environment.lease.is_valid()),
+        ),
+        Sample::gauge(
+            "fenced_since_timestamp_seconds",
+            "Since when the node does not serve, and its figures of the cluster are old; 0 while it serves",
+            serving::fenced_since(&environment.lease).map_or(0, |since| since.seconds()),
         ),
         Sample::gauge(
             "sessions_closing",

@@ -50,6 +50,9 @@ pub enum CliError {
     /// No token was given.
     #[error("no access token is given")]
     NoToken,
+    /// The data directory is that of a node, but has no token.
+    #[error("no access token is given, and there is no {}", .0.display())]
+    NoTokenFile(PathBuf),
     /// No CA is known by which to trust a server.
     #[error("no CA is given, and this system knows none")]
     NoAuthority,
@@ -72,6 +75,8 @@ pub enum CliError {
         message: String,
         /// The fields of the request that break rules.
         fields: Vec<String>,
+        /// The cause as a code, where the status alone does not tell it; otherwise empty.
+        reason: String,
     },
     /// No resource of this name.
     #[error("no {kind} has the id or name {name:?}")]
@@ -126,6 +131,10 @@ impl CliError {
                 "give --token-file or ROOKERY_TOKEN_FILE; on the server's machine --data-dir DIR is enough, \
                  it holds admin.token and pki/ca.pem",
             ),
+            Self::NoTokenFile(_) => Some(
+                "only the node that founded the cluster writes admin.token, and none does if security.admin_token_file is \
+                 set: give that file as --token-file or ROOKERY_TOKEN_FILE",
+            ),
             Self::NoAuthority => Some("give --ca-file <data-dir>/pki/ca.pem or ROOKERY_CA_FILE"),
             Self::Unreachable { obstacle: Obstacle::UnknownIssuer, .. } => Some(
                 "the server's certificate is not signed by a known CA: give --ca-file <data-dir>/pki/ca.pem or \
@@ -142,8 +151,13 @@ impl CliError {
                 "is the server running (rookery serve), and is this its --api address? Set it with --endpoint or \
                  ROOKERY_ENDPOINT",
             ),
-            // No token changes which topics may be used.
-            Self::Refused { code: Code::PermissionDenied, .. } if self.is_about("topic") => None,
+            Self::Refused { reason, .. } if reason == "TOPIC_NOT_ALLOWED" => Some(
+                "a registry sends commands and config, a device its events and state; topics name a device by its id",
+            ),
+            Self::Refused { reason, .. } if reason == "NO_CLUSTER" => Some(
+                "start the other nodes of --join with the same join secret, and check that they reach each other's \
+                 --peer address",
+            ),
             Self::Refused { code, .. } => hint_for(*code),
             Self::NotFound { .. } => {
                 Some("the list commands show names and ids; names are looked up in --folder-id")
@@ -246,16 +260,17 @@ impl From<Status> for CliError {
             // It may quote what a device has chosen.
             message => plain_text::one_line(message).into_owned(),
         };
-        Self::Refused { code: status.code(), message, fields: violated_fields(status.details()) }
+        let violations = details::<pb::BadRequest>(&status).flat_map(|request| request.field_violations);
+        let fields = violations.map(|violation| violation.field).collect();
+        let reason = details::<pb::ErrorInfo>(&status).next().map(|info| info.reason).unwrap_or_default();
+        Self::Refused { code: status.code(), message, fields, reason }
     }
 }
 
-/// The fields that the details of a status name.
-fn violated_fields(details: &[u8]) -> Vec<String> {
-    let details = pb::Status::decode(details).map(|status| status.details).unwrap_or_default();
-    let requests = details.iter().filter(|detail| detail.type_url.ends_with("/google.rpc.BadRequest"));
-    let requests = requests.filter_map(|detail| pb::BadRequest::decode(detail.value.as_slice()).ok());
-    requests.flat_map(|request| request.field_violations).map(|violation| violation.field).collect()
+/// The details of one type that a status has.
+fn details<T: prost::Name + Default>(status: &Status) -> impl Iterator<Item = T> {
+    let details = pb::Status::decode(status.details()).map(|status| status.details).unwrap_or_default();
+    details.into_iter().filter_map(|detail| detail.to_msg().ok())
 }
 
 /// The name of a status code as the API documents it.
@@ -302,11 +317,13 @@ mod tests {
 
     #[test]
     fn a_higher_role_is_advised_unless_the_topic_is_refused() {
-        let refused = |message: &str, fields: Vec<String>| {
-            CliError::Refused { code: Code::PermissionDenied, message: message.to_owned(), fields }.hint()
+        let refused = |message: &str, reason: &str| {
+            let (message, reason) = (message.to_owned(), reason.to_owned());
+            CliError::Refused { code: Code::PermissionDenied, message, fields: Vec::new(), reason }.hint()
         };
-        assert!(refused("not for this token", Vec::new()).is_some_and(|hint| hint.contains("higher role")));
-        assert_eq!(refused("topic: may not publish to role/1", vec!["topic".to_owned()]), None);
+        assert!(refused("not for this token", "").is_some_and(|hint| hint.contains("higher role")));
+        let of_topic = refused("topic: may not publish to role/1", "TOPIC_NOT_ALLOWED");
+        assert!(of_topic.is_some_and(|hint| !hint.contains("role")));
     }
 
     #[test]

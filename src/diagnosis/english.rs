@@ -18,6 +18,28 @@ pub(super) fn say(finding: &Finding) -> Words {
             format!("The registry {registry} is disabled, so none of its devices can connect."),
             "Enable the registry.",
         ),
+        Finding::NoMajority { since, silent_nodes } => Words::new(
+            format!(
+                "It is not known how the device is: since {} this server has no contact with a majority of its \
+                 cluster, and serves nobody.",
+                time(*since)
+            ),
+            match silent_nodes.join(", ").as_str() {
+                "" => "Run `rookery status`, which says why.".to_owned(),
+                nodes => {
+                    format!("Start the servers that do not answer, or repair the network to them: {nodes}.")
+                }
+            },
+        ),
+        Finding::SubscriptionRefused { since, filter } => Words::new(
+            format!(
+                "The device has been online since {}, but gets nothing on {}: that subscription was refused.",
+                time(*since),
+                short(filter)
+            ),
+            "Have it subscribe to its own topics, such as $me/device/commands/#, or add a topic rule that lets it read \
+             this one. Then it must subscribe again.",
+        ),
         Finding::NoCredential => Words::new(
             "The device has neither a password nor a certificate, so it cannot log in.",
             "Add one of them, and set it in the device too.",

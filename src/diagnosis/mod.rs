@@ -56,6 +56,10 @@ pub struct DeviceFacts {
     pub has_credential: bool,
     /// Since when it has a session.
     pub online_since: Option<Timestamp>,
+    /// The filters that its sessions have.
+    pub subscriptions: Vec<String>,
+    /// Since when the answering node does not serve, and so knows nothing newer.
+    pub stale_since: Option<Timestamp>,
     /// When it was last heard of.
     pub monitoring: MonitoringRecord,
     /// The newest first.
@@ -69,6 +73,13 @@ pub struct DeviceFacts {
 /// What is the matter with a device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
+    /// The answering node has no contact with a majority, so it does not know.
+    NoMajority {
+        /// Since when.
+        since: Timestamp,
+        /// Nodes that do not answer.
+        silent_nodes: Vec<String>,
+    },
     /// Its registry is disabled.
     RegistryDisabled {
         /// What the registry is called.
@@ -82,6 +93,13 @@ pub enum Finding {
         since: Timestamp,
         /// Another client that claims to be the device.
         rival: Option<Rival>,
+    },
+    /// It is online, but without a subscription that it asked for.
+    SubscriptionRefused {
+        /// Since when it is online.
+        since: Timestamp,
+        /// The filter that was refused.
+        filter: String,
     },
     /// It was refused, and has had no session since.
     Refused {
@@ -149,6 +167,9 @@ pub enum Rival {
 
 /// The first reason that holds.
 pub fn diagnose(known: &DeviceFacts) -> Finding {
+    if let Some(since) = known.stale_since {
+        return Finding::NoMajority { since, silent_nodes: known.silent_nodes.clone() };
+    }
     if known.is_disabled {
         return Finding::RegistryDisabled { registry: known.registry.clone() };
     }
@@ -156,7 +177,10 @@ pub fn diagnose(known: &DeviceFacts) -> Finding {
         return Finding::NoCredential;
     }
     if let Some(since) = known.online_since {
-        return Finding::Online { since, rival: rival(known, since) };
+        return match (rival(known, since), refused_filter(known, since)) {
+            (None, Some(filter)) => Finding::SubscriptionRefused { since, filter },
+            (rival, _) => Finding::Online { since, rival },
+        };
     }
     let session = last_session_event(known);
     // A refusal from before the last session says nothing about now: the device got in afterwards.
@@ -216,6 +240,16 @@ fn ended(known: &DeviceFacts, last: &Happening) -> Finding {
     };
     let (subject, node) = (last.subject.clone(), last.node.clone());
     Finding::Ended { at, end, subject, node, permission: Permission::default() }
+}
+
+/// A filter that was refused in the present session, and not granted later.
+fn refused_filter(known: &DeviceFacts, since: Timestamp) -> Option<String> {
+    let is_missing = |it: &&Happening| {
+        it.event == Some(ConnectionEvent::SubscriptionRefused)
+            && it.at >= since
+            && !known.subscriptions.contains(&it.subject)
+    };
+    known.happenings.iter().find(is_missing).map(|it| it.subject.clone())
 }
 
 fn rival(known: &DeviceFacts, since: Timestamp) -> Option<Rival> {

@@ -80,7 +80,8 @@ fn code<T>(result: Result<T, Status>) -> Code {
 async fn follow(api: &Api, registry: &Entity) -> Result<Streaming<messages::FollowResponse>, Status> {
     let (channel, bearer) = api.parts();
     let filter = "$devices/+/events/#".to_owned();
-    let request = messages::FollowRequest { space_id: registry.id().to_owned(), filter };
+    let request =
+        messages::FollowRequest { space_id: registry.id().to_owned(), filter, more_filters: Vec::new() };
     Ok(MessageServiceClient::with_interceptor(channel, bearer).follow(request).await?.into_inner())
 }
 

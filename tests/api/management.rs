@@ -85,6 +85,12 @@ fn iam_tokens() {
 }
 
 #[test]
+fn answers() {
+    run_over("grpc", "test_answers");
+    node().wait_for_log(|line| line.contains("failed-read"), "the id of a call that failed");
+}
+
+#[test]
 fn validation() {
     run("test_validation");
 }

@@ -157,7 +157,8 @@ fn bad_requests_name_their_fields() {
 }
 
 async fn follow(api: &Api, space: &str, filter: &str) -> Result<Streaming<pb::FollowResponse>, Status> {
-    let request = pb::FollowRequest { space_id: space.to_owned(), filter: filter.to_owned() };
+    let request =
+        pb::FollowRequest { space_id: space.to_owned(), filter: filter.to_owned(), more_filters: Vec::new() };
     Ok(messages(api).follow(request).await?.into_inner())
 }
 

@@ -37,6 +37,7 @@ impl ClusterEventKind {
         match self {
             ClusterEventKind::LeaderChanged => "leader changed",
             ClusterEventKind::NodeRegistered => "node registered",
+            // Programs know the kind by these words; all texts say "evicted".
             ClusterEventKind::NodeEvicted => "node given up",
             ClusterEventKind::Fenced => "fenced",
             ClusterEventKind::Unfenced => "unfenced",

@@ -87,6 +87,7 @@ pub struct NodeStatus {
     pub disk_free_bytes: u64,
     /// Below this many free bytes commands are refused.
     pub disk_reserve_bytes: u64,
-    /// Why the storage failed, while the state is [`NodeState::StorageFailed`] or [`NodeState::ReplicaFailed`].
+    /// Why the storage failed, while the state is [`NodeState::StorageFailed`] or [`NodeState::ReplicaFailed`]; what
+    /// the node waits for, while it is [`NodeState::Joining`].
     pub failure: Option<String>,
 }

@@ -128,7 +128,7 @@ pub(crate) enum LeaseRefusal {
     NotReady,
     #[error("the node is not registered in this epoch")]
     OtherEpoch,
-    #[error("the node is being given up: {0}")]
+    #[error("the node is being evicted: {0}")]
     Evicting(EvictionReason),
     #[error("the leader has not heard from a quorum")]
     NoQuorum,

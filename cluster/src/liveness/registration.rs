@@ -149,7 +149,7 @@ impl Inner {
         let after_epoch = known.map_or(0, last_epoch);
         let evicted = known.is_some_and(|node| node.incarnation == origin.incarnation);
         let prefix = match evicted {
-            true => format!("given up by the cluster at index {after_epoch}; joining again"),
+            true => format!("evicted by the cluster at index {after_epoch}; joining again"),
             false => "starting".to_owned(),
         };
         let wait = |reason: &str| Next::Wait(format!("{prefix}: {reason}"));
@@ -188,7 +188,7 @@ impl Inner {
             );
         }
         if !damping.is_over(now) {
-            return wait("it was given up soon after it began to serve, so it waits a while");
+            return wait("it was evicted soon after it began to serve, so it waits a while");
         }
         Next::Propose(RegisterNode { node_id: origin.node_id, incarnation: origin.incarnation, after_epoch })
     }

@@ -48,16 +48,15 @@ pub(super) struct RenewalState {
 }
 
 impl RenewalState {
-    /// The reason to report when the lease has run out.
+    /// The reason to report when the lease has run out. It is shown for as long as that lasts, so it names no age.
     pub(super) fn why_over(&self, own_id: u64) -> String {
-        let seconds = (now_ns().saturating_sub(self.at_ns) / 100_000_000) as f64 / 10.0;
         match (&self.leader, &self.refusal) {
-            (Some((leader, _)), Some(_)) if *leader == own_id => {
+            (Some((leader, _)), _) if *leader == own_id => {
                 "this node leads but hears from no quorum of voters".to_owned()
             }
             (Some((leader, _)), Some(refusal)) => format!("node {leader} grants no lease: {refusal}"),
             (_, None) if self.at_ns == 0 => "no leader heard since the node started".to_owned(),
-            _ => format!("no leader heard for {seconds:.1} s"),
+            _ => "no leader heard for the length of a lease".to_owned(),
         }
     }
 

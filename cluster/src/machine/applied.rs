@@ -139,7 +139,7 @@ impl Applied {
         let own = origin.and_then(|origin| nodes.epoch_of(origin.node_id, origin.incarnation));
         let reason = match own {
             Some(_) => "registered; no lease was granted yet".to_owned(),
-            None => format!("given up by the cluster at index {index}"),
+            None => format!("evicted by the cluster at index {index}"),
         };
         self.lease.set_epoch(own, &reason);
         self.nodes.send_replace(Arc::new(nodes.clone()));
@@ -163,7 +163,7 @@ impl Applied {
             NodeChange::Evicted { node_id, epoch } => (
                 ClusterEventKind::NodeEvicted,
                 node_id,
-                format!("node {node_id} was given up, which ends epoch {epoch}: {reason}"),
+                format!("node {node_id} was evicted, which ends epoch {epoch}: {reason}"),
             ),
         };
         self.events.push(kind, node_id, Some(index), text);

@@ -123,8 +123,9 @@ impl MembershipModule {
     pub(crate) async fn obtain_credentials(
         &self,
         data_dir: &Path,
+        waits_for: &(dyn Fn(String) + Sync),
     ) -> Result<PeerCredentials, ClusterStartError> {
-        obtain::obtain_credentials(&self.introducer, &self.dialer, data_dir, &self.release).await
+        obtain::obtain_credentials(&self.introducer, &self.dialer, data_dir, &self.release, waits_for).await
     }
 
     /// Keeps the membership in order; runs until it is aborted, beside a Raft core.

@@ -28,7 +28,7 @@ const REPORT: Duration = Duration::from_secs(10);
 const ASKED_MAX: usize = 16;
 
 /// Gets this node into a cluster. Returns its credentials, not on disk yet, when it is a member, however long
-/// that takes. A founder has the identifier [`FOUNDER_NODE_ID`].
+/// that takes. A founder has the identifier [`FOUNDER_NODE_ID`]. `waits_for` is told after each round what is missing.
 ///
 /// # Errors
 /// When the data directory cannot be written, or no key can be made.
@@ -37,6 +37,7 @@ pub(crate) async fn obtain_credentials(
     dialer: &Dialer,
     data_dir: &Path,
     release: &Release,
+    waits_for: &(dyn Fn(String) + Sync),
 ) -> Result<PeerCredentials, ClusterStartError> {
     let joining = Joining { introducer, dialer, data_dir, release };
     let mut report = Report::default();
@@ -53,6 +54,7 @@ pub(crate) async fn obtain_credentials(
                 }
             }
         }
+        waits_for(report.summary());
         sleep(if report.rounds == 0 { Duration::ZERO } else { ROUND }).await;
         report.rounds += 1;
         ask_all(introducer, dialer, &mut report).await;
@@ -258,6 +260,13 @@ impl Report {
             tracing::warn!(address, "a node cannot be asked about its cluster: {problem}");
             self.problems.insert(address.to_owned(), problem.to_owned());
         }
+    }
+
+    /// What the node waits for, and what is wrong at each address.
+    fn summary(&self) -> String {
+        let problems = self.problems.iter().map(|(address, problem)| format!("{address}: {problem}"));
+        let reason = self.waiting.iter().map(|(reason, _)| reason.clone());
+        reason.chain(problems).collect::<Vec<_>>().join("; ")
     }
 
     fn answered(&mut self, address: &str) {

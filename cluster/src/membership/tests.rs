@@ -71,7 +71,7 @@ impl Peer {
         let (introducer, dialer) = (self.introducer.clone(), self.dialer.clone());
         let dir = self.dir.path().to_owned();
         tokio::spawn(async move {
-            obtain_credentials(&introducer, &dialer, &dir, &Release::default()).await.unwrap()
+            obtain_credentials(&introducer, &dialer, &dir, &Release::default(), &drop).await.unwrap()
         })
     }
 

@@ -155,7 +155,10 @@ async fn join(
 /// Waits until the node has found its cluster, or founded one.
 async fn obtain_credentials(shared: &SharedNode) -> Result<PeerCredentials, ClusterStartError> {
     match &shared.membership {
-        Some(membership) => membership.obtain_credentials(&shared.options.data_dir).await,
+        Some(membership) => {
+            let waits_for = |reason| shared.publish_down(NodeState::Joining, Some(reason));
+            membership.obtain_credentials(&shared.options.data_dir, &waits_for).await
+        }
         // A node without peers founds its cluster when it is opened.
         None => std::future::pending().await,
     }

@@ -17,6 +17,9 @@ pub mod bad_request {
         /// The rule and the offending value.
         #[prost(string, tag = "2")]
         pub description: ::prost::alloc::string::String,
+        /// `PATTERN_MISMATCH` if the value has characters that are not allowed; otherwise empty.
+        #[prost(string, tag = "3")]
+        pub reason: ::prost::alloc::string::String,
     }
     impl ::prost::Name for FieldViolation {
         const NAME: &'static str = "FieldViolation";
@@ -37,6 +40,26 @@ impl ::prost::Name for BadRequest {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/google.rpc.BadRequest".into()
+    }
+}
+/// The cause of an error, where its status code alone does not tell.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ErrorInfo {
+    /// `TOPIC_NOT_ALLOWED` or `NO_CLUSTER`.
+    #[prost(string, tag = "1")]
+    pub reason: ::prost::alloc::string::String,
+    /// `rookery`.
+    #[prost(string, tag = "2")]
+    pub domain: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ErrorInfo {
+    const NAME: &'static str = "ErrorInfo";
+    const PACKAGE: &'static str = "google.rpc";
+    fn full_name() -> ::prost::alloc::string::String {
+        "google.rpc.ErrorInfo".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/google.rpc.ErrorInfo".into()
     }
 }
 /// A code of google.rpc.Code, a text for developers, and typed details.

@@ -21,6 +21,9 @@ pub struct Token {
     /// Roles in folders, beside `role`.
     #[prost(message, repeated, tag = "7")]
     pub grants: ::prost::alloc::vec::Vec<Grant>,
+    /// Of a key: the service account that its signatures must name as their issuer (`iss`). Empty: any.
+    #[prost(string, tag = "8")]
+    pub service_account_id: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `Token`.
 pub mod token {
@@ -167,6 +170,10 @@ pub struct AddKeyRequest {
     pub public_key: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "5")]
     pub grants: ::prost::alloc::vec::Vec<Grant>,
+    /// The issuer (`iss`) that its signatures must name; empty: any. Kept only by a cluster that writes format 3, which the
+    /// answer shows.
+    #[prost(string, tag = "6")]
+    pub service_account_id: ::prost::alloc::string::String,
 }
 impl ::prost::Name for AddKeyRequest {
     const NAME: &'static str = "AddKeyRequest";
@@ -641,15 +648,18 @@ pub struct ListAuditRecordsRequest {
     /// Before.
     #[prost(message, optional, tag = "2")]
     pub until: ::core::option::Option<::prost_types::Timestamp>,
-    /// Id of the token that called.
+    /// Id or name of the token that called, also of one that was revoked.
     #[prost(string, tag = "3")]
     pub subject_id: ::prost::alloc::string::String,
-    /// Id of the registry, device, broker or other resource.
+    /// Id or name of the registry, device, broker or other resource, also of one that was deleted.
     #[prost(string, tag = "4")]
     pub resource_id: ::prost::alloc::string::String,
     /// Most records; 0 means 100.
     #[prost(int64, tag = "5")]
     pub limit: i64,
+    /// The header `x-request-id` of the answer to the call.
+    #[prost(string, tag = "6")]
+    pub request_id: ::prost::alloc::string::String,
 }
 impl ::prost::Name for ListAuditRecordsRequest {
     const NAME: &'static str = "ListAuditRecordsRequest";
@@ -713,6 +723,12 @@ pub struct AuditRecord {
     /// minute of callers without a valid token and 100 of others.
     #[prost(uint64, tag = "11")]
     pub left_out: u64,
+    /// What the resource was called at that time; empty if that is not known.
+    #[prost(string, tag = "12")]
+    pub resource_name: ::prost::alloc::string::String,
+    /// The header `x-request-id` of the answer.
+    #[prost(string, tag = "13")]
+    pub request_id: ::prost::alloc::string::String,
 }
 impl ::prost::Name for AuditRecord {
     const NAME: &'static str = "AuditRecord";
@@ -1377,7 +1393,7 @@ impl ::prost::Name for GetClusterStatusRequest {
 pub struct ClusterStatus {
     #[prost(string, tag = "1")]
     pub cluster_id: ::prost::alloc::string::String,
-    /// Name of the leader that the answering node knows; empty if none.
+    /// Name of the leader that the answering node knows; empty if there is none, or it has lost its majority.
     #[prost(string, tag = "2")]
     pub leader: ::prost::alloc::string::String,
     /// How long a node may serve without hearing from a quorum.
@@ -1508,6 +1524,9 @@ pub struct Fleet {
     pub devices: ::core::option::Option<Presence>,
     #[prost(message, optional, tag = "3")]
     pub brokers: ::core::option::Option<Presence>,
+    /// Set while the answering node does not serve: since then it does not know who is online, and counts nobody.
+    #[prost(message, optional, tag = "4")]
+    pub stale_since: ::core::option::Option<::prost_types::Timestamp>,
 }
 impl ::prost::Name for Fleet {
     const NAME: &'static str = "Fleet";
@@ -1524,9 +1543,12 @@ impl ::prost::Name for Fleet {
 pub struct Presence {
     #[prost(uint64, tag = "1")]
     pub total: u64,
-    /// Those that have a session.
+    /// Those that are known to have a session.
     #[prost(uint64, tag = "2")]
     pub online: u64,
+    /// Those that had one when the answering node last heard from its cluster: the same, unless `stale_since` is set.
+    #[prost(uint64, tag = "3")]
+    pub last_online: u64,
 }
 impl ::prost::Name for Presence {
     const NAME: &'static str = "Presence";
@@ -1734,8 +1756,8 @@ impl ::prost::Name for WatchClusterEventsRequest {
 pub struct ClusterEvent {
     #[prost(message, optional, tag = "1")]
     pub at: ::core::option::Option<::prost_types::Timestamp>,
-    /// `leader-changed`, `node-registered`, `node-given-up`, `fenced` and `unfenced` (both of the answering node),
-    /// `membership-changed`.
+    /// `leader-changed`, `node-registered`, `node-given-up` (it was evicted), `fenced` and `unfenced` (both of the answering
+    /// node), `membership-changed`.
     #[prost(string, tag = "2")]
     pub kind: ::prost::alloc::string::String,
     /// The node that it happened to; empty if it concerns the whole cluster.

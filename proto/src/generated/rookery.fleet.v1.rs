@@ -1684,7 +1684,8 @@ pub mod retained_service_server {
 pub struct ListDeviceSummariesRequest {
     #[prost(string, tag = "1")]
     pub registry_id: ::prost::alloc::string::String,
-    /// Part of the name, the id, or a label as `key=value`. Upper and lower case are the same.
+    /// Part of the name, the id, or a label as `key=value`; of several, separated by spaces or commas, all must be there.
+    /// Upper and lower case are the same.
     #[prost(string, tag = "2")]
     pub search: ::prost::alloc::string::String,
     /// Unspecified: both.
@@ -1828,12 +1829,15 @@ pub struct DeviceSummary {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// Whether it has a session.
+    /// Whether it is known to have a session.
     #[prost(bool, tag = "6")]
     pub online: bool,
     /// Since when it is online, or since when it is not, which is known some seconds later; absent if it was never online.
     #[prost(message, optional, tag = "7")]
     pub since: ::core::option::Option<::prost_types::Timestamp>,
+    /// The answering node does not serve, so it does not know. Then `online` is false, and `since` absent.
+    #[prost(bool, tag = "8")]
+    pub presence_unknown: bool,
 }
 impl ::prost::Name for DeviceSummary {
     const NAME: &'static str = "DeviceSummary";
@@ -1920,6 +1924,8 @@ pub mod device_status {
         Disconnected = 5,
         /// It has never connected.
         NeverSeen = 6,
+        /// The answering node has no contact with a majority of its cluster, so it does not know. Comes before all others.
+        NoMajority = 7,
     }
     impl Reason {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1935,6 +1941,7 @@ pub mod device_status {
                 Self::Refused => "REFUSED",
                 Self::Disconnected => "DISCONNECTED",
                 Self::NeverSeen => "NEVER_SEEN",
+                Self::NoMajority => "NO_MAJORITY",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1947,6 +1954,7 @@ pub mod device_status {
                 "REFUSED" => Some(Self::Refused),
                 "DISCONNECTED" => Some(Self::Disconnected),
                 "NEVER_SEEN" => Some(Self::NeverSeen),
+                "NO_MAJORITY" => Some(Self::NoMajority),
                 _ => None,
             }
         }

@@ -12,7 +12,7 @@ pub struct Message {
     /// To publish: whether the message is to be stored for its topic, if that is a free one. Received: whether it was.
     #[prost(bool, tag = "4")]
     pub retain: bool,
-    /// When it was stored, or arrived in the view. Not for publishing.
+    /// When it was stored or, if it is not, when it arrived in the view. Not for publishing.
     #[prost(message, optional, tag = "5")]
     pub at: ::core::option::Option<::prost_types::Timestamp>,
     /// Of a stored message: the device or registry that the permanent topic belongs to, or who published to the free
@@ -84,7 +84,15 @@ impl ::prost::Name for PublishRequest {
 }
 /// The message was accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PublishResponse {}
+pub struct PublishResponse {
+    /// Whether any session was subscribed to it. Absent in answers of releases before 0.3, as is `stored`.
+    #[prost(bool, optional, tag = "1")]
+    pub delivered: ::core::option::Option<bool>,
+    /// Whether it was stored for later subscribers or, if it is empty, cleared what was stored. `retain` has no effect on
+    /// events and commands, and in a broker that keeps no retained messages.
+    #[prost(bool, optional, tag = "2")]
+    pub stored: ::core::option::Option<bool>,
+}
 impl ::prost::Name for PublishResponse {
     const NAME: &'static str = "PublishResponse";
     const PACKAGE: &'static str = "rookery.messages.v1";
@@ -104,6 +112,9 @@ pub struct FollowRequest {
     /// Topic filter, as the registry or a client of the broker would subscribe to it.
     #[prost(string, tag = "2")]
     pub filter: ::prost::alloc::string::String,
+    /// Further filters of the same view.
+    #[prost(string, repeated, tag = "3")]
+    pub more_filters: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for FollowRequest {
     const NAME: &'static str = "FollowRequest";

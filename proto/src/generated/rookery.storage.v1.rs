@@ -353,6 +353,9 @@ pub struct ApiToken {
     /// From format 2 on.
     #[prost(message, repeated, tag = "8")]
     pub grants: ::prost::alloc::vec::Vec<api_token::Grant>,
+    /// The issuer that signatures of the key must name; empty: any. From format 3 on.
+    #[prost(string, tag = "9")]
+    pub service_account_id: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `ApiToken`.
 pub mod api_token {

@@ -68,6 +68,8 @@ pub struct Method {
     pub scope: FolderScope,
     /// Whether the audit log has all its calls, not only those that were refused.
     pub is_audited: bool,
+    /// Whether it is one of ours that takes one message and answers with one.
+    pub is_unary: bool,
     /// What the audit log calls it.
     pub event_type: String,
     /// Its request; `None` for services that are not ours.
@@ -108,6 +110,7 @@ impl Method {
             needed,
             scope: FolderScope::Cluster,
             is_audited: false,
+            is_unary: false,
             event_type: format!("rookery.audit.{name}"),
             request: None,
             relaxation: Relaxation::Nothing,
@@ -129,6 +132,7 @@ impl Method {
             needed,
             scope,
             is_audited: is_change && !method.is_client_streaming(),
+            is_unary: !method.is_client_streaming() && !method.is_server_streaming(),
             event_type: event_type(&service, name),
             request: Some(method.input()),
             relaxation,

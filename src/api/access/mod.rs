@@ -80,6 +80,9 @@ pub trait Tokens: Send + Sync + 'static {
     /// What this node knows of the fleet.
     fn catalog(&self) -> Catalog;
 
+    /// What this node waits for, as long as it belongs to no cluster and so knows no token.
+    fn waits_for_cluster(&self) -> Option<String>;
+
     /// Waits until this node knows everything that was acknowledged before this call, by whichever node: at most for
     /// `wait_max`, or for a default time.
     ///
@@ -149,7 +152,10 @@ impl AccessGate {
             return Ok(request);
         }
         let path = SmolStr::new(request.uri().path());
-        let caller = self.authenticate(&path, request.headers()).await?;
+        let caller = self.authenticate(&path, request.headers()).await.map_err(|status| {
+            // Nobody has a token that such a node knows, so anybody may learn what it waits for.
+            self.tokens.waits_for_cluster().map_or(status, |reason| ApiError::NoCluster(reason).into())
+        })?;
         call.token = Some(Arc::clone(&caller.token));
         let mut request = self.authorize(method, call, &caller.token, request).await?;
         request.extensions_mut().insert(CalledMethod(path));
@@ -162,8 +168,11 @@ impl AccessGate {
         let secret = bearer_secret(headers).ok_or_else(unauthenticated)?;
         let consistency = Consistency::of_call(path, headers).map_err(ApiError::from)?;
         if self.tokens.find(secret).is_none() {
-            // The token may just have been created on another node.
-            self.tokens.catch_up(Consistency::Linearizable.wait_max(headers)).await?;
+            // The token may just have been created on another node. Who asks how a node is does not wait long for a
+            // cluster that is still to be formed.
+            let is_brief = consistency == Consistency::Local && self.tokens.waits_for_cluster().is_some();
+            let awaited = if is_brief { Consistency::BestEffort } else { Consistency::Linearizable };
+            self.tokens.catch_up(awaited.wait_max(headers)).await?;
         } else if consistency != Consistency::Local {
             let caught_up = self.tokens.catch_up(consistency.wait_max(headers)).await;
             if consistency == Consistency::Linearizable {
@@ -191,7 +200,7 @@ impl AccessGate {
         if let Some(message) = &message {
             let (names, catalog) = (names_of(message), self.tokens.catalog());
             let folder = names.iter().find_map(|name| name.folder(&catalog));
-            call.resource_id = resource_of(message);
+            call.set_resource(&resource_of(message), &catalog);
             call.folder_id = folder.map(|folder| folder.to_string()).unwrap_or_default();
         }
         if let Verdict::Depends(action) = verdict {
@@ -249,6 +258,8 @@ impl PendingAudit<'_> {
             |status: &Status| matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied);
         if self.method.is_audited || outcome.is_err_and(is_refused) {
             self.auditor.note(std::mem::take(&mut self.call), outcome);
+        } else if let Err(status) = outcome {
+            self.auditor.log_failure(&self.call, status);
         }
     }
 }
@@ -284,14 +295,16 @@ where
         Box::pin(async move {
             let method = Method::of(request.uri().path());
             let address = Peer::of(request.extensions()).map(|peer| peer.0.ip());
-            let call = AuditedCall { event_type: &method.event_type, address, ..AuditedCall::default() };
+            let request_id = request.extensions().get().cloned().unwrap_or_default();
+            let call =
+                AuditedCall { event_type: &method.event_type, address, request_id, ..AuditedCall::default() };
             let mut noted = PendingAudit { auditor: &gate.auditor, method, call, has_ended: false };
             let response = match gate.admit(method, &mut noted.call, request).await {
                 Ok(request) => inner.call(request).await?,
                 Err(status) => status.into_http(),
             };
             if let Some(AffectedResource(id)) = response.extensions().get() {
-                noted.call.resource_id = id.to_string();
+                noted.call.set_resource(id, &gate.tokens.catalog());
             }
             let failed = Status::from_header_map(response.headers()).filter(|it| it.code() != Code::Ok);
             noted.end(failed.as_ref().map_or(Ok(()), Err));
@@ -339,6 +352,10 @@ mod tests {
 
         fn catalog(&self) -> Catalog {
             fleet()
+        }
+
+        fn waits_for_cluster(&self) -> Option<String> {
+            None
         }
 
         fn catch_up(&self, _wait_max: Option<Duration>) -> BoxFuture<'_, Result<(), ApiError>> {

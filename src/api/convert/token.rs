@@ -70,6 +70,7 @@ pub fn token(token: &ApiToken) -> pb::Token {
         role: token.role.map_or(WireRole::Unspecified, role_to_pb).into(),
         created_at: Some(timestamp(token.created_at)),
         created_by: token.created_by.to_string(),
+        service_account_id: token.service_account_id().to_owned(),
         key_sha256: token.public_key().map(|key| digits(&sha256(key))).unwrap_or_default(),
         grants: token.grants.iter().map(grant).collect(),
     }

@@ -8,7 +8,7 @@ use rookery_proto::yandex::cloud::operation::Operation;
 use smol_str::SmolStr;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
+use super::call::{Backend, accept, accept_for};
 use crate::api::convert::attributes::{attributes_patch, labels, log_options_edit, log_options_of_broker};
 use crate::api::convert::broker::broker;
 use crate::api::convert::credential::{broker_certificate, broker_password};
@@ -83,7 +83,7 @@ impl BrokerService for BrokerApi {
     }
 
     async fn update(&self, request: Request<pb::UpdateBrokerRequest>) -> Result<Response<Operation>, Status> {
-        let (call, request) = accept(request)?;
+        let (call, request) = accept_for(self.backend.alphabet_of(&request.get_ref().broker_id), request)?;
         let mask = UpdateMask::parse(request.update_mask.as_ref(), &UPDATABLE, &WITH_ENTRIES)
             .map_err(ApiError::from)?;
         let mut attributes = attributes_patch(&mask, &request.name, &request.description, &request.labels)

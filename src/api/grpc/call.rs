@@ -20,8 +20,8 @@ use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::follow::SessionOpener;
 use crate::api::operators::Operators;
-use crate::api::publish::{ApiMessage, PublishError, Publisher};
-use crate::api::validate::{FieldViolation, check};
+use crate::api::publish::{ApiMessage, PublishError, PublishReceipt, Publisher};
+use crate::api::validate::{Alphabet, FieldViolation, check_in};
 
 /// Longest idempotency key, in bytes. Official clients send UUIDs.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
@@ -58,12 +58,26 @@ pub struct Call {
 /// # Errors
 /// INVALID_ARGUMENT with all violations of the annotated rules.
 pub fn accept<M: prost::Message + Name>(request: Request<M>) -> Result<(Call, M), Status> {
+    accept_for(Alphabet::Published, request)
+}
+
+/// As [`accept`], for a request about a resource whose name or labels need this alphabet: what the API gives out, it
+/// takes back.
+///
+/// # Errors
+/// As [`accept`].
+pub fn accept_for<M: prost::Message + Name>(
+    needed: Alphabet,
+    request: Request<M>,
+) -> Result<(Call, M), Status> {
     let (metadata, extensions, message) = request.into_parts();
     let (Some(caller), Some(method)) = (extensions.get::<Caller>(), extensions.get::<CalledMethod>()) else {
         // Unreachable behind the access layer; without that layer every call is refused.
         return Err(Status::unauthenticated("the caller is unknown"));
     };
-    check(&message).map_err(ApiError::Invalid)?;
+    let asked = Alphabet::of_call(metadata.as_ref()).map_err(ApiError::from)?;
+    let alphabet = if needed == Alphabet::Extended { needed } else { asked };
+    check_in(alphabet, &message).map_err(ApiError::Invalid)?;
     let idempotency_key = idempotency_key(&metadata, method).map_err(ApiError::from)?;
     Ok((Call { caller: caller.clone(), idempotency_key, timeout: deadline(metadata.as_ref()) }, message))
 }
@@ -92,6 +106,19 @@ pub fn not_found(resource: Resource, id: &str) -> ApiError {
 }
 
 impl Backend {
+    /// The alphabet that the registry, device or broker with this id needs.
+    pub fn alphabet_of(&self, id: &str) -> Alphabet {
+        self.catalog.read(|catalog| {
+            let of_registry = catalog.registry(id).map(|registry| &registry.attributes);
+            let of_space = of_registry.or_else(|| Some(&catalog.broker(id)?.attributes));
+            match (of_space, catalog.device(id)) {
+                (Some(space), _) => Alphabet::of_resource(&space.name, &space.labels),
+                (None, Some(device)) => Alphabet::of_resource(&device.name, &device.labels),
+                (None, None) => Alphabet::Published,
+            }
+        })
+    }
+
     /// Makes a change on behalf of the caller and answers with its operation, done (U-P1).
     ///
     /// # Errors
@@ -116,7 +143,7 @@ impl Backend {
         &self,
         find: impl Fn(&Catalog) -> Result<Principal, Rejection> + Send + Sync,
         message: ApiMessage<'_>,
-    ) -> Result<(), ApiError> {
+    ) -> Result<PublishReceipt, ApiError> {
         match self.publish_as_known(&find, message.clone()).await {
             Err(ApiError::Rejected(_) | ApiError::Publish(PublishError::NotAllowed { .. })) => {}
             Err(ApiError::Publish(PublishError::NotFound { .. } | PublishError::RegistryDisabled { .. })) => {
@@ -131,7 +158,7 @@ impl Backend {
         &self,
         find: &(impl Fn(&Catalog) -> Result<Principal, Rejection> + Send + Sync),
         message: ApiMessage<'_>,
-    ) -> Result<(), ApiError> {
+    ) -> Result<PublishReceipt, ApiError> {
         let principal = self.catalog.read(find)?;
         Ok(self.publisher.publish(principal, message).await?)
     }

@@ -11,6 +11,8 @@ use tokio_stream::wrappers::BroadcastStream;
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
+use crate::api::convert::timestamp;
+use crate::api::error::ApiError;
 use crate::api::operators::{MemberChange, Overview, ask, find_member, member_name};
 
 /// The service.
@@ -25,7 +27,7 @@ impl ClusterApi {
     }
 
     /// The status that a member reports, or that it does not answer.
-    async fn status_of(&self, overview: &Overview, member: &ClusterMember) -> pb::NodeStatus {
+    async fn status_of(&self, member: &ClusterMember) -> pb::NodeStatus {
         let question = question::Question::Details(Details {});
         let known = pb::NodeStatus {
             name: member.name.clone(),
@@ -39,13 +41,13 @@ impl ClusterApi {
                 pb::NodeStatus { name: known.name, address: known.address, role: known.role, ..status }
             }
             Ok(_) => unreachable_node(known, "it gave no answer that this version understands"),
-            Err(status) if overview.own_id == member.node_id => unreachable_node(known, status.message()),
+
             Err(status) => unreachable_node(known, status.message()),
         }
     }
 
     async fn change(&self, change: MemberChange) -> Result<(), Status> {
-        self.backend.operators.change(change).await.map_err(Status::failed_precondition)
+        Ok(self.backend.operators.change(change).await.map_err(ApiError::from)?)
     }
 }
 
@@ -70,13 +72,17 @@ impl ClusterService for ClusterApi {
     ) -> Result<Response<pb::ClusterStatus>, Status> {
         accept(request)?;
         let overview = self.backend.operators.overview();
-        let asked = overview.members.iter().map(|member| self.status_of(&overview, member));
+        let asked = overview.members.iter().map(|member| self.status_of(member));
         let mut nodes = join_all(asked).await;
         let furthest = nodes.iter().map(|node| node.log_index).max().unwrap_or_default();
         for node in nodes.iter_mut().filter(|node| node.state != "unreachable") {
             node.lag = furthest.saturating_sub(node.applied_index);
         }
-        let leader = overview.leader_id.map(|id| member_name(&overview, id)).unwrap_or_default();
+        // A node that has lost its majority still remembers the last leader, which may be itself.
+        let serves = self.backend.operators.stale_since().is_none();
+        let leads = |id: &u64| serves || nodes.iter().any(|node| node.id == *id && node.state == "leader");
+        let leader =
+            overview.leader_id.filter(leads).map(|id| member_name(&overview, id)).unwrap_or_default();
         Ok(Response::new(pb::ClusterStatus {
             cluster_id: overview.cluster_id,
             leader,
@@ -93,12 +99,17 @@ impl ClusterService for ClusterApi {
         // Scans all sessions of the cluster; the threads of this runtime also renew leases.
         let counting = tokio::task::spawn_blocking(move || (catalog.counts(), catalog.online()));
         let (total, online) = counting.await.map_err(|_| Status::internal("counting failed"))?;
-        let presence =
-            |total: usize, online: usize| Some(pb::Presence { total: total as u64, online: online as u64 });
+        let stale_since = self.backend.operators.stale_since();
+        let presence = |total: usize, online: usize| {
+            let last_online = online as u64;
+            let online = if stale_since.is_some() { 0 } else { last_online };
+            Some(pb::Presence { total: total as u64, online, last_online })
+        };
         Ok(Response::new(pb::Fleet {
             registries: presence(total.0, online.0),
             devices: presence(total.1, online.1),
             brokers: presence(total.2, online.2),
+            stale_since: stale_since.map(timestamp),
         }))
     }
 

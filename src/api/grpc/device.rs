@@ -10,12 +10,13 @@ use rookery_proto::yandex::cloud::operation::Operation;
 use smol_str::SmolStr;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, not_found};
+use super::call::{Backend, accept, accept_for, not_found};
 use crate::api::convert::attributes::{attributes_patch, edits, labels, topic_aliases};
 use crate::api::convert::credential::{device_certificate, device_password};
 use crate::api::convert::device::{device, monitoring_data};
 use crate::api::error::ApiError;
 use crate::api::update_mask::UpdateMask;
+use crate::api::validate::Alphabet;
 
 /// Most entries of one page of devices.
 const DEVICES_PAGE_SIZE_MAX: usize = 20_000;
@@ -63,7 +64,13 @@ impl DeviceService for DeviceApi {
         &self,
         request: Request<pb::GetByNameDeviceRequest>,
     ) -> Result<Response<pb::Device>, Status> {
-        let (_, request) = accept(request)?;
+        let pb::GetByNameDeviceRequest { registry_id, device_name, .. } = request.get_ref();
+        let exists = self
+            .backend
+            .catalog
+            .read(|catalog| catalog.device_by_name(&RegistryId::new(registry_id), device_name).is_some());
+        let (_, request) =
+            accept_for(if exists { Alphabet::Extended } else { Alphabet::Published }, request)?;
         self.backend.catalog.read(|catalog| {
             let registry_id = RegistryId::new(&request.registry_id);
             let entry = catalog
@@ -116,7 +123,7 @@ impl DeviceService for DeviceApi {
     }
 
     async fn update(&self, request: Request<pb::UpdateDeviceRequest>) -> Result<Response<Operation>, Status> {
-        let (call, request) = accept(request)?;
+        let (call, request) = accept_for(self.backend.alphabet_of(&request.get_ref().device_id), request)?;
         let mask = UpdateMask::parse(request.update_mask.as_ref(), &UPDATABLE, &WITH_ENTRIES)
             .map_err(ApiError::from)?;
         let mut attributes = attributes_patch(&mask, &request.name, &request.description, &request.labels)

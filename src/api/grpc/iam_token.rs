@@ -53,7 +53,7 @@ impl IamTokenApi {
                 .is_some_and(|key| service_key::has_signed(key, jwt.content.as_bytes(), &jwt.signature))
         };
         let account = account.filter(has_signed).ok_or_else(|| refused(JwtError::Signature))?;
-        jwt.check(clock::now()).map_err(refused)?;
+        jwt.check(account.service_account_id(), clock::now()).map_err(refused)?;
         let token = signed::sign(&self.backend.operators.token_key(), &account, expires_at);
         token.ok_or_else(|| refused(JwtError::Signature))
     }

@@ -1,5 +1,6 @@
 //! `rookery.messages.v1.MessageService`.
 
+use std::iter::once;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ use tonic::{Request, Response, Status};
 use super::call::{Backend, accept};
 use crate::api::convert;
 use crate::api::error::ApiError;
-use crate::api::follow::{ViewSender, Viewer};
+use crate::api::follow::{StoredTimes, ViewSender, Viewer};
 use crate::api::peer::Peer;
 use crate::api::validate::FieldViolation;
 
@@ -120,7 +121,10 @@ impl MessageService for MessageApi {
         let published =
             self.backend.publish(|catalog| catalog.principal(id).ok_or_else(unknown), message).await;
         match published {
-            Ok(()) => Ok(Response::new(pb::PublishResponse {})),
+            Ok(receipt) => Ok(Response::new(pb::PublishResponse {
+                delivered: Some(receipt.is_delivered),
+                stored: Some(receipt.is_stored),
+            })),
             Err(ApiError::Rejected(Rejection::NotFound { .. })) => {
                 Err(Status::not_found(format!("entity_id: there is no registry, device or broker {id:?}")))
             }
@@ -136,22 +140,26 @@ impl MessageService for MessageApi {
         let (call, request) = accept(request)?;
         let principal = self.space(&request.space_id)?;
         let options = self.backend.operators.topic_options();
-        let interest = self
-            .backend
-            .catalog
-            .read(|catalog| resolve::filter(&principal, &request.filter, catalog, options));
-        interest.map_err(|refusal| FieldViolation::new("filter", refusal)).map_err(ApiError::from)?;
+        let filters: Vec<&str> =
+            once(&request.filter).chain(&request.more_filters).map(String::as_str).collect();
+        for (place, filter) in filters.iter().enumerate() {
+            let field = place.checked_sub(1).map_or("filter".to_owned(), |at| format!("more_filters[{at}]"));
+            let interest =
+                self.backend.catalog.read(|catalog| resolve::filter(&principal, filter, catalog, options));
+            interest.map_err(|refusal| FieldViolation::new(field, refusal)).map_err(ApiError::from)?;
+        }
         let Ok(view) = Arc::clone(&self.views).try_acquire_owned() else {
             let text = format!("this node has {VIEWS_MAX} live views already");
             return Err(Status::resource_exhausted(text));
         };
         let token = call.caller.token.id.clone();
         let client_id = self.backend.catalog.read(|catalog| client_id(catalog, &token));
+        let times = StoredTimes::new(self.backend.catalog.clone(), principal.clone());
         let stream = self.backend.sessions.connect(principal, token, peer.0).await?;
-        let viewer = Viewer::subscribe(stream, &client_id, &request.filter).await?;
+        let viewer = Viewer::subscribe(stream, &client_id, &filters).await?;
         let (caller, answers) = ViewSender::new();
         tokio::spawn(async move {
-            viewer.run(caller).await;
+            viewer.run(caller, move |message| times.corrected(message)).await;
             drop(view);
         });
         let answers = ReceiverStream::new(answers).map(|answer| answer.map(|(answer, _room)| answer));

@@ -10,12 +10,13 @@ use rookery_proto::yandex::cloud::operation::Operation;
 use smol_str::SmolStr;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, not_found};
+use super::call::{Backend, accept, accept_for, not_found};
 use crate::api::convert::attributes::{attributes_patch, labels, log_options_edit, log_options_of_registry};
 use crate::api::convert::credential::{registry_certificate, registry_password};
 use crate::api::convert::registry::{device_alias, export, registry};
 use crate::api::error::ApiError;
 use crate::api::update_mask::UpdateMask;
+use crate::api::validate::Alphabet;
 
 /// Most entries of one page of registries.
 const REGISTRIES_PAGE_SIZE_MAX: usize = 1000;
@@ -57,7 +58,13 @@ impl RegistryService for RegistryApi {
         &self,
         request: Request<pb::GetByNameRegistryRequest>,
     ) -> Result<Response<pb::Registry>, Status> {
-        let (_, request) = accept(request)?;
+        let pb::GetByNameRegistryRequest { folder_id, registry_name } = request.get_ref();
+        let exists = self
+            .backend
+            .catalog
+            .read(|catalog| catalog.registry_by_name(&FolderId::new(folder_id), registry_name).is_some());
+        let (_, request) =
+            accept_for(if exists { Alphabet::Extended } else { Alphabet::Published }, request)?;
         self.backend.catalog.read(|catalog| {
             let folder_id = FolderId::new(&request.folder_id);
             let entry = catalog
@@ -107,7 +114,7 @@ impl RegistryService for RegistryApi {
         &self,
         request: Request<pb::UpdateRegistryRequest>,
     ) -> Result<Response<Operation>, Status> {
-        let (call, request) = accept(request)?;
+        let (call, request) = accept_for(self.backend.alphabet_of(&request.get_ref().registry_id), request)?;
         let mask = UpdateMask::parse(request.update_mask.as_ref(), &UPDATABLE, &WITH_ENTRIES)
             .map_err(ApiError::from)?;
         let mut attributes = attributes_patch(&mask, &request.name, &request.description, &request.labels)

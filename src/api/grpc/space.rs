@@ -8,9 +8,8 @@ use rookery_proto::rookery::admin::v1::{self as pb, space_service_server::SpaceS
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
-use crate::api::error::{ApiError, status_about};
+use crate::api::error::{ApiError, topic_not_allowed};
 use crate::api::operators::member_name;
-use crate::api::validate::FieldViolation;
 
 /// Most entries of one page of spaces.
 const SPACES_PAGE_SIZE_MAX: usize = 1000;
@@ -77,10 +76,7 @@ fn space(catalog: &Catalog, id: &SpaceId, sessions: u64, subscriptions: u64) -> 
 fn refused(refusal: &PublishRefusal) -> Status {
     match refusal {
         refusal if refusal.is_malformed() => Status::invalid_argument(format!("topic: {refusal}")),
-        refusal => {
-            let violation = FieldViolation::new("topic", refusal);
-            status_about(tonic::Code::PermissionDenied, &violation.to_string(), vec![violation])
-        }
+        refusal => topic_not_allowed(format!("topic: {refusal}")),
     }
 }
 

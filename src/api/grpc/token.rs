@@ -21,6 +21,8 @@ use crate::api::validate::FieldViolation;
 
 /// Most entries of one page of tokens.
 const TOKENS_PAGE_SIZE_MAX: usize = 1000;
+/// The first format that stores the service account of a key.
+const FORMAT_WITH_SERVICE_ACCOUNTS: u32 = 3;
 
 /// Makes a secret of the shape `t1.<public part>.<secret part>`, which official clients take for a ready token.
 /// The secret part holds 256 random bits.
@@ -79,12 +81,15 @@ impl TokenService for TokenApi {
         let public_key = service_key::parse_pem(&request.public_key);
         let public_key =
             public_key.map_err(|error| ApiError::from(FieldViolation::new("public_key", error)))?;
+        // Nodes of earlier releases would store the key without its account. The answer shows what is kept.
+        let is_kept = self.backend.operators.overview().format >= FORMAT_WITH_SERVICE_ACCOUNTS;
+        let service_account_id = if is_kept { request.service_account_id.into() } else { SmolStr::default() };
         let key = ApiToken {
             id: TokenId::new(request.id),
             name: request.name.into(),
             role,
             grants,
-            proof: TokenProof::Key(public_key.into()),
+            proof: TokenProof::Key { public_key: public_key.into(), service_account_id },
             created_at: clock::now(),
             created_by: SmolStr::new(call.caller.token.id.as_str()),
         };

@@ -34,6 +34,9 @@ pub enum JwtError {
     /// An unknown key, or not its signature.
     #[error("must be signed with a key that `rookery token add-key` has added")]
     Signature,
+    /// Issued in the name of another service account than that of the key.
+    #[error("must name the service account of its key as issuer (iss)")]
+    Issuer,
     /// Meant for another audience.
     #[error("must have an audience (aud) that ends in {AUDIENCE_END}")]
     Audience,
@@ -58,6 +61,7 @@ struct Header {
 
 #[derive(Deserialize)]
 struct Claims {
+    iss: Option<String>,
     aud: Audience,
     iat: f64,
     exp: f64,
@@ -99,18 +103,20 @@ impl<'a> Jwt<'a> {
         Ok(Self { key_id: TokenId::new(key_id), content, signature, claims })
     }
 
-    /// Checks the audience and the period of validity.
+    /// Checks the issuer, unless `service_account_id` is empty, the audience and the period of validity.
     ///
     /// # Errors
     /// [`JwtError`], which names the rule.
-    pub fn check(&self, now: Timestamp) -> Result<(), JwtError> {
-        let Claims { aud, iat, exp, nbf } = decode(self.claims)?;
+    pub fn check(&self, service_account_id: &str, now: Timestamp) -> Result<(), JwtError> {
+        let Claims { iss, aud, iat, exp, nbf } = decode(self.claims)?;
         let is_ours = match aud {
             Audience::One(audience) => audience.ends_with(AUDIENCE_END),
             Audience::Several(audiences) => audiences.iter().any(|audience| audience.ends_with(AUDIENCE_END)),
         };
         let now = now.seconds() as f64;
-        if !is_ours {
+        if !service_account_id.is_empty() && iss.as_deref() != Some(service_account_id) {
+            Err(JwtError::Issuer)
+        } else if !is_ours {
             Err(JwtError::Audience)
         } else if !(iat < exp && exp - iat <= LIFETIME_S_MAX) {
             Err(JwtError::Lifetime)
@@ -150,7 +156,7 @@ mod tests {
     fn check(audience: &Value, begin: i64, end: i64) -> Result<(), JwtError> {
         let at = |offset: i64| NOW_S.saturating_add_signed(offset);
         let text = text(&header(), &json!({"iss": "sa", "aud": audience, "iat": at(begin), "exp": at(end)}));
-        Jwt::parse(&text)?.check(Timestamp::default().plus_seconds(NOW_S))
+        Jwt::parse(&text)?.check("sa", Timestamp::default().plus_seconds(NOW_S))
     }
 
     #[test]

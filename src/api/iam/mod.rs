@@ -56,6 +56,10 @@ impl Tokens for Bearers {
         self.catalog.view()
     }
 
+    fn waits_for_cluster(&self) -> Option<String> {
+        self.operators.waits_for_cluster()
+    }
+
     fn catch_up(&self, wait_max: Option<Duration>) -> BoxFuture<'_, Result<(), ApiError>> {
         Box::pin(async move { Ok(self.catalog.catch_up(wait_max).await?) })
     }

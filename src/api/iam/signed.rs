@@ -72,7 +72,7 @@ mod tests {
             name: "robot".into(),
             role: Some(Role::Editor),
             grants: Vec::new(),
-            proof: TokenProof::Key(b"a key".as_slice().into()),
+            proof: TokenProof::Key { public_key: b"a key".as_slice().into(), service_account_id: "".into() },
             created_at: Timestamp::from_nanoseconds(5),
             created_by: "".into(),
         }
@@ -94,7 +94,13 @@ mod tests {
         let others = [
             ApiToken { id: TokenId::new("aje1"), ..account() },
             ApiToken { created_at: Timestamp::from_nanoseconds(6), ..account() },
-            ApiToken { proof: TokenProof::Key(b"b key".as_slice().into()), ..account() },
+            ApiToken {
+                proof: TokenProof::Key {
+                    public_key: b"b key".as_slice().into(),
+                    service_account_id: "".into(),
+                },
+                ..account()
+            },
             ApiToken { proof: TokenProof::Secret([0; 32]), ..account() },
         ];
         for other in others {

@@ -2,11 +2,12 @@
 //! then handled like any other call. So access, validation, limits and traces exist once.
 //!
 //! In reading order: `routes` (which method a path means), `request` (path, query and body become its message),
-//! `answer` (its answer becomes JSON), `failure` (so do errors), `openapi` (all of it described), `pages` (the
-//! console).
+//! `mask` (the mask of an update), `answer` (its answer becomes JSON), `failure` (so do errors), `openapi` (all of it
+//! described), `pages` (the console).
 
 mod answer;
 mod failure;
+mod mask;
 mod openapi;
 mod pages;
 mod request;

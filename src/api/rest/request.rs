@@ -9,11 +9,14 @@ use serde::Deserializer;
 use serde_json::{Map, Value as Json};
 use serde_path_to_error::Track;
 
+use super::mask;
 use super::routes::{Captured, RestRoute};
 use crate::api::validate::FieldViolation;
 
 /// What a violation of the whole body is called.
 const BODY: &str = "body";
+/// The field of an update that says what it changes.
+const MASK: &str = "update_mask";
 
 /// Reads a request.
 ///
@@ -58,6 +61,17 @@ fn from_json(descriptor: MessageDescriptor, body: &str) -> Result<DynamicMessage
     if body.trim().is_empty() {
         return Ok(DynamicMessage::new(descriptor));
     }
+    let Some((paths, rest)) = descriptor.get_field_by_name(MASK).and_then(|_| mask::take(body)) else {
+        return from_plain_json(descriptor, body);
+    };
+    let mut message = from_plain_json(descriptor, &rest)?;
+    if let Some(Value::Message(mask)) = message.get_field_by_name_mut(MASK) {
+        mask.set_field_by_name("paths", Value::List(paths.into_iter().map(Value::String).collect()));
+    }
+    Ok(message)
+}
+
+fn from_plain_json(descriptor: MessageDescriptor, body: &str) -> Result<DynamicMessage, FieldViolation> {
     let mut json = serde_json::Deserializer::from_str(body);
     let message = read(descriptor, &mut json)?;
     json.end().map_err(|error| FieldViolation::new(BODY, format!("must be one JSON object: {error}")))?;

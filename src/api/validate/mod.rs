@@ -4,10 +4,12 @@
 //! than written down a second time. A handler calls [`check`] before it looks at a request.
 //! Rules that are not annotated there (password groups, aliases, certificates) belong to the domain.
 
+mod alphabet;
 mod rules;
 
 use std::fmt;
 
+pub use alphabet::Alphabet;
 use prost::{Message, Name};
 use prost_reflect::{DescriptorPool, DynamicMessage, MapKey, MessageDescriptor, ReflectMessage, Value};
 pub use rules::{FieldRules, Range};
@@ -37,12 +39,14 @@ pub struct FieldViolation {
     pub field: String,
     /// The rule and the offending value, such as `must have at most 50 characters (got 51)`.
     pub rule: String,
+    /// Whether the value has characters that the pattern of the field does not allow.
+    pub is_pattern_mismatch: bool,
 }
 
 impl FieldViolation {
     /// Names a field and the rule that it broke.
     pub fn new(field: impl Into<String>, rule: impl fmt::Display) -> Self {
-        Self { field: field.into(), rule: rule.to_string() }
+        Self { field: field.into(), rule: rule.to_string(), is_pattern_mismatch: false }
     }
 }
 
@@ -51,38 +55,57 @@ impl FieldViolation {
 /// # Errors
 /// The first [`VIOLATIONS_MAX`] violations, in the order of the field numbers; never empty.
 pub fn check<M: Message + Name>(message: &M) -> Result<(), Vec<FieldViolation>> {
-    check_encoded(RULES.descriptor::<M>(), &message.encode_to_vec())
+    check_in(Alphabet::Published, message)
 }
 
-fn check_encoded(descriptor: MessageDescriptor, message: &[u8]) -> Result<(), Vec<FieldViolation>> {
+/// As [`check`], with this alphabet for names and values of labels.
+///
+/// # Errors
+/// As [`check`].
+pub fn check_in<M: Message + Name>(alphabet: Alphabet, message: &M) -> Result<(), Vec<FieldViolation>> {
+    check_encoded(alphabet, RULES.descriptor::<M>(), &message.encode_to_vec())
+}
+
+fn check_encoded(
+    alphabet: Alphabet,
+    descriptor: MessageDescriptor,
+    message: &[u8],
+) -> Result<(), Vec<FieldViolation>> {
     let dynamic =
         DynamicMessage::decode(descriptor, message).expect("a message decodes with its own descriptor");
-    let mut violations = Vec::new();
-    check_message(&dynamic, format_args!(""), &mut violations);
+    let mut findings = Findings { alphabet, violations: Vec::new() };
+    check_message(&dynamic, format_args!(""), &mut findings);
+    let mut violations = findings.violations;
     violations.truncate(VIOLATIONS_MAX);
     if violations.is_empty() { Ok(()) } else { Err(violations) }
+}
+
+/// One check of a request.
+struct Findings {
+    alphabet: Alphabet,
+    violations: Vec<FieldViolation>,
 }
 
 /// Written out only for a violation.
 type FieldPath<'a> = fmt::Arguments<'a>;
 
-fn check_message(message: &DynamicMessage, prefix: FieldPath<'_>, violations: &mut Vec<FieldViolation>) {
+fn check_message(message: &DynamicMessage, prefix: FieldPath<'_>, findings: &mut Findings) {
     let descriptor: MessageDescriptor = message.descriptor();
     let Some(rules) = RULES.of(&descriptor) else { return };
-    check_oneofs(message, rules, prefix, violations);
+    check_oneofs(message, rules, prefix, findings);
     for field in &rules.fields {
-        if violations.len() >= VIOLATIONS_MAX {
+        if findings.violations.len() >= VIOLATIONS_MAX {
             return;
         }
         let path = format_args!("{prefix}{}", field.name);
         let is_set = message.has_field(&field.descriptor);
         if !is_set && (field.required || field.in_oneof) {
             if field.required {
-                violations.push(FieldViolation::new(path.to_string(), "must not be empty"));
+                findings.violations.push(FieldViolation::new(path.to_string(), "must not be empty"));
             }
             continue;
         }
-        check_value(&message.get_field(&field.descriptor), field, path, violations);
+        check_value(&message.get_field(&field.descriptor), field, path, findings);
     }
 }
 
@@ -90,7 +113,7 @@ fn check_oneofs(
     message: &DynamicMessage,
     rules: &MessageRules,
     prefix: FieldPath<'_>,
-    violations: &mut Vec<FieldViolation>,
+    findings: &mut Findings,
 ) {
     for oneof in &rules.exactly_one {
         // An empty string in the member selects nothing, so it does not count as a choice.
@@ -101,53 +124,54 @@ fn check_oneofs(
         if !chosen {
             let members: Vec<_> = oneof.fields().map(|field| field.name().to_owned()).collect();
             let rule = format!("exactly one of {} must be set", members.join(", "));
-            violations.push(FieldViolation::new(format!("{prefix}{}", oneof.name()), rule));
+            findings.violations.push(FieldViolation::new(format!("{prefix}{}", oneof.name()), rule));
         }
     }
 }
 
-fn check_value(value: &Value, rules: &FieldRules, path: FieldPath<'_>, violations: &mut Vec<FieldViolation>) {
+fn check_value(value: &Value, rules: &FieldRules, path: FieldPath<'_>, findings: &mut Findings) {
     match value {
         Value::Map(map) => {
-            check_range(rules.size.as_ref(), map.len(), "entries", path, violations);
+            check_range(rules.size.as_ref(), map.len(), "entries", path, findings);
             for (key, value) in map {
-                if violations.len() >= VIOLATIONS_MAX {
+                if findings.violations.len() >= VIOLATIONS_MAX {
                     return;
                 }
                 let MapKey::String(key) = key else { continue };
                 if let Some(key_rules) = &rules.map_key {
-                    check_text(key, key_rules, format_args!("{path} key"), violations);
+                    check_text(key, key_rules, format_args!("{path} key"), findings);
                 }
-                check_value(value, rules, format_args!("{path}[{:?}]", echo(key)), violations);
+                check_value(value, rules, format_args!("{path}[{:?}]", echo(key)), findings);
             }
         }
         Value::List(list) => {
-            check_range(rules.size.as_ref(), list.len(), "entries", path, violations);
+            check_range(rules.size.as_ref(), list.len(), "entries", path, findings);
             for (index, value) in list.iter().enumerate() {
-                if violations.len() >= VIOLATIONS_MAX {
+                if findings.violations.len() >= VIOLATIONS_MAX {
                     return;
                 }
-                check_value(value, rules, format_args!("{path}[{index}]"), violations);
+                check_value(value, rules, format_args!("{path}[{index}]"), findings);
             }
         }
-        Value::Message(message) => check_message(message, format_args!("{path}."), violations),
-        Value::String(text) => check_text(text, rules, path, violations),
-        Value::Bytes(data) => check_range(rules.length.as_ref(), data.len(), "bytes", path, violations),
+        Value::Message(message) => check_message(message, format_args!("{path}."), findings),
+        Value::String(text) => check_text(text, rules, path, findings),
+        Value::Bytes(data) => check_range(rules.length.as_ref(), data.len(), "bytes", path, findings),
         Value::I64(number) => {
             if let Some(range) = rules.value.as_ref().filter(|range| !range.contains_signed(*number)) {
                 let rule = format!("must be {} (got {number})", range.as_value());
-                violations.push(FieldViolation::new(path.to_string(), rule));
+                findings.violations.push(FieldViolation::new(path.to_string(), rule));
             }
         }
         _ => {}
     }
 }
 
-fn check_text(text: &str, rules: &FieldRules, path: FieldPath<'_>, violations: &mut Vec<FieldViolation>) {
-    check_range(rules.length.as_ref(), text.chars().count(), "characters", path, violations);
-    if let Some(pattern) = rules.pattern.as_ref().filter(|pattern| !pattern.matches(text)) {
-        let rule = format!("must match {} (got {:?})", pattern.source, echo(text));
-        violations.push(FieldViolation::new(path.to_string(), rule));
+fn check_text(text: &str, rules: &FieldRules, path: FieldPath<'_>, findings: &mut Findings) {
+    check_range(rules.length.as_ref(), text.chars().count(), "characters", path, findings);
+    if let Some(pattern) = findings.alphabet.unmatched_pattern(rules, text) {
+        let violation =
+            FieldViolation::new(path.to_string(), format!("must match {pattern} (got {:?})", echo(text)));
+        findings.violations.push(FieldViolation { is_pattern_mismatch: true, ..violation });
     }
 }
 
@@ -156,10 +180,10 @@ fn check_range(
     count: usize,
     unit: &str,
     path: FieldPath<'_>,
-    violations: &mut Vec<FieldViolation>,
+    findings: &mut Findings,
 ) {
     if let Some(range) = range.filter(|range| !range.contains(count)) {
-        violations.push(FieldViolation::new(
+        findings.violations.push(FieldViolation::new(
             path.to_string(),
             format!("must have {} {unit} (got {count})", range.as_count()),
         ));

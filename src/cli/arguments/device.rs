@@ -8,7 +8,7 @@ use super::presence::{FindDevices, WhyArguments};
 use super::rule::RightsArguments;
 use super::target::{DeviceOwner, MaybeRegistry, RegistryOwner, Target, Targets};
 use super::{AsyncArgument, LimitArgument};
-use crate::arguments::registry::DeleteResources;
+use crate::arguments::registry::{ChangeLabels, DeleteResources};
 
 /// Devices of a registry
 #[derive(Subcommand, Clone, Debug)]
@@ -19,7 +19,7 @@ pub enum DeviceCommand {
         rookery device create pump-2 --registry-name plant-7 --generate-password \\\n    \
         --topic-aliases 'commands=$devices/{id}/commands'")]
     Create(CreateDeviceArguments),
-    /// Change name, description or topic aliases
+    /// Change name, description, labels or topic aliases
     Update(UpdateDeviceArguments),
     /// Show devices
     #[command(visible_aliases = ["describe", "show"])]
@@ -44,6 +44,10 @@ pub enum DeviceCommand {
     Logs(LogsArguments),
     /// Delete devices
     Delete(DeleteResources),
+    /// Add labels, or change the values of existing ones
+    AddLabels(ChangeLabels),
+    /// Remove labels by key
+    RemoveLabels(ChangeLabels),
     /// Add topic aliases, or change the prefixes of existing ones
     AddTopicAliases(ChangeAliases),
     /// Remove topic aliases by name
@@ -76,6 +80,9 @@ pub struct CreateDeviceArguments {
     /// Description
     #[arg(long)]
     pub description: Option<String>,
+    /// Labels, by which topic rules select devices
+    #[arg(long, value_name = "KEY=VALUE,...", value_delimiter = ',')]
+    pub labels: Vec<String>,
     /// Short names for topic prefixes of the device
     #[arg(long, value_name = "ALIAS=PREFIX,...", value_delimiter = ',')]
     pub topic_aliases: Vec<String>,
@@ -96,6 +103,9 @@ pub struct UpdateDeviceArguments {
     /// New description
     #[arg(long)]
     pub description: Option<String>,
+    /// New labels; they replace all present ones
+    #[arg(long, value_name = "KEY=VALUE,...", value_delimiter = ',')]
+    pub labels: Option<Vec<String>>,
     /// New topic aliases; they replace all present ones
     #[arg(long, value_name = "ALIAS=PREFIX,...", value_delimiter = ',')]
     pub topic_aliases: Option<Vec<String>>,

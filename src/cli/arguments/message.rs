@@ -50,7 +50,7 @@ pub struct PublishMessages {
     /// Quality of service: 0 (at-most-once) or 1 (at-least-once)
     #[arg(short, long, default_value = "1", value_parser = parse_qos)]
     pub qos: QoS,
-    /// Retain the message for later subscribers; an empty one clears it
+    /// Retain the message for later subscribers; an empty one clears it. Events and commands are never retained
     #[arg(short, long)]
     pub retain: bool,
     #[command(flatten)]

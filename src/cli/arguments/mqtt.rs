@@ -100,7 +100,7 @@ pub struct PublishArguments {
     /// Quality of service: 0 (at-most-once), 1 (at-least-once) or 2 (exactly-once)
     #[arg(short, long, default_value = "0", value_parser = parse_any_qos)]
     pub qos: QoS,
-    /// Retain the message for later subscribers; an empty one clears it
+    /// Retain the message for later subscribers; an empty one clears it. Events and commands are never retained
     #[arg(short, long)]
     pub retain: bool,
     #[command(flatten)]

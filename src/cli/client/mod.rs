@@ -17,6 +17,7 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
 use rand::RngExt as _;
 use rookery_background::Backoff;
 use rookery_engine::input::file;
+use rookery_engine::store::STORAGE_DIRECTORY;
 use serde_json::Value as Json;
 use serde_path_to_error::Track;
 use tonic::client::Grpc;
@@ -30,7 +31,8 @@ use self::codec::DynamicCodec;
 use self::tls::TlsConnection;
 use super::arguments::ClientArguments;
 use super::error::{CliError, Obstacle, innermost};
-use super::output::remark;
+use super::output::table::seconds;
+use super::output::{note, remark};
 
 /// The default address of the API.
 const DEFAULT_ENDPOINT: &str = "127.0.0.1:8443";
@@ -65,8 +67,12 @@ pub struct Client {
     /// Whether a CA file for the server's certificate was given or found.
     has_authority: bool,
     token: MetadataValue<Ascii>,
+    /// The token file that a node's data directory lacks. The node is asked all the same: it may wait for its cluster.
+    missing_token_file: Option<PathBuf>,
     /// Answers may be old.
     stale: bool,
+    /// Whether it is still to be said if the node's knowledge is old.
+    notes_age: bool,
     folder_id: String,
     folder_id_as_written: String,
     attempts: u32,
@@ -83,13 +89,20 @@ impl Client {
             None if !address.contains("://") => format!("{address}:{}", tls::PORTS[0]),
             _ => address,
         };
+        let missing_token_file = missing_token_file(arguments);
         Ok(Self {
             endpoint,
             tls,
             address,
             has_authority: ca_file(arguments).is_some(),
-            token: token(arguments)?,
+            token: if missing_token_file.is_some() {
+                MetadataValue::from_static("")
+            } else {
+                token(arguments)?
+            },
+            missing_token_file,
             stale: arguments.stale,
+            notes_age: true,
             folder_id: arguments.folder_id.trim().to_owned(),
             folder_id_as_written: arguments.folder_id.clone(),
             attempts: arguments.retry,
@@ -216,13 +229,32 @@ impl Client {
         let mut request = Request::new(message);
         request.metadata_mut().insert("authorization", self.token.clone());
         request.metadata_mut().insert("idempotency-key", key.clone());
+        request.metadata_mut().insert("extended-names", MetadataValue::from_static("true"));
         if self.stale {
             request.metadata_mut().insert("allow-stale", MetadataValue::from_static("true"));
         }
         let codec = DynamicCodec { answer: method.output() };
         match grpc.unary(request, path.clone(), codec).await {
-            Ok(answer) => Ok(answer.into_inner()),
+            Ok(answer) => {
+                if let Some(since) =
+                    answer.metadata().get("stale-since").and_then(|since| since.to_str().ok())
+                {
+                    self.note_age(method, since);
+                }
+                Ok(answer.into_inner())
+            }
             Err(status) => Err(self.failed(status)),
+        }
+    }
+
+    /// Says once that answers come from a node that does not serve, unless they are about just that.
+    fn note_age(&mut self, method: &MethodDescriptor, since: &str) {
+        let is_about_nodes = matches!(method.parent_service().name(), "ClusterService" | "NodeService");
+        if !is_about_nodes && std::mem::take(&mut self.notes_age) {
+            let since = seconds(since);
+            note(&format!(
+                "note: this node has not served since {since} UTC; what it knows may be older than that"
+            ));
         }
     }
 
@@ -238,9 +270,12 @@ impl Client {
 
     /// A status of the server, or a failure of the connection reported as one.
     pub fn failed(&self, status: Status) -> CliError {
-        match std::error::Error::source(&status) {
-            Some(source) => self.unreachable(source),
-            None => status.into(),
+        match (std::error::Error::source(&status), &self.missing_token_file) {
+            (Some(source), _) => self.unreachable(source),
+            (None, Some(path)) if status.code() == Code::Unauthenticated => {
+                CliError::NoTokenFile(path.clone())
+            }
+            (None, _) => status.into(),
         }
     }
 
@@ -331,6 +366,14 @@ fn data_dir(arguments: &ClientArguments) -> Option<PathBuf> {
         arguments.token_file.is_none().then(|| directories.next()).flatten()
     };
     arguments.data_dir.clone().or_else(known)
+}
+
+/// The token file, if it is to come from the data directory of a node that has none.
+fn missing_token_file(arguments: &ClientArguments) -> Option<PathBuf> {
+    let directory = arguments.data_dir.as_ref().filter(|_| arguments.token_file.is_none())?;
+    let path = directory.join("admin.token");
+    let is_of_node = directory.join(STORAGE_DIRECTORY).is_dir();
+    (is_of_node && matches!(path.try_exists(), Ok(false))).then_some(path)
 }
 
 fn token(arguments: &ClientArguments) -> Result<MetadataValue<Ascii>, CliError> {

@@ -13,7 +13,7 @@ use crate::arguments::admin::{GrantArgument, OperationCommand, RolesArguments, T
 use crate::error::CliError;
 use crate::output::table::{self, CREATED_AT, Column, ID, NAME};
 use crate::output::value::{Spelling, Value};
-use crate::output::{print_message, print_object, write};
+use crate::output::{print_message, print_object, remark, write};
 use crate::resource::Pages;
 
 const TOKEN_SERVICE: &str = "rookery.admin.v1.TokenService";
@@ -46,9 +46,21 @@ impl CommandContext {
             TokenCommand::AddKey { name, file, roles } => {
                 let key = ServiceAccountKey::read(file)?;
                 let name = name.as_deref().unwrap_or(&key.service_account_id);
-                let request = json!({ "id": key.id, "name": name, "public_key": key.public_key });
+                let request = json!({
+                    "id": key.id, "name": name, "public_key": key.public_key,
+                    "service_account_id": key.service_account_id,
+                });
                 let request = with_roles(request, roles);
                 let answer = self.client.call(TOKEN_SERVICE, "AddKey", request).await?;
+                let added = Value::from_message(&answer, Spelling::Snake)?;
+                if added
+                    .get("token")
+                    .is_some_and(|token| token.text("service_account_id") != key.service_account_id)
+                {
+                    remark(
+                        "the key is valid for any issuer (iss): its service account is kept from format 3 on",
+                    );
+                }
                 let answer = Value::from_message(&answer, self.format.spelling())?;
                 print_object(self.format, answer.get("token").unwrap_or(&answer))
             }

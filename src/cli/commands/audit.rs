@@ -10,7 +10,7 @@ use crate::arguments::audit::AuditArguments;
 use crate::error::{CliError, code_name};
 use crate::output::table::{self, Column};
 use crate::output::value::Value;
-use crate::output::{print_object, write};
+use crate::output::{print_object, remark, write};
 use crate::resource::entries;
 
 const AUDIT_SERVICE: &str = "rookery.admin.v1.AuditService";
@@ -21,6 +21,7 @@ const COLUMNS: &[Column] = &[
     Column::new("WHAT", "what"),
     Column::new("RESOURCE", "resource_id").whole().place(1),
     Column::new("RESULT", "result").place(2),
+    Column::new("NAME", "resource_name").place(3),
     Column::new("ADDRESS", "address").place(3),
     Column::new("FOLDER", "folder_id").place(4),
     Column::new("NODE", "node").place(5),
@@ -37,17 +38,29 @@ impl CommandContext {
                 request[field] = moment(flag, text)?.into();
             }
         }
-        if let Some(subject) = &arguments.subject {
-            request["subject_id"] = self.token_id(subject).await?.into();
+        for (field, text) in [
+            ("subject_id", &arguments.subject),
+            ("resource_id", &arguments.resource),
+            ("request_id", &arguments.request_id),
+        ] {
+            request[field] = text.as_deref().unwrap_or_default().into();
         }
-        if let Some(resource) = &arguments.resource {
-            request["resource_id"] = resource.as_str().into();
+        let mut answer = self.client.call(AUDIT_SERVICE, "List", request.clone()).await?;
+        if let Some(subject) = arguments.subject.as_ref().filter(|_| entries(&answer, "records").is_empty())
+            && let Ok(id) = self.token_id(subject).await
+            && id != *subject
+        {
+            // A server of an earlier release knows tokens by their ids only.
+            request["subject_id"] = id.into();
+            answer = self.client.call(AUDIT_SERVICE, "List", request).await?;
         }
-        let answer = self.client.call(AUDIT_SERVICE, "List", request).await?;
         self.note_silent_nodes(&Value::facts(&answer, self.format.spelling())?);
         let records = entries(&answer, "records");
         let records = records.iter().map(|record| Value::facts(record, self.format.spelling()));
         let records = records.collect::<Result<Vec<_>, _>>()?;
+        if self.format == Format::Text && records.len() >= arguments.limit as usize {
+            remark("there may be earlier records: list them with a higher --limit, or with --until");
+        }
         match self.format {
             Format::Text => write(&table::shown(COLUMNS, &records.into_iter().map(row).collect::<Vec<_>>())),
             _ => print_object(self.format, &Value::List(records)),

@@ -209,11 +209,15 @@ fn write_status(status: &Value) -> Result<(), CliError> {
     };
     let format = status.number("format").unwrap_or_default();
     let head = format!("cluster {}, leader {leader}, format {format}\n", status.text("cluster_id"));
-    let mut nodes: Vec<_> = nodes(status).iter().map(short_hash).collect();
+    let mut nodes: Vec<_> = nodes(status).iter().map(short_hash).map(health::as_far_as_known).collect();
     if terminal::width().is_some() {
         nodes.sort_by_key(|node| health::complaint(node).is_none());
     }
-    write(&(terminal::fitted(&head) + &table::shown(NODE_COLUMNS, &nodes)))
+    write(&(terminal::fitted(&head) + &table::shown(NODE_COLUMNS, &nodes)))?;
+    if let Some(step) = health::next_step(status) {
+        note(&terminal::fitted(&format!("next: {step}")));
+    }
+    Ok(())
 }
 
 /// The row of a node, with the start of its hash instead of the hash object.

@@ -26,6 +26,8 @@ impl CommandContext {
             DeviceCommand::Find(arguments) => self.find_devices(arguments).await,
             DeviceCommand::Logs(arguments) => self.logs(&DEVICE, arguments).await,
             DeviceCommand::Delete(arguments) => self.delete_each(&DEVICE, arguments).await,
+            DeviceCommand::AddLabels(arguments) => self.add_labels(&DEVICE, arguments).await,
+            DeviceCommand::RemoveLabels(arguments) => self.remove_labels(&DEVICE, arguments).await,
             DeviceCommand::AddTopicAliases(arguments) => {
                 let added = pairs::parse(FLAG, &arguments.topic_aliases)?;
                 let reference = arguments.target.reference();
@@ -48,6 +50,7 @@ impl CommandContext {
         request.insert("registry_id".to_owned(), json!(registry_id));
         insert(&mut request, "name", arguments.positional_name.as_ref().or(arguments.name.as_ref()));
         insert(&mut request, "description", arguments.description.as_ref());
+        request.insert("labels".to_owned(), json!(pairs::parse("--labels", &arguments.labels)?));
         request.insert("topic_aliases".to_owned(), json!(aliases));
         self.create(&DEVICE, request, &arguments.credentials, arguments.wait.no_wait).await.map(drop)
     }
@@ -58,7 +61,9 @@ impl CommandContext {
         changes.set("description", arguments.description.as_ref().map(|text| json!(text)));
         let aliases = arguments.topic_aliases.as_ref().map(|aliases| pairs::parse(FLAG, aliases));
         changes.set("topic_aliases", aliases.transpose()?.map(|aliases| json!(aliases)));
-        let flags = "--new-name, --description, --topic-aliases";
+        let labels = arguments.labels.as_ref().map(|labels| pairs::parse("--labels", labels));
+        changes.set("labels", labels.transpose()?.map(|labels| json!(labels)));
+        let flags = "--new-name, --description, --topic-aliases, --labels";
         self.update(&DEVICE, &arguments.target.reference(), changes, flags, arguments.wait.no_wait).await
     }
 

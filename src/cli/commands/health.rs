@@ -13,6 +13,16 @@ pub(super) fn nodes(status: &Value) -> &[Value] {
     }
 }
 
+/// The row of a node in a table. The figures of one that does not answer are unknown, not zero.
+pub(super) fn as_far_as_known(mut node: Value) -> Value {
+    if node.text("state") == "unreachable"
+        && let Value::Object(fields) = &mut node
+    {
+        fields.retain(|(name, value)| name == "id" || !matches!(value, Value::Number(_)));
+    }
+    node
+}
+
 /// What is wrong with a node, if anything is.
 pub(super) fn complaint(node: &Value) -> Option<String> {
     let (name, state, reason) = (node.text("name"), node.text("state"), node.text("reason"));
@@ -31,6 +41,32 @@ pub(super) fn complaints(status: &Value) -> Vec<String> {
         complaints.push("there is no leader".to_owned());
     }
     complaints
+}
+
+/// What to do about nodes that do not answer, if there are any.
+pub(super) fn next_step(status: &Value) -> Option<String> {
+    let is_silent = |node: &&Value| node.text("state") == "unreachable";
+    let voters: Vec<&Value> = nodes(status).iter().filter(|node| node.text("role") == "voter").collect();
+    let silent = sorted_names(voters.iter().copied().filter(is_silent));
+    let missing = (voters.len() / 2 + 1).saturating_sub(voters.len() - silent.len());
+    if missing == 0 || silent.is_empty() {
+        let silent = sorted_names(nodes(status).iter().filter(is_silent));
+        return (!silent.is_empty())
+            .then(|| format!("start {}, or repair the network", silent.join(" and ")));
+    }
+    let nodes = match missing {
+        1 => silent.join(" or "),
+        _ => format!("{missing} of {}", silent.join(", ")),
+    };
+    Some(format!(
+        "no majority: start {nodes}, or repair the network; if they are lost for good, see rookery cluster recover --help"
+    ))
+}
+
+fn sorted_names<'a>(nodes: impl Iterator<Item = &'a Value>) -> Vec<&'a str> {
+    let mut names: Vec<&str> = nodes.map(|node| node.text("name")).collect();
+    names.sort_unstable();
+    names
 }
 
 /// Fails if anything is wrong, so that scripts need not read the table.

@@ -14,7 +14,7 @@ use crate::entity::{self, ENTITIES, SPACES};
 use crate::error::CliError;
 use crate::mqtt::print::Print;
 use crate::mqtt::properties::{dynamic, object, payload};
-use crate::mqtt::publish::lines_of_stdin;
+use crate::mqtt::publish::{NOT_RECEIVED, NOT_RETAINED, lines_of_stdin};
 use crate::output::table::{Column, STORED_AT};
 use crate::output::value::{Spelling, Value};
 use crate::output::{counted, json, note, print_object, write_bytes};
@@ -27,6 +27,9 @@ const PAGE_MAX: u32 = 1000;
 
 /// Characters of a payload that a table shows.
 const PAYLOAD_CHARACTERS_MAX: usize = 80;
+
+const NEITHER: &str = "note: nobody received the message, and it was not retained: this topic keeps nothing. A device \
+                       that connects later gets what is published to its config topic";
 
 const COLUMNS: &[Column] = &[
     Column::new("TOPIC", "topic").whole(),
@@ -81,11 +84,19 @@ impl CommandContext {
     async fn publish_messages(&mut self, arguments: &PublishMessages) -> Result<(), CliError> {
         let id = entity::id_of(&mut self.client, ENTITIES, &arguments.publisher).await?;
         let source = &arguments.source;
+        // What is not done is said once, however many lines there are.
+        let mut said = Vec::new();
+        let mut say = |missed: Option<&'static str>| {
+            if let Some(text) = missed.filter(|text| !said.contains(text)) {
+                note(text);
+                said.push(text);
+            }
+        };
         if source.stdin {
             let mut lines = lines_of_stdin();
             while let Some(line) = lines.recv().await {
                 let line = line.map_err(|error| CliError::Stream { stream: "standard input", error })?;
-                self.publish_message(&id, arguments, line.strip_suffix(b"\r").unwrap_or(&line)).await?;
+                say(self.publish_message(&id, arguments, line.strip_suffix(b"\r").unwrap_or(&line)).await?);
             }
             return Ok(());
         }
@@ -93,15 +104,17 @@ impl CommandContext {
             Some(path) => fs::read(path).map_err(CliError::reading(path))?,
             None => source.message.clone().unwrap_or_default().into_bytes(),
         };
-        self.publish_message(&id, arguments, &payload).await
+        say(self.publish_message(&id, arguments, &payload).await?);
+        Ok(())
     }
 
+    /// Returns what the user may have expected, and did not happen.
     async fn publish_message(
         &mut self,
         id: &str,
         arguments: &PublishMessages,
         payload: &[u8],
-    ) -> Result<(), CliError> {
+    ) -> Result<Option<&'static str>, CliError> {
         let message = Message {
             topic: arguments.topic.clone(),
             payload: payload.to_vec().into(),
@@ -110,8 +123,17 @@ impl CommandContext {
             ..arguments.properties.message()
         };
         let message = Value::from_message(&dynamic(&message)?, Spelling::Snake)?;
-        self.client.call(MESSAGES, "Publish", json!({ "entity_id": id, "message": message })).await?;
-        Ok(())
+        let request = json!({ "entity_id": id, "message": message });
+        let answer = self.client.call(MESSAGES, "Publish", request).await?;
+        // A server of an earlier release says neither.
+        let answer = Value::from_message(&answer, Spelling::Snake)?;
+        let is_not = |field| answer.get(field) == Some(&Value::Bool(false));
+        Ok(match (is_not("stored"), is_not("delivered"), arguments.retain) {
+            (true, true, true) => Some(NEITHER),
+            (true, true, false) => Some(NOT_RECEIVED),
+            (true, false, true) => Some(NOT_RETAINED),
+            _ => None,
+        })
     }
 
     /// The request that selects stored messages.
@@ -171,7 +193,13 @@ impl CommandContext {
 /// The optional fields of a message.
 fn more(message: &DynamicMessage) -> Result<Vec<(String, Value)>, CliError> {
     let Value::Object(mut fields) = object(message, Spelling::Snake)? else { return Ok(Vec::new()) };
-    fields.retain(|(name, _)| !["topic", "payload", "payload_base64", "qos", "at"].contains(&name.as_str()));
+    // The time of a stored message may be long ago; that of the others is now.
+    let is_stored = fields.iter().any(|(name, value)| name == "retain" && *value == Value::Bool(true));
+    fields.retain(|(name, _)| match name.as_str() {
+        "topic" | "payload" | "payload_base64" | "qos" => false,
+        "at" => is_stored,
+        _ => true,
+    });
     Ok(fields)
 }
 

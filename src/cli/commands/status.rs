@@ -12,6 +12,7 @@ use super::cluster::CLUSTER;
 use super::health::{self, nodes};
 use crate::arguments::Format;
 use crate::error::CliError;
+use crate::output::table::seconds;
 use crate::output::value::{Spelling, Value};
 use crate::output::{print_object, terminal, write};
 
@@ -82,16 +83,17 @@ impl CommandContext {
     /// Prints the summary; fails if the cluster is not healthy, as `cluster status` does.
     pub async fn status(&mut self) -> Result<(), CliError> {
         let (before, begun) = (self.status_of_all().await?, clock::monotonic());
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+        let status = self.status_of_all().await?;
+        let flow =
+            MessageRates::between(nodes(&before), nodes(&status).iter(), begun.elapsed().as_secs_f64());
+        // Last, so that it is no older than what is said of the nodes.
         let fleet = match self.client.call(CLUSTER, "GetFleet", json!({})).await {
             Ok(fleet) => Some(Value::facts(&fleet, Spelling::Snake)?),
             // A node of an earlier release knows neither this nor how many messages there were.
             Err(CliError::Refused { code: tonic::Code::Unimplemented, .. }) => None,
             Err(error) => return Err(error),
         };
-        tokio::time::sleep(SAMPLE_INTERVAL).await;
-        let status = self.status_of_all().await?;
-        let flow =
-            MessageRates::between(nodes(&before), nodes(&status).iter(), begun.elapsed().as_secs_f64());
         let summary = Summary { status: &status, fleet: fleet.map(|fleet| (fleet, flow)) };
         match self.format {
             Format::Text => write(&summary.text(terminal::width().unwrap_or(WIDTH)))?,
@@ -172,6 +174,9 @@ impl Summary<'_> {
                 say(mark, &format!("and {more} more: {all}"));
             }
         }
+        if let Some(step) = health::next_step(self.status) {
+            say("next", &step);
+        }
         if problems.is_empty() && warnings.is_empty() {
             say("healthy", "nothing is wrong");
         }
@@ -181,12 +186,24 @@ impl Summary<'_> {
             for kind in KINDS {
                 let count = |field| fleet.get(kind).and_then(|of_kind| of_kind.number(field)).unwrap_or(0);
                 if kind != "brokers" || count("total") > 0 {
-                    say(kind, &format!("{} of {} online", count("online"), count("total")));
+                    let (total, last) = (count("total"), count("last_online"));
+                    match fleet.text("stale_since") {
+                        "" => say(kind, &format!("{} of {total} online", count("online"))),
+                        since => say(
+                            kind,
+                            &format!(
+                                "{total}, presence unknown since {} UTC; last count: {last}",
+                                seconds(since)
+                            ),
+                        ),
+                    }
                 }
             }
             say("messages", &format!("{}/s in, {}/s out", flow.received, flow.sent));
         }
-        say("connections", &self.connections().to_string());
+        let is_partial = nodes(self.status).iter().any(|node| node.text("state") == "unreachable");
+        let of_whom = if is_partial { " on the nodes that answer" } else { "" };
+        say("connections", &format!("{}{of_whom}", self.connections()));
         out
     }
 
@@ -206,7 +223,14 @@ impl Summary<'_> {
         ];
         if let Some((fleet, _)) = &self.fleet {
             fields.extend(KINDS.map(|kind| (kind, fleet.get(kind).cloned().unwrap_or(Value::Null))));
+            fields.extend(
+                fleet
+                    .get("stale_since")
+                    .filter(|it| **it != Value::Null)
+                    .map(|it| ("stale_since", it.clone())),
+            );
         }
+        fields.extend(health::next_step(self.status).map(|step| ("next", Value::Text(step))));
         let flow = self.fleet.iter().flat_map(|(_, flow)| flow.fields(spelling));
         Value::Object(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).chain(flow).collect())
     }

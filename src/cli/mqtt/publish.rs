@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{self, BufRead as _};
 use std::time::Duration;
 
+use rookery_engine::domain::kind::Kind;
 use rookery_engine::mqtt::client_side::{ServerPacket, encode_acknowledgement, encode_pingreq};
 use rookery_engine::mqtt::packet::publish::PublishRef;
 use rookery_engine::mqtt::packet_type::PacketType;
@@ -18,12 +19,19 @@ use super::connection::{MqttSession, failed};
 use crate::arguments::ClientArguments;
 use crate::arguments::mqtt::PublishArguments;
 use crate::error::CliError;
+use crate::output::note;
 
 /// Lines of standard input read ahead of what was published.
 const LINES_AHEAD_MAX: usize = 16;
 
 /// Time in which the server must answer the ping after the last message.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Said when a message went to nobody.
+pub const NOT_RECEIVED: &str = "note: nobody received the message: no client is subscribed to its topic";
+/// Said when RETAIN had no effect.
+pub const NOT_RETAINED: &str =
+    "note: the message was not retained: this topic keeps nothing for later subscribers";
 
 /// Publishes the messages; above QoS 0 each is acknowledged before the next is sent. Succeeds only if the server was
 /// still there after the last one: it closes the connection of a client that publishes to a forbidden topic.
@@ -52,7 +60,20 @@ pub async fn run(client: &ClientArguments, arguments: &PublishArguments) -> Resu
         publisher.publish(arguments.source.message.as_deref().unwrap_or_default().as_bytes()).await?;
     }
     publisher.confirm().await?;
+    let kind = built_in_kind(&arguments.topic);
+    if arguments.retain && kind.is_some_and(|kind| !kind.is_permanent()) {
+        note(NOT_RETAINED);
+    }
+    // Only of a command is it sure that somebody was meant to get it now.
+    if publisher.has_missed && kind == Some(Kind::Commands) {
+        note(NOT_RECEIVED);
+    }
     publisher.session.close().await
+}
+
+/// The kind of a topic such as `$devices/ID/commands` or `$me/device/events`.
+fn built_in_kind(topic: &str) -> Option<Kind> {
+    Kind::parse(topic.strip_prefix('$')?.split('/').nth(2)?)
 }
 
 /// Lines as they are read.
@@ -78,11 +99,13 @@ struct MqttPublisher<'a> {
     packet_identifier: PacketIdentifier,
     /// Pings that the server has not answered yet.
     pings: u32,
+    /// Whether the server has said of a message that it had no subscriber, which only MQTT 5 can.
+    has_missed: bool,
 }
 
 impl<'a> MqttPublisher<'a> {
     fn new(session: MqttSession, message: PublishRef<'a>) -> Self {
-        Self { session, message, packet_identifier: PacketIdentifier::FIRST, pings: 0 }
+        Self { session, message, packet_identifier: PacketIdentifier::FIRST, pings: 0, has_missed: false }
     }
 
     /// One message per line. Keeps the session alive and notices its end while no line comes.
@@ -173,6 +196,7 @@ impl<'a> MqttPublisher<'a> {
     }
 
     fn note(&mut self, received: Received) {
+        self.has_missed |= matches!(received, Received::Answer(_, _, Reason::NoMatchingSubscribers));
         if received == Received::Pingresp {
             self.pings = self.pings.saturating_sub(1);
         }

@@ -72,7 +72,7 @@ pub enum CloseReason {
     ShuttingDown,
     /// The cluster has evicted this node, ending all its sessions. The node may not publish then, so the wills of its
     /// clients are lost, as they are when it loses power (MQTT-3.1.2-8 permits it for a failure of the server).
-    #[error("server was given up by its cluster")]
+    #[error("server was evicted by its cluster")]
     NodeGone,
     /// The node has not heard from a quorum for too long. It may not publish, so wills are lost.
     #[error("server has lost its cluster")]

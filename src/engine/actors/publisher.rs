@@ -32,6 +32,15 @@ pub struct ExternalMessage<'a> {
     pub retain: bool,
 }
 
+/// What became of a message that was accepted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PublishReceipt {
+    /// Whether any session was subscribed to it.
+    pub is_delivered: bool,
+    /// Whether it was stored or, if it is empty, cleared what was.
+    pub is_stored: bool,
+}
+
 /// Why a publish from outside of MQTT was not accepted.
 #[derive(Debug, thiserror::Error)]
 pub enum PublisherError {
@@ -72,7 +81,7 @@ pub async fn publish(
     environment: &Environment,
     principal: &Principal,
     message: ExternalMessage<'_>,
-) -> Result<(), PublisherError> {
+) -> Result<PublishReceipt, PublisherError> {
     let ExternalMessage { topic, payload, properties, qos, retain } = message;
     // Before the route is looked up: a route found without a lease may be stale.
     let epoch = epoch(environment).await.ok_or(PublisherError::Fenced)?;
@@ -83,12 +92,13 @@ pub async fn publish(
     {
         return Err(PublisherError::Congested);
     }
-    if !route.is_stored(retain) {
+    let receipt = PublishReceipt { is_delivered: !route.is_empty(), is_stored: route.is_stored(retain) };
+    if !receipt.is_stored {
         let message = OutgoingMessage::new(&payload, Properties::from_checked(&properties), qos);
         deliver(environment, route, &message).await?;
         // As with PUBACK: only a node that was a part of the cluster all along knows all subscribers.
         let is_same = self::epoch(environment).await == Some(epoch);
-        return if is_same { Ok(()) } else { Err(PublisherError::Fenced) };
+        return if is_same { Ok(receipt) } else { Err(PublisherError::Fenced) };
     }
     let (sender, receiver) = oneshot::channel();
     let message = OwnedMessage { payload, properties, qos, origin: None };
@@ -97,7 +107,7 @@ pub async fn publish(
         let _ = sender.send(result);
     });
     match receiver.await {
-        Ok(result) => result.map_err(PublisherError::NotStored),
+        Ok(result) => result.map(|()| receipt).map_err(PublisherError::NotStored),
         Err(_) => Err(PublisherError::Closing),
     }
 }

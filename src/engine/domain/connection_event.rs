@@ -23,15 +23,19 @@ pub enum ConnectionEvent {
     Refused(Refusal),
     /// A message was refused. Comes with its topic.
     MessageRefused(MessageFault),
+    /// Filters of a session were refused. Comes with the first of them.
+    SubscriptionRefused,
 }
 
 const CONNECTED: &str = "connected";
+const SUBSCRIPTION_REFUSED: &str = "subscription-refused";
 
 impl ConnectionEvent {
     /// The code that stands for it in files and between nodes. It never changes.
     pub const fn code(self) -> &'static str {
         match self {
             Self::Connected => CONNECTED,
+            Self::SubscriptionRefused => SUBSCRIPTION_REFUSED,
             Self::Ended(end) => end.code(),
             Self::Refused(refusal) => refusal.code(),
             Self::MessageRefused(fault) => fault.code(),
@@ -42,6 +46,9 @@ impl ConnectionEvent {
     pub fn parse(code: &str) -> Option<Self> {
         if code == CONNECTED {
             return Some(Self::Connected);
+        }
+        if code == SUBSCRIPTION_REFUSED {
+            return Some(Self::SubscriptionRefused);
         }
         let ended = End::parse(code).map(Self::Ended);
         let refused = || Refusal::parse(code).map(Self::Refused);

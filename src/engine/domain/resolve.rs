@@ -58,6 +58,27 @@ impl PublishRefusal {
     }
 }
 
+/// The topic that a name stands for in a session of `principal`, whether or not it may publish there.
+///
+/// # Errors
+/// [`PublishRefusal`] if it stands for none.
+#[inline]
+pub fn canonical(
+    principal: &Principal,
+    topic: &str,
+    names: &impl Names,
+) -> Result<CanonicalTopic, PublishRefusal> {
+    validate_topic_name(topic)?;
+    if !is_sendable(topic) {
+        return Err(PublishRefusal::Unsendable);
+    }
+    match principal {
+        Principal::Broker(_) => free_topic(topic),
+        Principal::Registry(registry) => session_topic(registry, None, topic, names),
+        Principal::Device { device, registry } => session_topic(registry, Some(device), topic, names),
+    }
+}
+
 /// Resolves the topic of a publish by `principal` and checks that the publish is allowed.
 ///
 /// # Errors
@@ -67,15 +88,7 @@ pub fn publish(
     topic: &str,
     names: &impl Names,
 ) -> Result<CanonicalTopic, PublishRefusal> {
-    validate_topic_name(topic)?;
-    if !is_sendable(topic) {
-        return Err(PublishRefusal::Unsendable);
-    }
-    let canonical = match principal {
-        Principal::Broker(_) => free_topic(topic)?,
-        Principal::Registry(registry) => session_topic(registry, None, topic, names)?,
-        Principal::Device { device, registry } => session_topic(registry, Some(device), topic, names)?,
-    };
+    let canonical = canonical(principal, topic, names)?;
     if !decide(principal, &canonical, Action::Publish, names) {
         return Err(PublishRefusal::Forbidden);
     }

@@ -100,9 +100,13 @@ pub struct FolderGrant {
 pub enum TokenProof {
     /// By a secret, of which this is the hash. It is shown once and never stored.
     Secret(TokenHash),
-    /// By tokens that the holder of an RSA key gets for what it signs. This is the public half: SubjectPublicKeyInfo in
-    /// DER form.
-    Key(Bytes),
+    /// By tokens that the holder of an RSA key gets for what it signs.
+    Key {
+        /// The public half: SubjectPublicKeyInfo in DER form.
+        public_key: Bytes,
+        /// The issuer that its signatures must name; empty: any.
+        service_account_id: SmolStr,
+    },
 }
 
 /// An API token, or the key of a service account, as the server keeps it.
@@ -154,7 +158,7 @@ impl ApiToken {
     pub fn hash(&self) -> Option<&TokenHash> {
         match &self.proof {
             TokenProof::Secret(hash) => Some(hash),
-            TokenProof::Key(_) => None,
+            TokenProof::Key { .. } => None,
         }
     }
 
@@ -162,7 +166,15 @@ impl ApiToken {
     pub fn public_key(&self) -> Option<&Bytes> {
         match &self.proof {
             TokenProof::Secret(_) => None,
-            TokenProof::Key(key) => Some(key),
+            TokenProof::Key { public_key, .. } => Some(public_key),
+        }
+    }
+
+    /// The issuer that the signatures of a key must name; empty if any will do, or this is no key.
+    pub fn service_account_id(&self) -> &str {
+        match &self.proof {
+            TokenProof::Secret(_) => "",
+            TokenProof::Key { service_account_id, .. } => service_account_id,
         }
     }
 }

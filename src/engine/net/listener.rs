@@ -103,6 +103,9 @@ pub struct ListenerSettings {
     pub proxies: Arc<Proxies>,
     /// Whether an IPv6 address serves IPv6 alone: another listener has the port for IPv4. Default false.
     pub is_only_v6: bool,
+    /// Whether clients whose handshake fails are listed as refused: those of MQTT, and not browsers at the API.
+    /// Default true.
+    pub lists_refused: bool,
 }
 
 impl ListenerSettings {
@@ -116,6 +119,7 @@ impl ListenerSettings {
             pending_timeout: Duration::from_secs(3),
             proxies: Arc::default(),
             is_only_v6: false,
+            lists_refused: true,
         }
     }
 }
@@ -231,7 +235,8 @@ impl Listener {
         };
         let counters = Arc::clone(&self.counters);
         let accept = Arc::clone(accept);
-        let fresh = Fresh { stream, peer, local, permit, counters, accept, is_proxy: false };
+        let lists_refused = self.settings.lists_refused;
+        let fresh = Fresh { stream, peer, local, permit, counters, accept, is_proxy: false, lists_refused };
         let name = self.settings.name;
         match (self.tls.clone(), slot) {
             (tls, Some(slot)) if self.settings.proxies.include(peer.ip()) => {
@@ -271,6 +276,7 @@ struct Fresh {
     accept: Arc<dyn Accept>,
     /// Whether this is a load balancer's own connection, a health check: it may close at any time.
     is_proxy: bool,
+    lists_refused: bool,
 }
 
 impl Fresh {
@@ -352,7 +358,7 @@ impl Fresh {
                 };
                 counter.fetch_add(1, Ordering::Relaxed);
                 tracing::debug!(target: LOG_TARGET, listener, %peer, %error, "TLS handshake refused");
-                if let Some(cause) = refusal::cause(&error) {
+                if let Some(cause) = refusal::cause(&error).filter(|_| self.lists_refused) {
                     refusals::tell(clock::monotonic(), peer, cause);
                 }
                 return;

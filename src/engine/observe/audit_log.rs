@@ -30,6 +30,9 @@ pub struct AuditRecord {
     /// What it was about.
     #[serde(rename = "r", skip_serializing_if = "String::is_empty")]
     pub resource_id: String,
+    /// What that resource was called.
+    #[serde(rename = "o", skip_serializing_if = "String::is_empty")]
+    pub resource_name: String,
     /// The folder of that resource.
     #[serde(rename = "f", skip_serializing_if = "String::is_empty")]
     pub folder_id: String,
@@ -42,6 +45,9 @@ pub struct AuditRecord {
     /// Refused calls before this one that have no record.
     #[serde(rename = "l", skip_serializing_if = "is_zero")]
     pub left_out: u64,
+    /// The id of the call, as its answer had it.
+    #[serde(rename = "q", skip_serializing_if = "String::is_empty")]
+    pub request_id: String,
 }
 
 fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
@@ -55,10 +61,12 @@ pub struct AuditQuery {
     pub since_ns: u64,
     /// Before; `None`: to the end.
     pub until_ns: Option<u64>,
-    /// Of the token with this id; empty: of all.
+    /// Of the tokens with this id or name; empty: of all.
     pub subject_id: String,
-    /// About this resource; empty: about all.
+    /// About the resources with this id or name; empty: about all.
     pub resource_id: String,
+    /// Of the calls with this id; empty: of all.
+    pub request_id: String,
     /// Maximum number of records: the newest are kept.
     pub limit: usize,
 }
@@ -80,16 +88,14 @@ impl AuditLog {
     /// # Errors
     /// Those of the file system.
     pub fn read(&self, query: &AuditQuery) -> io::Result<Vec<AuditRecord>> {
-        let field = |name: &str, id: &str| format!("\"{name}\":{}", serde_json::Value::from(id));
-        let part = match (query.resource_id.as_str(), query.subject_id.as_str()) {
-            ("", "") => String::new(),
-            ("", subject) => field("s", subject),
-            (resource, _) => field("r", resource),
-        };
-        let fits = |wanted: &str, id: &str| wanted.is_empty() || wanted == id;
+        let wanted = [&query.request_id, &query.resource_id, &query.subject_id];
+        let part = wanted.into_iter().find(|text| !text.is_empty());
+        let part = part.map(|text| serde_json::Value::from(text.as_str()).to_string()).unwrap_or_default();
+        let fits = |wanted: &String, texts: &[&String]| wanted.is_empty() || texts.contains(&wanted);
         self.find(query.limit, &part, |record| {
-            fits(&query.subject_id, &record.subject_id)
-                && fits(&query.resource_id, &record.resource_id)
+            fits(&query.subject_id, &[&record.subject_id, &record.subject_name])
+                && fits(&query.resource_id, &[&record.resource_id, &record.resource_name])
+                && fits(&query.request_id, &[&record.request_id])
                 && record.at_ns >= query.since_ns
                 && query.until_ns.is_none_or(|until| record.at_ns < until)
         })

@@ -30,8 +30,8 @@ pub use open::{STORAGE_DIRECTORY, Store, StoreOptions, open};
 pub use replica::ApplyObserver;
 pub use rookery_cluster::{
     AskError, Barrier, BoxFuture, ClusterEvent, ClusterMember, EffectGuard, Effects, FileOwner, Formats,
-    Lease, LeaseState, LinkLoad, LinkSource, Links, MemberRole, NoPeers, NodeState, NodeStatus, PeerOptions,
-    PeerService, ReadError, Recovered, Release, now_ns,
+    Lease, LeaseState, LinkLoad, LinkSource, Links, MemberRole, MembershipError, NoPeers, NodeState,
+    NodeStatus, PeerOptions, PeerService, ReadError, Recovered, Release, now_ns,
 };
 pub use sessions::{ChangedSubscriptions, OpenedSession};
 

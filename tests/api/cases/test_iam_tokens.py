@@ -77,6 +77,14 @@ class IamTokens(ApiTest):
         stub = api.channel.unary_unary(path, request.SerializeToString, listed.FromString)
         self.refused(grpc.StatusCode.PERMISSION_DENIED, stub, request())
 
+    def test_the_issuer_must_be_the_service_account_of_the_key(self):
+        own, other = f"{self.key_id}a", f"{self.key_id}b"
+        self.assertEqual(self.add_key(id=own, service_account_id="ajeaccount").service_account_id, "ajeaccount")
+        self.list_with(self.create(jwt=self.signed(key_id=own)).iam_token)
+        self.add_key(id=other, service_account_id="ajeother")
+        error = self.refused(UNAUTHENTICATED, self.create, jwt=self.signed(key_id=other))
+        self.assertIn("(iss)", error.details())
+
     def test_the_audience_of_the_sdk_for_go_is_taken(self):
         """It is a list, and names the original whatever the endpoint is."""
         signed = self.signed(audience=["https://iam.api.cloud.yandex.net/iam/v1/tokens"])

@@ -260,7 +260,7 @@ async fn a_node_that_hears_the_leader_but_is_not_heard_is_fenced_too() {
     cluster.evicted(leader, mute, epochs[&mute]).await;
     assert!(!cluster.node(mute).lease().is_valid());
     // It hears from the leader that it was evicted.
-    cluster.fenced(mute, "given up by the cluster at index").await;
+    cluster.fenced(mute, "evicted by the cluster at index").await;
     assert_eq!(cluster.epoch(leader), Some(epochs[&leader]));
     cluster.proxies.heal();
     cluster.serves_again(mute, epochs[&mute]).await;

@@ -371,7 +371,7 @@ impl Apply {
                     if !self.options.dry_run {
                         let registry = catalog.registry(device.registry_id.as_str());
                         let folder = registry.map(|registry| &registry.attributes.folder_id);
-                        self.shared.author.note_deletion(device.id.as_str(), folder);
+                        self.shared.author.note_deletion(&device, folder);
                     }
                     name_of(catalog, &device)
                 });

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use rookery_engine::domain::catalog::{
-    Catalog, Put, PutChange, PutEntity, RegistryReference, Rejection, Resource,
+    Catalog, Device, Put, PutChange, PutEntity, RegistryReference, Rejection, Resource,
 };
 use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::token::{ApiAction, ApiToken};
@@ -17,6 +17,7 @@ use tonic::Status;
 use crate::api::access::decision::denied;
 use crate::api::audit::{AuditedCall, Auditor};
 use crate::api::error::ApiError;
+use crate::api::request_id::RequestId;
 
 /// The caller of one call.
 #[derive(Clone)]
@@ -25,6 +26,8 @@ pub(super) struct Author {
     pub token: Arc<ApiToken>,
     /// Its address.
     pub address: Option<IpAddr>,
+    /// The id of the call.
+    pub request_id: RequestId,
     /// Records what it does.
     pub auditor: Arc<Auditor>,
 }
@@ -107,23 +110,25 @@ impl Author {
             (PutEntity::Broker { .. }, PutChange::Updated) => "yandex.cloud.audit.iot.broker.UpdateBroker",
         };
         let folder = catalog.principal(id).and_then(|principal| catalog.folder_of(&principal).cloned());
-        self.note(event_type, id, folder.as_ref(), Ok(()));
+        let name = catalog.principal(id).map_or("", |principal| catalog.name_of(&principal));
+        self.note(event_type, (id, name), folder.as_ref(), Ok(()));
     }
 
     /// Records that a device was deleted.
-    pub fn note_deletion(&self, id: &str, folder: Option<&FolderId>) {
-        self.note("yandex.cloud.audit.iot.devices.DeleteDevice", id, folder, Ok(()));
+    pub fn note_deletion(&self, device: &Device, folder: Option<&FolderId>) {
+        let resource = (device.id.as_str(), device.name.as_str());
+        self.note("yandex.cloud.audit.iot.devices.DeleteDevice", resource, folder, Ok(()));
     }
 
     /// Records that an object was refused for lack of rights.
     pub fn note_refusal(&self, status: &Status) {
-        self.note("rookery.audit.FleetService.Apply", "", None, Err(status));
+        self.note("rookery.audit.FleetService.Apply", ("", ""), None, Err(status));
     }
 
     fn note(
         &self,
         event_type: &'static str,
-        id: &str,
+        (id, name): (&str, &str),
         folder: Option<&FolderId>,
         outcome: Result<(), &Status>,
     ) {
@@ -132,6 +137,8 @@ impl Author {
             token: Some(Arc::clone(&self.token)),
             address: self.address,
             resource_id: id.to_owned(),
+            resource_name: name.to_owned(),
+            request_id: self.request_id.clone(),
             folder_id: folder.map(ToString::to_string).unwrap_or_default(),
         };
         self.auditor.keep(call, outcome);

@@ -50,6 +50,7 @@ impl FleetService for FleetApi {
         let author = Author {
             token: Arc::clone(&caller.token),
             address: Peer::of(request.extensions()).map(|peer| peer.0.ip()),
+            request_id: request.extensions().get().cloned().unwrap_or_default(),
             auditor: Arc::clone(&self.backend.auditor),
         };
         let (answers, answered) = mpsc::channel(ANSWERS_MAX);

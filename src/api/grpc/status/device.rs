@@ -35,6 +35,10 @@ pub async fn status(
     backend: &Backend,
     request: &pb::GetDeviceStatusRequest,
 ) -> Result<pb::DeviceStatus, Status> {
+    if backend.catalog.read(|catalog| catalog.device(&request.device_id).is_none()) {
+        // The call has not waited long for the newest state, which may have the device.
+        backend.catalog.catch_up(None).await.map_err(ApiError::from)?;
+    }
     let catalog = backend.catalog.view();
     let device = Arc::clone(catalog.require_device(&request.device_id).map_err(ApiError::from)?);
     let address = catalog.monitoring(&device.id).and_then(|known| known.last_auth_ip);
@@ -51,8 +55,8 @@ pub async fn status(
     let language = Language::of_tag(&request.language);
     // The answers of the nodes may be newer than the first view, and evaluating them may take a while.
     let catalog = backend.catalog.view();
-    let finding_out =
-        tokio::task::spawn_blocking(move || Inquiry { catalog, device }.answer(answers, language));
+    let inquiry = Inquiry { catalog, device, stale_since: backend.operators.stale_since() };
+    let finding_out = tokio::task::spawn_blocking(move || inquiry.answer(answers, language));
     finding_out.await.map_err(|_| Status::internal("the status could not be found out"))
 }
 
@@ -65,6 +69,7 @@ struct DescribedEvent {
 struct Inquiry {
     catalog: Catalog,
     device: Arc<Device>,
+    stale_since: Option<Timestamp>,
 }
 
 impl Inquiry {
@@ -119,6 +124,8 @@ impl Inquiry {
             is_disabled: registry.is_some_and(|registry| registry.status == RegistryStatus::Disabled),
             has_credential: has_password || has_certificate,
             online_since: catalog.online_since(device),
+            subscriptions: catalog.filters_of(device),
+            stale_since: self.stale_since,
             monitoring: catalog.monitoring(&device.id).map(|known| (**known).clone()).unwrap_or_default(),
             happenings,
             silent_nodes,
@@ -224,7 +231,8 @@ fn reason(finding: &Finding) -> Reason {
     match finding {
         Finding::RegistryDisabled { .. } => Reason::RegistryDisabled,
         Finding::NoCredential => Reason::NoCredential,
-        Finding::Online { .. } => Reason::Online,
+        Finding::NoMajority { .. } => Reason::NoMajority,
+        Finding::Online { .. } | Finding::SubscriptionRefused { .. } => Reason::Online,
         Finding::Refused { .. } => Reason::Refused,
         Finding::Ended { .. } | Finding::Unexplained { .. } => Reason::Disconnected,
         Finding::NeverSeen { .. } => Reason::NeverSeen,

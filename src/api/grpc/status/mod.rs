@@ -62,7 +62,12 @@ impl StatusService for StatusApi {
     ) -> Result<Response<pb::ListDeviceSummariesResponse>, Status> {
         let (call, request) = accept(request)?;
         let view = self.backend.catalog.view();
-        let search = DeviceSearch { reader: Some(call.caller.token), ..search(&request, &view)? };
+        let mut search = DeviceSearch { reader: Some(call.caller.token), ..search(&request, &view)? };
+        // A node that does not serve knows of no device that it is online.
+        let is_stale = self.backend.operators.stale_since().is_some();
+        if is_stale && search.is_online.take() == Some(true) {
+            return Ok(Response::new(pb::ListDeviceSummariesResponse::default()));
+        }
         let (known, order) = (Arc::clone(&self.directory), request.order());
         // May scan all devices; the threads of this runtime also renew leases.
         let searching = tokio::task::spawn_blocking(move || {
@@ -77,7 +82,11 @@ impl StatusService for StatusApi {
                 total: found.total as u64,
             }
         });
-        Ok(Response::new(searching.await.map_err(|_| Status::internal("the search failed"))?))
+        let mut found = searching.await.map_err(|_| Status::internal("the search failed"))?;
+        for device in found.devices.iter_mut().filter(|_| is_stale) {
+            (device.online, device.since, device.presence_unknown) = (false, None, true);
+        }
+        Ok(Response::new(found))
     }
 
     async fn get_device_status(
@@ -221,5 +230,6 @@ fn summary(device: &Arc<Device>, catalog: &Catalog) -> pb::DeviceSummary {
         labels: device.labels.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
         online: online_since.is_some(),
         since: since.map(convert::timestamp),
+        presence_unknown: false,
     }
 }

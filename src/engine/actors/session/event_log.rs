@@ -162,7 +162,9 @@ impl EventLog {
     /// Filters were answered with 0x80.
     pub fn subscriptions_refused(&self, identity: &ClientIdentity, filters: &[&str]) {
         let message = format!("some of subscriptions failed: not allowed to subscribe: [{}]", named(filters));
-        self.note(Level::Warn, identity.principal.id(), message);
+        let (event, subject) = (Some(ConnectionEvent::SubscriptionRefused), filters.first().map(one_line));
+        let entry = EventRecord { message, event, subject: subject.unwrap_or_default() };
+        self.note(Level::Warn, identity.principal.id(), entry);
     }
 
     /// Filters were granted that no message can match: the client waits for ever and looks healthy. Clients repeat them

@@ -26,7 +26,8 @@ use crate::domain::token::{ApiAction, ApiToken};
 pub struct DeviceSearch {
     /// Those of a registry.
     pub registry: Option<RegistryId>,
-    /// Those whose name, id, or one of whose labels as `key=value`, has this part. Upper and lower case are the same.
+    /// Those whose name, id, or one of whose labels as `key=value`, has this part; of several, separated by spaces or
+    /// commas, each. Upper and lower case are the same.
     pub text: SmolStr,
     /// Those that have a session, or those that have none.
     pub is_online: Option<bool>,
@@ -158,14 +159,25 @@ impl DeviceDirectory {
                 page.push(Arc::clone(&self.entries[position].device));
             }
         };
-        match search.text.trim() {
-            "" => (0..self.entries.len()).filter(fits).for_each(&mut found),
-            part => self.positions_of(&part.to_ascii_lowercase()).filter(fits).for_each(&mut found),
+        let text = search.text.trim().to_ascii_lowercase();
+        let parts: Vec<&str> = text.split([' ', '\t', ',']).filter(|part| !part.is_empty()).collect();
+        match parts.split_first() {
+            None => (0..self.entries.len()).filter(fits).for_each(&mut found),
+            Some((first, others)) => {
+                let has_others =
+                    |position: &usize| others.iter().all(|part| self.text_of(*position).contains(part));
+                self.positions_of(first).filter(fits).filter(has_others).for_each(&mut found);
+            }
         }
         let has_more = page.len() > search.size;
         page.truncate(search.size);
         let next = page.last().filter(|_| has_more).map(|last| DevicePosition::of(last));
         FoundDevices { devices: page, next, total }
+    }
+
+    fn text_of(&self, position: usize) -> &str {
+        let start = position.checked_sub(1).map_or(0, |before| self.entries[before].text_end);
+        &self.text[start..self.entries[position].text_end]
     }
 
     /// The positions of devices whose text has this part, in order.
@@ -218,6 +230,15 @@ impl Catalog {
         let principal = Principal::Device { device: device.id.clone(), registry: device.registry_id.clone() };
         let sessions = self.sessions.of_entity(&principal).into_iter().filter_map(|id| self.sessions.get(id));
         sessions.filter(|session| is_own(session)).map(|session| session.opened_at).min()
+    }
+
+    /// The filters that the sessions of a device have.
+    pub fn filters_of(&self, device: &Device) -> Vec<String> {
+        let principal = Principal::Device { device: device.id.clone(), registry: device.registry_id.clone() };
+        let sessions = self.sessions.of_entity(&principal).into_iter().filter_map(|id| self.sessions.get(id));
+        sessions
+            .flat_map(|session| session.subscriptions.iter().map(|(filter, _)| filter.to_owned()))
+            .collect()
     }
 
     /// When a device was last seen while it had a session, or when that ended.

@@ -153,6 +153,13 @@ impl Catalog {
         self.broker(self.named(NameScope::FolderBrokers(folder.clone()), name)?)
     }
 
+    /// The ids of all devices, registries, brokers and tokens that have this name. Scans all names: do this on a view.
+    pub fn ids_named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        let entities = self.index.names.iter().filter(move |((_, known), _)| known == name);
+        let tokens = self.tokens.values().filter(move |token| !name.is_empty() && token.name == name);
+        entities.map(|(_, id)| id.as_str()).chain(tokens.map(|token| token.id.as_str()))
+    }
+
     fn named(&self, scope: NameScope, name: &str) -> Option<&SmolStr> {
         self.index.names.get(&(scope, SmolStr::new(name)))
     }

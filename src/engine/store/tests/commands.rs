@@ -28,7 +28,8 @@ fn newer_commands_are_for_releases_that_know_them() {
         ..sample::open_session(1, 5)
     });
     let mut key = sample::token(9, Role::Editor, TokenCondition::Always);
-    key.token.proof = TokenProof::Key(Bytes::from_static(b"public half"));
+    key.token.proof =
+        TokenProof::Key { public_key: Bytes::from_static(b"public half"), service_account_id: "".into() };
     let mut contractor = sample::token(10, Role::Viewer, TokenCondition::Always);
     contractor.token.role = None;
     contractor.token.grants = vec![FolderGrant { folder_id: FolderId::new("f1"), role: Role::DeviceWriter }];

@@ -311,6 +311,7 @@ pub(super) fn token_to_wire(token: &ApiToken) -> pb::ApiToken {
         created_at: token.created_at.nanoseconds,
         created_by: token.created_by.to_string(),
         public_key: token.public_key().cloned().unwrap_or_default(),
+        service_account_id: token.service_account_id().to_owned(),
         grants: grants.collect(),
     }
 }
@@ -325,7 +326,10 @@ pub(super) fn token_from_wire(token: pb::ApiToken) -> Result<ApiToken, WireError
     };
     let proof = match token.public_key.is_empty() {
         true => TokenProof::Secret(digest(&token.hash, "token hash")?),
-        false => TokenProof::Key(token.public_key),
+        false => TokenProof::Key {
+            public_key: token.public_key,
+            service_account_id: token.service_account_id.into(),
+        },
     };
     Ok(ApiToken {
         id: TokenId::new(token.id),

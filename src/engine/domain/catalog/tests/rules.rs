@@ -334,7 +334,10 @@ fn a_key_of_a_service_account_is_a_token_without_a_secret() {
         name: "robot".into(),
         role: Some(Role::Editor),
         grants: Vec::new(),
-        proof: TokenProof::Key(b"public half".as_slice().into()),
+        proof: TokenProof::Key {
+            public_key: b"public half".as_slice().into(),
+            service_account_id: "".into(),
+        },
         created_at: Timestamp::default(),
         created_by: "".into(),
     };

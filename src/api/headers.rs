@@ -1,0 +1,95 @@
+//! What every answer says in its headers, by gRPC and REST alike: the id by which the call is found in the logs, and
+//! whether the node's knowledge is old.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream;
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use tonic::body::Body;
+use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response};
+use tonic::{Code, Status};
+use tower::{Layer, Service};
+
+use super::access::method::Method;
+use super::operators::Operators;
+use super::request_id::{REQUEST_ID, RequestId};
+
+/// Since when the node does not serve, in RFC 3339; absent while it does.
+const STALE_SINCE: &str = "stale-since";
+
+/// Wraps the whole API.
+#[derive(Clone)]
+pub struct HeadersLayer(pub Arc<dyn Operators>);
+
+impl<S> Layer<S> for HeadersLayer {
+    type Service = WithHeaders<S>;
+
+    fn layer(&self, inner: S) -> WithHeaders<S> {
+        WithHeaders { inner, operators: Arc::clone(&self.0) }
+    }
+}
+
+/// A service whose answers have the headers.
+#[derive(Clone)]
+pub struct WithHeaders<S> {
+    inner: S,
+    operators: Arc<dyn Operators>,
+}
+
+impl<S> Service<Request<Body>> for WithHeaders<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
+    S::Future: Send + 'static,
+{
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        self.inner.poll_ready(context)
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        let id = RequestId::of(request.headers());
+        request.extensions_mut().insert(id.clone());
+        let is_unary = Method::of(request.uri().path()).is_unary;
+        let (answering, operators) = (self.inner.call(request), Arc::clone(&self.operators));
+        Box::pin(async move {
+            let mut response = answering.await?;
+            let stale_since = operators.stale_since().map(|since| since.rfc3339());
+            for (name, value) in [(REQUEST_ID, Some(id.text.as_str())), (STALE_SINCE, stale_since.as_deref())]
+            {
+                if let Some(value) = value.and_then(|value| HeaderValue::from_str(value).ok()) {
+                    response.headers_mut().insert(name, value);
+                }
+            }
+            Ok(if is_unary && id.is_given { with_status_in_trailers(response) } else { response })
+        })
+    }
+}
+
+/// An error of gRPC is usually one block, which clients take for trailers; the official ones, when they send an id,
+/// look for ours in the headers only. Errors that are worth another try stay one block: gRPC never repeats a call that
+/// has had headers.
+fn with_status_in_trailers(mut response: Response<Body>) -> Response<Body> {
+    let code = Status::from_header_map(response.headers()).map(|status| status.code());
+    if matches!(code, None | Some(Code::Unavailable | Code::ResourceExhausted)) {
+        return response;
+    }
+    let (headers, mut trailers) = (response.headers_mut(), HeaderMap::new());
+    for name in [Status::GRPC_STATUS, Status::GRPC_MESSAGE, Status::GRPC_STATUS_DETAILS] {
+        if let Some(value) = headers.remove(&name) {
+            trailers.insert(name, value);
+        }
+    }
+    if let Some(id) = headers.get(REQUEST_ID) {
+        trailers.insert(REQUEST_ID, id.clone());
+    }
+    let frames = stream::iter([Ok::<_, Status>(Frame::<Bytes>::trailers(trailers))]);
+    response.map(|_| Body::new(StreamBody::new(frames)))
+}
