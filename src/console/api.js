@@ -4,8 +4,14 @@ import { t } from './i18n.js';
 
 const KEY = 'rookery.token';
 
-/** Tells `refused` when the token is no longer good, and `reachable` whether the server answers (`detail`). */
+/**
+ * Tells `refused` when the token is no longer good, `reachable` whether the server answers (`detail`), and `stale` when
+ * `staleSince` begins or ends.
+ */
 export const events = new EventTarget();
+
+/** Since when the node does not serve, by its last answer; null while it does. What it says is at least as old. */
+export let staleSince = null;
 
 let token = sessionStorage.getItem(KEY);
 let accepted = Promise.withResolvers();
@@ -25,25 +31,35 @@ export function useToken(value) {
   accepted = Promise.withResolvers();
 }
 
-/** What the server answered instead of a result. `fields` has its complaints by the name of the field. */
+/**
+ * What the server answered instead of a result. `fields` has its complaints by the name of the field, `code` is that of
+ * gRPC, and `reason` the cause where the code does not tell it.
+ */
 export class ApiError extends Error {
   constructor(status, answer) {
     super(answer?.message || t('error.status', { status: String(status) }));
     this.status = status;
     const violations = (answer?.details ?? []).flatMap((detail) => detail.fieldViolations ?? []);
-    this.fields = violations.map(({ field, description }) => ({ field: camel(field), description }));
+    this.fields = violations.map(({ field, description, reason }) => ({ field: camel(field), description, reason }));
+    this.code = answer?.code;
+    this.reason = answer?.details?.find((detail) => detail.reason)?.reason;
   }
 }
 
 const camel = (name) => name.replace(/_([a-z])/g, (_, letter) => letter.toUpperCase());
 
 function address(path, query = {}) {
-  const given = Object.entries(query).filter(([, value]) => value !== undefined && value !== '' && value !== null);
+  const given = Object.entries(query)
+    .flatMap(([name, value]) => [value].flat().map((each) => [name, each]))
+    .filter(([, value]) => value !== undefined && value !== '' && value !== null);
   return given.length ? `${path}?${new URLSearchParams(given)}` : path;
 }
 
 async function request(verb, path, { query, body, signal, bearer = token } = {}) {
-  const headers = { authorization: `Bearer ${bearer}` };
+  const headers = { authorization: `Bearer ${bearer}`, 'extended-names': 'true' };
+  // Old answers are better than none, and the page says that they are old.
+  const allowsStale = verb === 'GET' && Boolean(staleSince);
+  if (allowsStale) headers['allow-stale'] = 'true';
   if (body !== undefined) headers['content-type'] = 'application/json';
   let response;
   try {
@@ -60,7 +76,12 @@ async function request(verb, path, { query, body, signal, bearer = token } = {})
     throw new ApiError(0, { message: t('error.unreachable') });
   }
   events.dispatchEvent(new CustomEvent('reachable', { detail: true }));
+  const wasStale = Boolean(staleSince);
+  staleSince = response.headers.get('stale-since');
+  if (wasStale !== Boolean(staleSince)) events.dispatchEvent(new Event('stale'));
   if (response.ok) return response;
+  if (response.status === 503 && verb === 'GET' && staleSince && !allowsStale)
+    return request(verb, path, { query, signal, bearer });
   throw new ApiError(response.status, await response.json().catch(() => null));
 }
 

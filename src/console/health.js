@@ -14,14 +14,26 @@ export const stateText = (state) => (knows(`state.${state}`) ? t(`state.${state}
 /** Voters that may still be lost before nothing can be changed any more. */
 export function spare({ nodes }) {
   const voters = nodes.filter((node) => node.role === 'voter');
-  return voters.filter(isServing).length - (Math.floor(voters.length / 2) + 1);
+  // One that is out of service still votes.
+  const votes = (node) => isServing(node) || node.state === 'draining';
+  return voters.filter(votes).length - (Math.floor(voters.length / 2) + 1);
+}
+
+/** What to do if too few voters answer; nothing if enough do. */
+function lostMajority({ nodes }) {
+  const voters = nodes.filter((node) => node.role === 'voter');
+  const silent = voters.filter((node) => node.state === 'unreachable').map((node) => node.name);
+  const missing = Math.floor(voters.length / 2) + 1 - (voters.length - silent.length);
+  if (!silent.length || missing <= 0) return undefined;
+  return t('trouble.no_majority', { n: missing, nodes: silent.sort().join(', ') });
 }
 
 /** Everything, the worst first: `{text, isBad}`. */
 export function troubles(status) {
   const { nodes, leader } = status;
   const found = [];
-  if (!leader) found.push({ text: t('trouble.no_leader'), isBad: true });
+  const stopped = lostMajority(status);
+  if (stopped || !leader) found.push({ text: stopped || t('trouble.no_leader'), isBad: true });
   for (const { name, state, reason } of nodes) {
     const why = reason ? `: ${reason}` : '';
     if (state === 'draining' && !reason) found.push({ text: t('trouble.draining', { node: name }) });
@@ -29,7 +41,7 @@ export function troubles(status) {
       found.push({ text: t('trouble.node', { node: name, state: stateText(state) }) + why, isBad: true });
   }
   found.push(...contradictions(nodes));
-  if (nodes.length > 1 && spare(status) < 1) found.push({ text: t('trouble.no_spare'), isBad: spare(status) < 0 });
+  if (nodes.length > 1 && spare(status) === 0) found.push({ text: t('trouble.no_spare') });
   for (const { name, certificateExpiresAt: end } of nodes) {
     if (!end || new Date(end) - Date.now() > CERTIFICATE_SOON_MS) continue;
     const isOver = new Date(end) < Date.now();

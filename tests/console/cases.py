@@ -26,7 +26,7 @@ PAGES = ["", "devices", "registries", "brokers", "messages", "sessions", "refuse
 def call(verb, path, body=None, token=None):
     """The API without the page, to prepare and to look."""
     data = None if body is None else json.dumps(body).encode()
-    headers = {"authorization": f"Bearer {token or PLAN['token']}"}
+    headers = {"authorization": f"Bearer {token or PLAN['token']}", "extended-names": "true"}
     request = urllib.request.Request(PLAN["url"] + path, data, headers, method=verb)
     context = ssl.create_default_context(cafile=PLAN["ca"])
     with urllib.request.urlopen(request, context=context) as answer:
@@ -285,6 +285,67 @@ def live_messages():
         assert not browser.complaints()
 
 
+def edits_and_commands():
+    """An edit undid what others had changed, a command was blamed on the role, and free topics were not shown."""
+    registry, device = fleet("edits")
+    path, rules = f"/iot-devices/v1/devices/{device['id']}", f"/rookery/v1/registries/{registry['id']}/rules"
+    call("PATCH", path, {"updateMask": "description,labels.fw", "description": "a\nb", "labels": {"fw": "1.2.0"}})
+    call("PUT", rules, {"rules": [{"publish": ["dt/{name}/#"]}]})
+    with Browser(PLAN["url"]) as browser:
+        browser.sign_in(PLAN["token"])
+        browser.open(f"devices/{device['id']}")
+        browser.press("Edit")
+        call("PATCH", path, {"updateMask": "labels.role", "labels": {"role": "retired"}})
+        browser.write("Name", "a pump")
+        browser.press("Save")
+        browser.says("There are characters in it that are not allowed.")
+        browser.write("Name", "pump.1")
+        browser.visible(".pair input")[1].send_keys("-RC")
+        browser.press("Save")
+        browser.heading("pump.1")
+        saved = call("GET", path)
+        assert (saved["description"], saved["labels"]) == ("a\nb", {"fw": "1.2.0-RC", "role": "retired"}), saved
+
+        message = {"topic": "dt/pump.1/level", "payload": base64.b64encode(b"full").decode(), "retain": True}
+        call("POST", "/rookery/v1/messages:publish", {"entityId": device["id"], "message": message})
+        browser.press("Show its messages")
+        browser.says("stored")
+        browser.says("dt/pump.1/level")
+
+        browser.press("Publish")
+        browser.write("Topic", "$devices/pump.1/commands")
+        browser.named("dialog button", "Publish").click()
+        browser.says("Nobody received it")
+        browser.write("Topic", "$me/device/events")
+        browser.write("Content", "pressed")
+        browser.named("dialog button", "Publish").click()
+        browser.wait(lambda: any("pressed" in row.text for row in browser.visible(".feed li")), "event")
+
+        browser.open(f"registries/{registry['id']}")
+        browser.heading("edits")
+        browser.visible(".numbered button")[0].click()
+        browser.write("Note", "mine")
+        known = call("GET", rules)
+        call("PUT", rules, known | {"rules": [{"subscribe": ["cmd/#"], "note": "theirs"}, *known["rules"]]})
+        browser.press("Save")
+        browser.says("theirs")
+        assert [rule["note"] for rule in call("GET", rules)["rules"]] == ["theirs", "mine"]
+
+
+def without_majority():
+    """The last node of three showed devices as online, and warned of the loss of one more node."""
+    with Browser(PLAN["url"]) as browser:
+        browser.sign_in(PLAN["token"])
+        browser.heading("This node serves nobody")
+        browser.says("Start at least 1 of these nodes, or repair the network to them: n2, n3.")
+        assert "If one more node" not in browser.text(), browser.text()
+        browser.press("Devices")
+        browser.says("Unknown")
+        browser.says("What you see is at least that old")
+        browser.press("pump")
+        browser.says("It is not known how the device is")
+
+
 def contractor():
     """With a role in one folder somebody sees and changes that, and is told of nothing else."""
     fleet("foreign")
@@ -306,6 +367,9 @@ def contractor():
             browser.open(place)
             assert "foreign" not in browser.text(), browser.text()
         browser.says("plant-7")
+        browser.press("Sessions")
+        browser.says("Nobody is connected")
+        assert not browser.complaints()
 
 
 def viewer():
@@ -351,6 +415,8 @@ CASES = [
     long_list,
     refused_client,
     live_messages,
+    edits_and_commands,
+    without_majority,
     contractor,
     viewer,
     mqttjs,

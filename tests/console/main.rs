@@ -5,6 +5,7 @@ mod files;
 use std::path::Path;
 use std::sync::OnceLock;
 
+use rookery_harness::cluster::{Cluster, Options, network::Way};
 use rookery_harness::{node::Node, script};
 use serde_json::json;
 
@@ -65,6 +66,22 @@ fn a_refused_client_becomes_a_device() {
 #[test]
 fn messages_as_they_come() {
     run("live_messages", node());
+}
+
+#[test]
+fn an_edit_changes_what_was_edited_and_a_command_says_what_became_of_it() {
+    run("edits_and_commands", node());
+}
+
+#[test]
+fn without_a_majority_nothing_is_claimed() {
+    let cluster = Cluster::start(BINARY, Options::three(Way::of_choice()));
+    cluster.run(0, &["registry", "create", "plant"]);
+    cluster.run(0, &["device", "create", "pump", "--registry", "plant"]);
+    cluster.kill(1);
+    cluster.kill(2);
+    cluster.wait_until("the last node is fenced", || !cluster.is_ready(0));
+    run("without_majority", &cluster.node(0));
 }
 
 #[test]

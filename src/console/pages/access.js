@@ -123,9 +123,9 @@ const deed = (eventType) =>
     .toLowerCase();
 
 /** What a record is about; with a link if there is a page for it. */
-function resource({ eventType, resourceId }) {
+function resource({ eventType, resourceId, resourceName }) {
   const kind = Object.keys(KINDS).find((each) => deed(eventType).includes(each));
-  const id = make('code', resourceId);
+  const id = make('code', { title: resourceId }, resourceName || resourceId);
   return kind && resourceId ? make('a', { href: pageOf(kind, resourceId) }, id) : id;
 }
 

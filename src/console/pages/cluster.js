@@ -48,7 +48,7 @@ export async function cluster({ signal }) {
 
 function sentence(status) {
   const serving = status.nodes.filter(isServing).length;
-  if (status.nodes.length === 1) return make('p.lead', t('cluster.single'));
+  if (status.nodes.length === 1 && serving) return make('p.lead', t('cluster.single'));
   const mayLose = spare(status);
   return make(
     'p.lead',
@@ -60,6 +60,7 @@ function sentence(status) {
 function card(node, { leader, nodes }) {
   const { name, state, role } = node;
   const isDrained = state === 'draining';
+  const answers = state !== 'unreachable';
   const turn = () => (isDrained ? undrain(node) : drain(node));
   return make(
     'article.card',
@@ -73,8 +74,8 @@ function card(node, { leader, nodes }) {
     make('p.soft', stateText(state), node.reason && `: ${node.reason}`),
     facts(
       [
-        [t('cluster.connections'), number(node.connections)],
-        [t('nav.sessions'), number(node.sessions)],
+        [t('cluster.connections'), answers && number(node.connections)],
+        [t('nav.sessions'), answers && number(node.sessions)],
         [t('cluster.behind'), node.lag > 0 && t('cluster.entries', { n: node.lag })],
         [t('cluster.role'), role === 'voter' ? t('cluster.voter') : t('cluster.learner')],
         [t('cluster.uptime'), node.uptimeS > 0 && duration(node.uptimeS)],
@@ -84,7 +85,7 @@ function card(node, { leader, nodes }) {
       ].filter(([, value]) => value),
     ),
     mayAdminister() &&
-      state !== 'unreachable' &&
+      answers &&
       (nodes.length > 1 || isDrained) &&
       make('button.button.small', { onclick: turn }, t(isDrained ? 'cluster.undrain' : 'cluster.drain')),
   );

@@ -1,6 +1,6 @@
 // One device. First of all: why it is online or offline, as the server says it.
 
-import { get } from '../api.js';
+import { get, staleSince } from '../api.js';
 import { mayEndSessions, mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { exact, when } from '../format.js';
@@ -22,6 +22,8 @@ import { facts } from '../parts/table.js';
 import { show } from '../router.js';
 
 const STATUS_EVERY_S = 5;
+// Of one live view.
+const FILTERS_MAX = 32;
 
 export async function devicePage({ id, signal }) {
   const device = await get(pathOf('device', id), { deviceView: 'FULL' }, signal);
@@ -37,7 +39,7 @@ export async function devicePage({ id, signal }) {
     mayEdit() &&
     make(
       'div.actions',
-      make('button.button', { onclick: () => publish(device, '$me/device/events') }, t('publish')),
+      make('button.button', { onclick: () => publish('device', device, registry) }, t('publish')),
       make('button.button', { onclick: () => edit('device', device) }, t('edit')),
       make('button.button', { onclick: () => remove('device', device) }, t('delete')),
     );
@@ -58,12 +60,13 @@ async function statusOf(device, signal) {
   const read = () => get(`/rookery/v1/devices/${encodeURIComponent(device.id)}/status`, { language }, signal);
   await live(STATUS_EVERY_S, signal, read, (status) => {
     const isOnline = status.reason === 'ONLINE';
+    const isUnknown = status.reason === 'NO_MAJORITY';
     fill(
       place,
       make(
         `p.presence${isOnline ? '.good' : ''}`,
-        make(`span.dot.${isOnline ? 'good' : 'bad'}`),
-        t(isOnline ? 'online' : 'offline'),
+        make(`span.dot.${isOnline ? 'good' : isUnknown ? 'off' : 'bad'}`),
+        t(isOnline ? 'online' : isUnknown ? 'unknown' : 'offline'),
       ),
       make('h2.sentence', status.sentence),
       status.advice && make('p.advice', status.advice),
@@ -132,14 +135,29 @@ function about(device, registry) {
 
 function messages(device, signal) {
   const body = make('div');
-  const start = () => fill(body, feed({ spaceId: device.registryId, filter: `$devices/${device.id}/#`, signal }));
+  const follow = async () => {
+    const { publish: allowed } = await get(`/rookery/v1/devices/${encodeURIComponent(device.id)}/rights`, {}, signal);
+    const free = [...new Set(allowed.map(({ pattern }) => pattern))];
+    const filters = [`$devices/${device.id}/#`, `$registries/${device.registryId}/#`, ...free];
+    const [filter, ...moreFilters] = filters.slice(0, FILTERS_MAX);
+    fill(
+      body,
+      make('p.hint', t('device.feed_shared')),
+      filters.length > FILTERS_MAX &&
+        make('p.warning', t('device.feed_cut', { topics: filters.slice(FILTERS_MAX).join(', ') })),
+      feed({ spaceId: device.registryId, filter, moreFilters, signal }),
+    );
+  };
+  const start = () => follow().catch((error) => signal.aborted || fill(body, failure(error)));
   fill(body, make('p.soft', t('device.feed_text')), make('button.button', { onclick: start }, t('device.feed_start')));
   return make('section.card', make('h2', t('feed')), body);
 }
 
 async function sessionsOf(device, signal) {
   const place = make('div');
-  const read = () => get('/rookery/v1/sessions', { entityId: device.id }, signal);
-  await live(STATUS_EVERY_S, signal, read, ({ sessions }) => fill(place, sessionRows(sessions, mayEndSessions())));
+  const read = async () => ({ ...(await get('/rookery/v1/sessions', { entityId: device.id }, signal)), staleSince });
+  await live(STATUS_EVERY_S, signal, read, ({ sessions }) =>
+    fill(place, staleSince ? make('p.soft', t('unknown')) : sessionRows(sessions, mayEndSessions())),
+  );
   return make('section.card', make('h2', t('nav.sessions')), place);
 }

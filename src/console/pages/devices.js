@@ -1,6 +1,6 @@
 // All devices, found by a part of their name, id or label.
 
-import { get } from '../api.js';
+import { events, get } from '../api.js';
 import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { howLong } from '../format.js';
@@ -36,6 +36,7 @@ export async function devices({ query, signal }) {
   const registries = await spaces('registry', signal);
   await view.read();
   poll(REFRESH_S, signal, () => view.read());
+  events.addEventListener('stale', () => view.read().catch((error) => fill(list, failure(error))), { signal });
   let typing;
   const search = make('input', {
     type: 'search',
@@ -176,8 +177,8 @@ const deviceTable = (found) =>
       {
         title: t('status'),
         kind: 'plain',
-        cell: ({ online, since }) => [
-          t(online ? 'online' : since ? 'offline' : 'never'),
+        cell: ({ online, since, presenceUnknown }) => [
+          t(presenceUnknown ? 'unknown' : online ? 'online' : since ? 'offline' : 'never'),
           since && make('span.soft', ' · ', howLong(since)),
         ],
       },

@@ -33,6 +33,7 @@ export async function messages({ query, signal }) {
     watching = new AbortController();
     const both = AbortSignal.any([signal, watching.signal]);
     note('messages', { space, filter });
+    list.replaceChildren();
     // Without names there are still messages.
     const names = isRegistry(space) ? await namesOf(space, both).catch(() => undefined) : undefined;
     if (!both.aborted) fill(list, feed({ spaceId: space, filter, signal: both, names }));
@@ -49,10 +50,11 @@ export async function messages({ query, signal }) {
     {
       onchange: () => {
         topic.value = usual(select.value);
+        watch({ space: select.value, filter: topic.value });
       },
     },
   );
-  const send = () => publish(all.get(select.value), isRegistry(select.value) ? '$devices/ID/commands' : 'test');
+  const send = () => publish(isRegistry(select.value) ? 'registry' : 'broker', all.get(select.value));
   const controls = form(
     { action: t('messages.watch'), inline: true, act: async (values) => watch(values) },
     field({ label: t('messages.space'), name: 'space', control: select }),

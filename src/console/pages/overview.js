@@ -1,9 +1,9 @@
 // What an owner wants to know first: is everything well, who is online, how much flows.
 
-import { get } from '../api.js';
+import { get, staleSince } from '../api.js';
 import { mayEdit, maySeeCluster } from '../caller.js';
 import { fill, make } from '../dom.js';
-import { number, rate, when } from '../format.js';
+import { clock, number, rate, when } from '../format.js';
 import { flow, isServing, troubles } from '../health.js';
 import { language, t } from '../i18n.js';
 import { pageOf } from '../kinds.js';
@@ -24,7 +24,7 @@ let history = [];
 
 export async function overview({ signal }) {
   const { devices, brokers } = await counts(signal);
-  if (!devices.total && !brokers.total && mayEdit()) return firstSteps(signal, show);
+  if (!devices.total && !brokers.total && mayEdit() && !staleSince) return firstSteps(signal, show);
   const [heading, lead] = [make('h1'), make('p.lead')];
   const [figures, attention] = [make('div.figures'), make('div')];
   let before;
@@ -36,8 +36,8 @@ export async function overview({ signal }) {
     before = now;
     const found = now.status ? troubles(now.status) : [];
     keepingFocus(() => {
-      say(heading, summary(now.fleet.devices, found.length));
-      say(lead, presence(now.fleet.devices));
+      say(heading, summary(now, found.length));
+      say(lead, now.fleet.staleSince ? t('overview.unknown') : presence(now.fleet.devices));
       fill(figures, devicesFigure(now.fleet), now.status && [messagesFigure(), nodesFigure(now.status)]);
       fill(attention, list(t('overview.attention'), found.map(trouble)));
     });
@@ -60,7 +60,7 @@ async function counts(signal) {
   if (maySeeCluster()) return get('/rookery/v1/fleet', {}, signal);
   const count = (which) => get('/rookery/v1/devices', { presence: which, pageSize: 1 }, signal);
   const [all, online] = await Promise.all([count(''), count('ONLINE')]);
-  return { devices: { total: all.total, online: online.total }, brokers: { total: 0 } };
+  return { devices: { total: all.total, online: online.total }, brokers: { total: 0 }, staleSince };
 }
 
 async function state(signal) {
@@ -69,9 +69,12 @@ async function state(signal) {
   return { fleet, status, at: performance.now() };
 }
 
-function summary({ online, total }, found) {
+function summary({ fleet, status }, found) {
+  if (fleet.staleSince) return t('overview.stopped');
   if (found) return t('overview.troubles', { n: found });
-  return t(total && !online ? 'overview.nobody' : 'overview.well');
+  if (fleet.devices.total && !fleet.devices.online) return t('overview.nobody');
+  // With a role in some folders only, nothing is known of the nodes.
+  return t(status ? 'overview.well' : 'overview.yours');
 }
 
 /** Only what has changed is read out. */
@@ -87,7 +90,12 @@ function presence({ online, total }) {
 const figure = (title, value, unit, ...more) =>
   make('div.card.figure', make('h2', title), make('p.value', value, ' ', make('span', unit)), more);
 
-function devicesFigure({ devices: { online, total } }) {
+function devicesFigure({ devices: { online, total, lastOnline }, staleSince: since }) {
+  if (since) {
+    const last = lastOnline !== undefined && t('overview.last_known', { online: lastOnline, time: clock(since) });
+    const all = t('overview.of', { total: number(total) });
+    return figure(t('overview.devices'), '–', all, last && make('p.soft', last));
+  }
   const offline = link('devices', { presence: 'OFFLINE' });
   return figure(
     t('overview.devices'),

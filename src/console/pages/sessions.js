@@ -1,7 +1,7 @@
 // Sessions: first those for whose clients most bytes wait.
 
-import { get } from '../api.js';
-import { mayEndSessions } from '../caller.js';
+import { get, staleSince } from '../api.js';
+import { mayEndSessions, maySeeCluster } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { bytes, number, when } from '../format.js';
 import { t } from '../i18n.js';
@@ -56,13 +56,13 @@ export async function sessions({ query, signal }) {
 
 async function found(prefix, signal) {
   const [{ backlogs, silentNodes }, { sessions: all, nextPageToken }] = await Promise.all([
-    get('/rookery/v1/backlogs', { limit: SHOWN }, signal),
+    maySeeCluster() ? get('/rookery/v1/backlogs', { limit: SHOWN }, signal) : { backlogs: [], silentNodes: [] },
     get('/rookery/v1/sessions', { clientIdPrefix: prefix, pageSize: SHOWN }, signal),
   ]);
   const behind = backlogs.filter(({ session }) => session.clientId.startsWith(prefix));
   const known = new Set(behind.map(({ session }) => session.id));
   const others = all.filter(({ id }) => !known.has(id)).map((session) => ({ session }));
-  return { entries: [...behind, ...others].slice(0, SHOWN), hasMore: Boolean(nextPageToken), silentNodes };
+  return { entries: [...behind, ...others].slice(0, SHOWN), hasMore: Boolean(nextPageToken), silentNodes, staleSince };
 }
 
 function rows({ entries, hasMore, silentNodes }, prefix, ended) {
@@ -83,6 +83,7 @@ function rows({ entries, hasMore, silentNodes }, prefix, ended) {
     mayEndSessions() && { title: t('action'), kind: 'act', cell: ({ session }) => endButton(session, ended) },
   ].filter(Boolean);
   return [
+    staleSince && make('p.warning', t('sessions.stale')),
     table(t('nav.sessions'), columns, entries),
     hasMore && make('p.hint', t('sessions.more', { n: SHOWN })),
     silentNodes.length > 0 &&

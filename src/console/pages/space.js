@@ -36,11 +36,7 @@ export async function spacePage(kind, { id, signal }) {
       mayEdit() &&
         make(
           'div.actions',
-          make(
-            'button.button',
-            { onclick: () => publish(entity, isRegistry ? '$devices/ID/commands' : 'test') },
-            t('publish'),
-          ),
+          make('button.button', { onclick: () => publish(kind, entity) }, t('publish')),
           make('button.button', { onclick: () => edit(kind, entity) }, t('edit')),
           isRegistry &&
             make(

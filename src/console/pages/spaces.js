@@ -1,6 +1,6 @@
 // Registries or brokers: the lists, and the form for a new one.
 
-import { change, getAll } from '../api.js';
+import { change, get, getAll, staleSince } from '../api.js';
 import { maySeeCluster, mayEdit } from '../caller.js';
 import { make } from '../dom.js';
 import { number, when } from '../format.js';
@@ -16,12 +16,26 @@ import { empty, table } from '../parts/table.js';
 import { fill } from '../dom.js';
 import { show } from '../router.js';
 
+/** The number of sessions by the id of their registry or broker, and whether these are all. */
+async function sessionCounts(signal) {
+  const counts = new Map();
+  let isWhole = true;
+  if (maySeeCluster()) {
+    for (const { id, sessions } of await getAll('/rookery/v1/spaces', 'spaces', {}, signal)) counts.set(id, sessions);
+  } else {
+    const { sessions, nextPageToken } = await get('/rookery/v1/sessions', { pageSize: 1000 }, signal);
+    for (const { spaceId } of sessions) counts.set(spaceId, (counts.get(spaceId) ?? 0) + 1);
+    isWhole = !nextPageToken;
+  }
+  return staleSince ? { counts: new Map(), isWhole: false } : { counts, isWhole };
+}
+
 export async function spaceList(kind, { signal }) {
-  const [entities, inUse] = await Promise.all([
-    spaces(kind, signal),
-    maySeeCluster() ? getAll('/rookery/v1/spaces', 'spaces', {}, signal) : [],
-  ]);
-  const counts = new Map(inUse.map((space) => [space.id, space]));
+  const [entities, { counts, isWhole }] = await Promise.all([spaces(kind, signal), sessionCounts(signal)]);
+  const sessions = ({ id }) => {
+    if (isWhole) return number(counts.get(id));
+    return counts.has(id) ? `≥ ${number(counts.get(id))}` : '–';
+  };
   const page = KINDS[kind].page;
   const folders = new Set(entities.map((each) => each.folderId));
   const add = mayEdit() && make('button.button.primary', { onclick: () => create(kind) }, t(`new_${kind}`));
@@ -35,7 +49,7 @@ export async function spaceList(kind, { signal }) {
         each.status === 'DISABLED' && make('span.label', t('disabled')),
       ],
     },
-    { title: t('space.sessions'), kind: 'number', cell: ({ id }) => number(counts.get(id)?.sessions) },
+    { title: t('space.sessions'), kind: 'number', cell: sessions },
     folders.size > 1 && { title: t('folder'), cell: (each) => each.folderId },
     { title: t('labels'), kind: 'wide', cell: (each) => labels(each.labels) },
     { title: t('created'), cell: (each) => when(each.createdAt) },

@@ -8,7 +8,17 @@ import { ask, openDialog } from './dialog.js';
 import { field, form } from './form.js';
 import { pairs } from './pairs.js';
 
-/** Name, description, labels, and the aliases of a device. */
+/** The paths of the entries of a map that differ. */
+function changedEntries(name, before, after) {
+  const [old, now] = [new Map(Object.entries(before ?? {})), new Map(Object.entries(after))];
+  const keys = [...new Set([...old.keys(), ...now.keys()])].filter((key) => old.get(key) !== now.get(key));
+  return keys.map((key) => `${name}.\`${key.replaceAll('`', '``')}\``);
+}
+
+/**
+ * Name, description, labels, and the aliases of a device. Only what was edited is sent: somebody else may have
+ * changed the rest since the page was read.
+ */
 export function edit(kind, entity) {
   const labels = pairs({
     legend: t('labels'),
@@ -32,20 +42,29 @@ export function edit(kind, entity) {
   openDialog(
     t('edit.title', { name: nameOf(entity) }),
     (close) => {
-      const act = async ({ name, description }) => {
-        const changed = { name, description, labels: labels.values() };
-        if (aliases) changed.topicAliases = aliases.values();
-        await change('PATCH', pathOf(kind, entity.id), { updateMask: Object.keys(changed).join(), ...changed });
+      const act = async (values) => {
+        const texts = Object.keys(values).filter((key) => values[key] !== shown[key]);
+        const changed = Object.fromEntries(texts.map((key) => [key, values[key]]));
+        const mask = [...texts];
+        for (const [key, entries] of Object.entries({ labels, topicAliases: aliases })) {
+          if (!entries) continue;
+          changed[key] = entries.checked();
+          mask.push(...changedEntries(key, entity[key], changed[key]));
+        }
+        // An empty mask would mean all fields.
+        if (mask.length) await change('PATCH', pathOf(kind, entity.id), { updateMask: mask.join(), ...changed });
         close();
         await show();
       };
-      return form(
+      const node = form(
         { action: t('save'), cancel: close, act },
         field({ label: t('name'), name: 'name', value: entity.name ?? '', hint: t('name.hint') }),
         field({ label: t('description'), name: 'description', value: entity.description ?? '', maxlength: '256' }),
         labels.node,
         aliases && aliases.node,
       );
+      const shown = Object.fromEntries(new FormData(node));
+      return node;
     },
     { wide: true },
   );

@@ -2,7 +2,7 @@
 // there are.
 
 import { fill, make } from '../dom.js';
-import { clock } from '../format.js';
+import { clock, when } from '../format.js';
 import { t } from '../i18n.js';
 import { failure } from './notice.js';
 import { messageDetails, preview } from './payload.js';
@@ -15,9 +15,9 @@ const DRAWN_EVERY_MS = 250;
  * A view of the messages of a registry or broker that match a filter. It ends with the signal. `names` has those of devices
  * by their ids, as far as they are known.
  */
-export function feed({ spaceId, filter, signal, names = new Map() }) {
+export function feed({ spaceId, filter, moreFilters, signal, names = new Map() }) {
   const view = new Feed(names);
-  view.run(spaceId, filter, signal);
+  view.run({ spaceId, filter, moreFilters }, signal);
   return view.node;
 }
 
@@ -42,10 +42,10 @@ class Feed {
     this.node = make('div', make('div.bar.firm', this.count, this.pause, clear), this.trouble, this.list);
   }
 
-  run(spaceId, filter, signal) {
+  run(query, signal) {
     const drawing = setInterval(() => this.draw(), DRAWN_EVERY_MS);
     signal.addEventListener('abort', () => clearInterval(drawing));
-    keepFollowing('/rookery/v1/messages:follow', { spaceId, filter }, signal, {
+    keepFollowing('/rookery/v1/messages:follow', query, signal, {
       begin: () => this.seen || fill(this.count, t('feed.waiting')),
       take: (answers) => this.take(answers),
       fail: (error) => fill(this.trouble, failure(error)),
@@ -91,6 +91,8 @@ class Feed {
 /** One line; the rest is made when somebody opens it, who wants it to stay in its place. */
 function row(message, names, opened) {
   const device = names.get(message.topic.match(/^\$devices\/([^/]+)/)?.[1]);
+  // It may be days old, which the time of day alone would hide.
+  const age = message.retain && [make('span.label', t('feed.stored'), ' ', when(message.at)), ' '];
   const details = make(
     'details',
     make(
@@ -98,7 +100,7 @@ function row(message, names, opened) {
       make('span.soft', message.at ? clock(message.at) : ''),
       names.size > 0 && make('span.strong', device ?? ''),
       make('code.topic', message.topic),
-      make('span.preview', preview(message)),
+      make('span.preview', age, preview(message)),
     ),
   );
   details.addEventListener('toggle', () => {

@@ -36,7 +36,7 @@ export function firstMessage({ device, password, signal, arrived }) {
     const { monitoringData } = await get(pathOf('device', device.id), { deviceView: 'FULL' }, signal);
     if (monitoringData?.lastPubActivityTime) return succeed();
     const { reason, sentence } = await get(
-      `/rookery/v1/devices/${device.id}/status`,
+      `/rookery/v1/devices/${encodeURIComponent(device.id)}/status`,
       { language: document.documentElement.lang },
       signal,
     );

@@ -81,7 +81,7 @@ export function mistake(name, description) {
 
 function complain(node, place, error) {
   const rest = [];
-  for (const { field: name, description } of error.fields ?? []) {
+  for (const { field: name, description, reason } of error.fields ?? []) {
     const wrong = [...node.querySelectorAll('[data-field]')].find((each) => belongs(name, each.dataset.field));
     if (!wrong) {
       rest.push(`${name}: ${description}`);
@@ -89,7 +89,7 @@ function complain(node, place, error) {
     }
     const text = wrong.querySelector('.error');
     // A regular expression helps nobody; the hint says what is allowed.
-    const said = description.startsWith('must match') ? t('error.characters') : description;
+    const said = reason === 'PATTERN_MISMATCH' ? t('error.characters') : description;
     text.textContent = [text.textContent, said].filter(Boolean).join('; ');
     wrong.querySelector('input, select, textarea')?.setAttribute('aria-invalid', 'true');
   }
@@ -100,4 +100,4 @@ function complain(node, place, error) {
 }
 
 // `labels["a"]` belongs to `labels`, and `message.topic` to `topic`.
-const belongs = (name, wanted) => name.split(/[.[ ]/).includes(wanted);
+const belongs = (name, wanted) => name.split(/[[ ]/)[0].split('.').includes(wanted);

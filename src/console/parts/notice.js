@@ -12,7 +12,7 @@ export function failure(error) {
     404: 'error.advice_gone',
     503: 'error.advice_busy',
   };
-  const key = advice[error.status];
+  const key = error.reason === 'TOPIC_NOT_ALLOWED' ? 'error.advice_topic' : advice[error.status];
   return make('p.failure', { role: 'alert' }, error.message, key && ` ${t(key)}`);
 }
 

@@ -2,11 +2,16 @@
 
 import { make } from '../dom.js';
 import { t } from '../i18n.js';
+import { mistake } from './form.js';
 import { icon } from './icons.js';
 
-/** Rows with a name and a value each. `values()` gives them as an object. */
+/**
+ * Rows with a name and a value each. `values()` gives them as an object; `checked()` too, and throws if that would
+ * lose a row.
+ */
 export function pairs({ legend, name, hint, names, values: pairLabels, entries, add }) {
   const rows = make('div.pairs');
+  const shown = new Map();
   const addRow = (key = '', value = '') => {
     const row = make(
       'div.pair',
@@ -28,6 +33,7 @@ export function pairs({ legend, name, hint, names, values: pairLabels, entries, 
       }),
       make('button.quiet', { 'aria-label': t('remove'), onclick: () => row.remove() }, icon('close')),
     );
+    row.querySelectorAll('input').forEach((input, at) => shown.set(input, { as: input.value, text: [key, value][at] }));
     rows.append(row);
     return row;
   };
@@ -41,13 +47,18 @@ export function pairs({ legend, name, hint, names, values: pairLabels, entries, 
     hint && make('p.hint', hint),
     make('p.error', { role: 'alert' }),
   );
-  const values = () =>
-    Object.fromEntries(
-      [...rows.children]
-        .map((row) => [...row.querySelectorAll('input')].map((input) => input.value.trim()))
-        .filter(([key]) => key),
-    );
-  return { node, values };
+  // What nobody has touched stays as it is, also with spaces at its ends or a line break, which a field cannot hold.
+  const text = (input) => (shown.get(input)?.as === input.value ? shown.get(input).text : input.value.trim());
+  const all = () => [...rows.children].map((row) => [...row.querySelectorAll('input')].map(text));
+  const values = () => Object.fromEntries(all().filter(([key]) => key));
+  const checked = () => {
+    if (all().some(([key, value]) => !key && value)) throw mistake(name, t('pairs.no_name'));
+    const keys = all().map(([key]) => key);
+    const twice = keys.find((key, place) => key && keys.indexOf(key) < place);
+    if (twice) throw mistake(name, t('pairs.twice', { name: twice }));
+    return values();
+  };
+  return { node, values, checked };
 }
 
 /** Labels as people read them. */

@@ -64,7 +64,7 @@ export function messageDetails(message) {
     data.length > SHOWN_BYTES && make('p.hint', t('payload.cut', { size: bytes(data.length) })),
     facts(
       [
-        [t('message.received'), message.at && exact(message.at)],
+        [t(message.retain ? 'message.published' : 'message.received'), message.at && exact(message.at)],
         [t('message.size'), bytes(data.length)],
         ['QoS', String(message.qos)],
         [t('message.retained'), message.retain && t('yes')],

@@ -1,6 +1,6 @@
 // Topic rules of a registry: what they say in words, and an editor that shows what a rule would give a real device.
 
-import { change, get } from '../api.js';
+import { ApiError, change, get } from '../api.js';
 import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { pieces, t } from '../i18n.js';
@@ -11,12 +11,28 @@ import { empty } from './table.js';
 
 const pathOfRules = (registryId) => `/rookery/v1/registries/${encodeURIComponent(registryId)}/rules`;
 
-/** Adds a rule to those that there are. */
-export async function addRule(registryId, rule) {
-  const known = await get(pathOfRules(registryId));
-  const { revision } = known;
-  return change('PUT', pathOfRules(registryId), { rules: [...known.rules, rule], revision: String(revision) });
+// The code of gRPC for a revision that is not the newest.
+const ABORTED = 10;
+
+const changedMeanwhile = () => new ApiError(409, { message: t('rules.changed') });
+
+/** Changes the rules as they are now, so that what somebody else did to the others stays. */
+async function changeRules(registryId, changed) {
+  const { rules: now, revision } = await get(pathOfRules(registryId));
+  await change('PUT', pathOfRules(registryId), { rules: changed(now), revision: String(revision) }).catch((error) => {
+    throw error.code === ABORTED ? changedMeanwhile() : error;
+  });
 }
+
+/** Where a rule is by now. */
+function placeOf(rule, all) {
+  const place = all.findIndex((each) => JSON.stringify(each) === JSON.stringify(rule));
+  if (place < 0) throw changedMeanwhile();
+  return place;
+}
+
+/** Adds a rule to those that there are. */
+export const addRule = (registryId, rule) => changeRules(registryId, (all) => [...all, rule]);
 
 const list = (patterns) => patterns.map((pattern) => [' ', make('code', pattern)]);
 
@@ -37,9 +53,14 @@ export async function rules(registryId, signal) {
   const place = make('ol.rows.numbered');
   let known;
   const save = async (changed) => {
-    known = await change('PUT', pathOfRules(registryId), { rules: changed, revision: String(known.revision) });
-    draw();
+    try {
+      await changeRules(registryId, changed);
+    } finally {
+      known = await get(pathOfRules(registryId), {}, signal).catch(() => known);
+      draw();
+    }
   };
+  const replace = (rule) => edit(registryId, rule, (next) => save((all) => all.with(placeOf(rule, all), next)));
   const draw = () =>
     fill(
       place,
@@ -50,29 +71,25 @@ export async function rules(registryId, signal) {
           mayEdit() &&
             make(
               'div.actions',
-              make(
-                'button.button.small',
-                { onclick: () => edit(registryId, rule, (next) => save(known.rules.with(number, next))) },
-                t('edit'),
-              ),
-              make('button.button.small', { onclick: () => remove(number) }, t('remove')),
+              make('button.button.small', { onclick: () => replace(rule) }, t('edit')),
+              make('button.button.small', { onclick: () => remove(rule, number) }, t('remove')),
             ),
         ),
       ),
       !known.rules.length && make('li.plain', empty(t('rules.none'), t('rules.none_text'))),
     );
-  const remove = (number) =>
+  const remove = (rule, number) =>
     ask({
       title: t('rules.remove_title', { number: number + 1 }),
       text: t('rules.remove_text'),
       action: t('remove'),
-      act: () => save(known.rules.toSpliced(number, 1)),
+      act: () => save((all) => all.toSpliced(placeOf(rule, all), 1)),
     });
   known = await get(pathOfRules(registryId), {}, signal);
   draw();
   const add = () =>
     edit(registryId, { devices: {}, publish: ['dt/{name}/#'], subscribe: ['cmd/{name}/#'], note: '' }, (next) =>
-      save([...known.rules, next]),
+      save((all) => [...all, next]),
     );
   return make(
     'section.card',
@@ -124,7 +141,8 @@ async function edit(registryId, rule, save) {
           cancel: close,
           act: async ({ note }) => {
             await save({
-              devices: who.values(),
+              ...rule,
+              devices: who.checked(),
               publish: lines(publish.value),
               subscribe: lines(subscribe.value),
               note,

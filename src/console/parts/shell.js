@@ -1,11 +1,14 @@
 // What stands around every page: the way to the others, who is signed in, language and theme.
 
-import { events, useToken } from '../api.js';
+import { events, get, staleSince, useToken } from '../api.js';
 import { caller, mayAdminister, mayEdit, maySeeCluster } from '../caller.js';
 import { fill, make } from '../dom.js';
+import { exact } from '../format.js';
 import { LANGUAGES, choose, language, t } from '../i18n.js';
 import { icon } from './icons.js';
+import { poll } from './poll.js';
 
+const ALIVE_EVERY_S = 5;
 const THEME = 'rookery.theme';
 const THEMES = ['auto', 'light', 'dark'];
 
@@ -31,7 +34,7 @@ function pages() {
     ['registries', 'registries', true],
     ['brokers', 'brokers', true],
     ['messages', 'messages', mayEdit()],
-    ['sessions', 'sessions', maySeeCluster()],
+    ['sessions', 'sessions', true],
     ['refused', 'refused', maySeeCluster()],
     ['cluster', 'cluster', maySeeCluster()],
     ['access', 'access', mayAdminister()],
@@ -114,13 +117,23 @@ export function frame(shell) {
   return { main, showCaller };
 }
 
-/** Says so while the server does not answer. */
+/** Says so while the server does not answer, or does not serve. */
 function away() {
   const place = make('p.away', { role: 'status' });
-  events.addEventListener('reachable', ({ detail }) => {
-    const text = detail ? '' : t('error.away');
+  let answers = true;
+  const draw = () => {
+    const stale = staleSince ? t('error.stale', { time: exact(staleSince) }) : '';
+    const text = answers ? stale : t('error.away');
     if (place.textContent !== text) place.textContent = text;
+  };
+  events.addEventListener('reachable', ({ detail }) => {
+    answers = detail;
+    draw();
   });
+  events.addEventListener('stale', draw);
+  draw();
+  // Any node answers this at once; what the pages ask for may first wait for a leader.
+  poll(ALIVE_EVERY_S, new AbortController().signal, () => get('/rookery/v1/caller'));
   return place;
 }
 
