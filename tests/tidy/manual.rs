@@ -95,7 +95,10 @@ fn the_manual_is_no_diary() {
     // The reference of commands is their help, whose dates are examples.
     for file in manual.filter(|file| file.path != "docs/commands.md") {
         for (number, line) in prose(&file.text) {
-            let words = line.split(|letter: char| !letter.is_ascii_digit() && letter != '-');
+            // A date in a code span is an example.
+            let text = line.split('`').step_by(2);
+            let words =
+                text.flat_map(|it| it.split(|letter: char| !letter.is_ascii_digit() && letter != '-'));
             for date in words.filter(|word| is_date(word) && !DATES.contains(word)) {
                 findings.push(Finding::new(&file.path, number, format!("{date}: history is in git")));
             }
