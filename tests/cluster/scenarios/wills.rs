@@ -2,13 +2,14 @@
 
 use rookery_harness::{
     client::Client,
+    cluster::{Options, network::Way},
     fixture::unique_client_id,
     packet::{Message, Packet},
     runtime::run,
 };
 
 use super::{
-    on_three_nodes,
+    on_own_nodes,
     site::{Site, connect},
 };
 
@@ -18,7 +19,8 @@ const RETURNS: usize = 180;
 /// Messages of two nodes came to a third one over two links, and the older one could be the last.
 #[test]
 fn a_will_is_out_before_its_client_says_anything_new() {
-    on_three_nodes(|cluster| {
+    // Not on a shared cluster, which would keep the long lease.
+    on_own_nodes(Options::three(Way::of_choice()), |cluster| {
         // Watchers lose their sessions where a busy machine stops a node for longer than its lease.
         cluster.run(0, &["cluster", "set-lease", "10000"]);
         run(async {
@@ -53,6 +55,10 @@ fn a_will_is_out_before_its_client_says_anything_new() {
                         for expected in ["offline", "online"] {
                             let heard = watcher.receive().await.text();
                             assert_eq!(heard, expected, "{topic} with QoS {quality}, return {turn}");
+                        }
+                        // With QoS 0 it has nothing else to say, and a slow run outlasts its keep-alive.
+                        if turn % 20 == 0 {
+                            watcher.fence().await;
                         }
                     }
                     if quality == 1 {

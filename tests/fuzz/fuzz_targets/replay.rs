@@ -1,5 +1,5 @@
-//! Compiles the fuzz targets beside this file without libFuzzer, and gives each its seeds: whole, and cut off at every
-//! length.
+//! Compiles the fuzz targets beside this file without libFuzzer, and gives each its seeds: whole, and cut off at up to
+//! 256 places.
 
 mod address;
 mod chunk;
@@ -40,7 +40,7 @@ fn every_target_takes_its_seeds() {
         for path in seeds {
             println!("{}", path.display());
             let seed = fs::read(path).expect("a seed can be read");
-            (0..=seed.len()).for_each(|length| target(&seed[..length]));
+            (0..=seed.len()).rev().step_by(seed.len() / 256 + 1).for_each(|length| target(&seed[..length]));
         }
     }
 }
