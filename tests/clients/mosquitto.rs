@@ -6,6 +6,7 @@ use rookery_harness::{
     fixture::{Fixture, PASSWORD, Role},
     janitor,
     log::Lines,
+    packet::{Message, Packet},
     runtime::run,
 };
 
@@ -61,6 +62,14 @@ impl Subscriber {
         let subscribed = subscriber.output.wait_for(|line| line.starts_with("Subscribed "));
         assert!(subscribed.is_some(), "mosquitto_sub:\n{}", subscriber.output.tail(20));
         subscriber
+    }
+
+    fn stop(mut self) -> Lines {
+        // Fails only when it has ended already.
+        let _ = self.child.kill();
+        self.child.wait().expect("it is our child");
+        janitor::release(self.child.id());
+        self.output
     }
 
     /// Waits for the end; all messages have come.
@@ -173,4 +182,30 @@ fn mosquitto_keeps_and_clears_a_retained_message() {
     let output = Subscriber::start(&broker, "home/#", 1, &retained_only).finish();
     assert!(output.all().contains(&"home/door open".to_owned()), "{}", output.tail(20));
     assert!(!output.all().iter().any(|line| line.starts_with("home/lamp")), "{}", output.tail(20));
+}
+
+/// It stops at the first live message, and the echoes of its own removals overtook the retained ones.
+#[test]
+fn mosquitto_sees_all_retained_messages_while_it_removes_them() {
+    const TOPICS: u16 = 1500;
+    run(async {
+        let fixture = fixture().await;
+        let mut publisher = fixture.connect(Role::B).await;
+        let message = |packet_identifier| {
+            let message = Message::new(&format!("old/{packet_identifier}"), &[b'x'; 200], 1);
+            Message { retain: true, packet_identifier, ..message }.encode()
+        };
+        publisher.send(&(1..=TOPICS).flat_map(message).collect::<Vec<_>>()).await;
+        for packet_identifier in 1..=TOPICS {
+            assert_eq!(publisher.next().await, Some(Packet::PubAck(packet_identifier)));
+        }
+        let broker = arguments(&fixture, Role::B, Credential::Password).await;
+        let removing = ["-q", "1", "--remove-retained", "--retained-only"];
+        let subscriber = Subscriber::start(&broker, "old/#", TOPICS.into(), &removing);
+        // The topics come in the order of their names. After the last one it would wait for its timeout.
+        let last = subscriber.output.wait_for(|line| line.starts_with("old/999 "));
+        let output = subscriber.stop();
+        assert!(last.is_some(), "{}", output.tail(5));
+        assert_eq!(output.all().iter().filter(|line| line.starts_with("old/")).count(), usize::from(TOPICS));
+    });
 }

@@ -9,6 +9,7 @@ mod field_notes;
 mod hostile;
 mod hostile_5;
 mod hostile_resources;
+mod key_exchange;
 mod lifecycle;
 mod metrics;
 mod mistakes;
@@ -31,6 +32,7 @@ mod standard;
 mod storage;
 mod websocket;
 mod wills;
+mod window;
 
 use std::sync::OnceLock;
 

@@ -3,7 +3,7 @@
 use std::fs;
 
 use rookery_harness::{
-    client::Client,
+    client::{Client, Outcome},
     fixture::{Fixture, Role},
     janitor,
     node::Node,
@@ -93,7 +93,7 @@ fn stalled_qos_1_subscriber_is_closed_and_nobody_else_is() {
 }
 
 #[test]
-fn unacknowledged_message_is_sent_again_within_the_connection() {
+fn only_live_messages_with_qos_1_are_sent_again_within_the_connection() {
     let directory = janitor::new_directory("redelivery-");
     let file = directory.join("rookery.toml");
     fs::write(&file, "[limits]\nredelivery_interval_s = 1\n").expect("the directory is writable");
@@ -102,9 +102,16 @@ fn unacknowledged_message_is_sent_again_within_the_connection() {
     run(async {
         let fixture = Fixture::create(&node).await;
         let topic = fixture.expand("$devices/{D1}/events");
-        let mut backend = fixture.subscriber(Role::R, &topic).await;
+        let mut device = fixture.connect(Role::D1).await;
+        device.publish(&fixture.expand("$devices/{D1}/state"), b"stored").await;
+        let mut backend = fixture.connect(Role::R).await;
         backend.acknowledges = false;
-        fixture.connect(Role::D1).await.publish(&topic, b"x").await;
+        assert_eq!(backend.subscribe(&[("$devices/#", 2)]).await, [2]);
+        // These two are older, and so would be repeated first. libmosquitto showed both copies of one with QoS 2.
+        assert!(backend.receive().await.retain);
+        assert_eq!(device.try_publish_message(Message::new(&topic, b"once", 2)).await, Outcome::Acknowledged);
+        assert_eq!(backend.receive().await.quality, 2);
+        device.publish(&topic, b"x").await;
         let first = backend.receive().await;
         backend.acknowledges = true;
         let again = backend.receive().await;

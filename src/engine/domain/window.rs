@@ -23,6 +23,8 @@ pub enum Offer {
     Send(u16),
     /// It waits until the window has room.
     Queued,
+    /// It would have to wait, and has no time left; the message was not taken.
+    Expired,
     /// The window is full, and so is the queue behind it; the message was not taken.
     Full,
 }
@@ -31,6 +33,12 @@ pub enum Offer {
 pub trait WindowMessage {
     /// Whether it is sent with QoS 2, so that the client answers with PUBREC and PUBCOMP instead of PUBACK.
     fn is_exactly_once(&self) -> bool;
+
+    /// Whether it is sent with RETAIN.
+    fn is_retained(&self) -> bool;
+
+    /// Whether it has waited for too long to be sent at this tick (MQTT5-3.3.2-5).
+    fn is_expired(&self, tick: u32) -> bool;
 }
 
 /// A client's acknowledgement of a message that it was sent.
@@ -64,13 +72,13 @@ enum Stage<F> {
     Sent(F, usize),
     /// The client has it: PUBREL was sent, and PUBCOMP is awaited (QoS 2).
     Released,
-    /// Over. It is removed when all before it are over, too.
-    Over,
 }
 
 /// The window of one session over frames of type `F`. Time comes in as ticks of any unit.
 #[derive(Debug)]
 pub struct Window<F> {
+    /// Only messages whose exchange is open, sorted by how soon `next_packet_identifier` comes round to theirs. That is
+    /// the order of sending, unless one stays open while all other identifiers are used.
     in_flight: VecDeque<InFlight<F>>,
     waiting: VecDeque<(F, usize)>,
     bytes: usize,
@@ -102,7 +110,7 @@ impl<F: WindowMessage> Window<F> {
         self.waiting.len()
     }
 
-    /// Offers a message of `bytes` bytes. `make` is called only if the message is taken.
+    /// Offers a message of `bytes` bytes. `make` is not called if there is no room.
     pub fn offer(
         &mut self,
         make: impl FnOnce() -> F,
@@ -114,19 +122,24 @@ impl<F: WindowMessage> Window<F> {
         if messages >= limits.messages_max || self.bytes + bytes > limits.bytes_max {
             return Offer::Full;
         }
-        self.bytes += bytes;
         if self.waiting.is_empty() && self.in_flight.len() < usize::from(limits.in_flight_messages_max) {
-            Offer::Send(self.start(make(), bytes, tick))
-        } else {
-            self.waiting.push_back((make(), bytes));
-            Offer::Queued
+            self.bytes += bytes;
+            return Offer::Send(self.start(make(), bytes, tick));
         }
+        let frame = make();
+        if frame.is_expired(tick) {
+            return Offer::Expired;
+        }
+        self.bytes += bytes;
+        self.waiting.push_back((frame, bytes));
+        Offer::Queued
     }
 
     fn start(&mut self, frame: F, bytes: usize, tick: u32) -> u16 {
-        let packet_identifier = self.next_packet_identifier;
-        self.next_packet_identifier =
-            if packet_identifier == PACKET_IDENTIFIER_MAX { 1 } else { packet_identifier + 1 };
+        if self.is_next_identifier_in_use() {
+            self.skip_identifiers_in_use();
+        }
+        let packet_identifier = self.take_identifier();
         self.in_flight.push_back(InFlight {
             packet_identifier,
             sent_tick: tick,
@@ -135,63 +148,75 @@ impl<F: WindowMessage> Window<F> {
         packet_identifier
     }
 
+    fn take_identifier(&mut self) -> u16 {
+        let taken = self.next_packet_identifier;
+        self.next_packet_identifier = if taken == PACKET_IDENTIFIER_MAX { 1 } else { taken + 1 };
+        taken
+    }
+
+    fn is_next_identifier_in_use(&self) -> bool {
+        self.in_flight.front().is_some_and(|first| first.packet_identifier == self.next_packet_identifier)
+    }
+
+    /// Ends, because a message is started only while fewer than 65,535 are in flight.
+    #[cold]
+    fn skip_identifiers_in_use(&mut self) {
+        while self.is_next_identifier_in_use() {
+            self.take_identifier();
+            self.in_flight.rotate_left(1);
+        }
+    }
+
     /// Takes an answer. One to a message that is not in flight is ignored: MQTT 3.1.1 does not make it an error, and a
     /// client may repeat itself.
     ///
     /// # Errors
     /// [`Unexpected`]; nothing has changed then.
     pub fn answered(&mut self, packet_identifier: u16, answer: Answer) -> Result<(), Unexpected> {
-        let Some((position, entry)) = self.entry(packet_identifier) else { return Ok(()) };
-        let next = match (&entry.stage, answer) {
-            (Stage::Over, _) | (Stage::Released, Answer::Received) => return Ok(()),
-            (Stage::Sent(frame, _), Answer::Acknowledged) if !frame.is_exactly_once() => Stage::Over,
-            (Stage::Sent(frame, _), Answer::Refused) if frame.is_exactly_once() => Stage::Over,
-            (Stage::Sent(frame, _), Answer::Received) if frame.is_exactly_once() => Stage::Released,
-            (Stage::Released, Answer::Completed) => Stage::Over,
+        let Some(position) = self.position(packet_identifier) else { return Ok(()) };
+        let stage = &mut self.in_flight[position].stage;
+        let (freed, is_over) = match (&*stage, answer) {
+            (Stage::Sent(frame, bytes), Answer::Acknowledged) if !frame.is_exactly_once() => (*bytes, true),
+            (Stage::Sent(frame, bytes), Answer::Refused) if frame.is_exactly_once() => (*bytes, true),
+            (Stage::Sent(frame, bytes), Answer::Received) if frame.is_exactly_once() => (*bytes, false),
+            (Stage::Released, Answer::Received) => (0, false),
+            (Stage::Released, Answer::Completed) => (0, true),
             _ => return Err(Unexpected),
         };
-        // Most answers are to the first message and end it.
-        let before = match next {
-            Stage::Over if position == 0 => self.in_flight.pop_front().map(|entry| entry.stage),
-            next => Some(std::mem::replace(&mut entry.stage, next)),
-        };
-        if let Some(Stage::Sent(_, bytes)) = before {
-            self.bytes -= bytes;
-        }
-        while self.in_flight.front().is_some_and(|entry| matches!(entry.stage, Stage::Over)) {
+        self.bytes -= freed;
+        if !is_over {
+            *stage = Stage::Released;
+        } else if position == 0 {
             self.in_flight.pop_front();
+        } else {
+            self.in_flight.remove(position);
         }
         Ok(())
     }
 
+    /// Most answers are to the first message.
     #[inline]
-    fn entry(&mut self, packet_identifier: u16) -> Option<(u16, &mut InFlight<F>)> {
-        let first = self.in_flight.front()?;
-        // Identifiers in flight follow one another without gaps, so the position is the distance from the first.
-        let first = first.packet_identifier;
-        let position = if packet_identifier >= first {
-            packet_identifier - first
-        } else {
-            packet_identifier.wrapping_add(PACKET_IDENTIFIER_MAX - first)
-        };
-        let entry = self.in_flight.get_mut(usize::from(position))?;
-        (entry.packet_identifier == packet_identifier).then_some((position, entry))
+    fn position(&self, packet_identifier: u16) -> Option<usize> {
+        let is_first = self.in_flight.front()?.packet_identifier == packet_identifier;
+        if is_first { Some(0) } else { self.search(packet_identifier) }
+    }
+
+    #[inline(never)]
+    fn search(&self, packet_identifier: u16) -> Option<usize> {
+        let distance = |identifier: u16| identifier.wrapping_sub(self.next_packet_identifier);
+        let wanted = distance(packet_identifier);
+        self.in_flight.binary_search_by_key(&wanted, |entry| distance(entry.packet_identifier)).ok()
     }
 
     /// The next waiting message that the window has room for now, if any: its identifier and itself. Expired ones are
     /// dropped.
-    pub fn next_to_send(
-        &mut self,
-        tick: u32,
-        limits: &WindowLimits,
-        is_late: impl Fn(&F) -> bool,
-    ) -> Option<(u16, &F)> {
+    pub fn next_to_send(&mut self, tick: u32, limits: &WindowLimits) -> Option<(u16, &F)> {
         if self.waiting.is_empty() || self.in_flight.len() >= usize::from(limits.in_flight_messages_max) {
             return None;
         }
         let (frame, bytes) = loop {
             let (frame, bytes) = self.waiting.pop_front()?;
-            if !is_late(&frame) {
+            if !frame.is_expired(tick) {
                 break (frame, bytes);
             }
             self.bytes -= bytes;
@@ -199,22 +224,45 @@ impl<F: WindowMessage> Window<F> {
         let packet_identifier = self.start(frame, bytes, tick);
         match &self.in_flight.back()?.stage {
             Stage::Sent(frame, _) => Some((packet_identifier, frame)),
-            Stage::Released | Stage::Over => None,
+            Stage::Released => None,
         }
     }
 
-    /// The messages that have been in flight for `age_ticks` or more, oldest first, to be sent again with DUP
-    /// (MQTT-3.3.1-1); each counts as sent at `tick`.
+    /// Drops the waiting messages that have expired, wherever they stand. Looks at each one.
+    pub fn drop_expired(&mut self, tick: u32) {
+        self.waiting.retain(|(frame, bytes)| {
+            let is_expired = frame.is_expired(tick);
+            if is_expired {
+                self.bytes -= bytes;
+            }
+            !is_expired
+        });
+    }
+
+    /// Whether a message with QoS 2 that was sent less than `age_ticks` ago still lacks its PUBREC.
+    pub fn awaits_receipt(&self, tick: u32, age_ticks: u32) -> bool {
+        self.in_flight.iter().rev().any(|entry| {
+            tick.wrapping_sub(entry.sent_tick) < age_ticks
+                && matches!(&entry.stage, Stage::Sent(frame, _) if frame.is_exactly_once())
+        })
+    }
+
+    /// The messages that have been in flight for `age_ticks` or more, to be sent again with DUP (MQTT-3.3.1-1); each
+    /// counts as sent at `tick`.
+    ///
+    /// The first copy is still on its way, so there is none where a second would do harm: libraries hand both copies of
+    /// a message with QoS 2 to their program, and that of a retained value could follow a newer one.
     pub fn overdue(&mut self, tick: u32, age_ticks: u32) -> impl Iterator<Item = (u16, &F)> {
         self.in_flight.iter_mut().filter_map(move |entry| {
-            if tick.wrapping_sub(entry.sent_tick) < age_ticks {
+            let Stage::Sent(frame, _) = &entry.stage else { return None };
+            if frame.is_exactly_once()
+                || frame.is_retained()
+                || tick.wrapping_sub(entry.sent_tick) < age_ticks
+            {
                 return None;
             }
             entry.sent_tick = tick;
-            match &entry.stage {
-                Stage::Sent(frame, _) => Some((entry.packet_identifier, frame)),
-                Stage::Released | Stage::Over => None,
-            }
+            Some((entry.packet_identifier, frame))
         })
     }
 
@@ -231,10 +279,18 @@ impl<F: WindowMessage> Window<F> {
 mod tests {
     use super::*;
 
-    /// Capital letters are sent with QoS 2.
+    /// Capital letters are sent with QoS 2, `r` is retained, and a digit expires at that tick.
     impl WindowMessage for char {
         fn is_exactly_once(&self) -> bool {
             self.is_uppercase()
+        }
+
+        fn is_retained(&self) -> bool {
+            *self == 'r'
+        }
+
+        fn is_expired(&self, tick: u32) -> bool {
+            self.to_digit(10).is_some_and(|at| at <= tick)
         }
     }
 
@@ -253,20 +309,32 @@ mod tests {
         assert_eq!(offer(&mut window, 'd'), Offer::Queued);
         assert_eq!(offer(&mut window, 'e'), Offer::Full);
         assert_eq!(window.answered(1, Answer::Acknowledged), Ok(()));
-        assert_eq!(window.next_to_send(0, &LIMITS, |_| false), Some((3, &'c')));
-        assert_eq!(window.next_to_send(0, &LIMITS, |_| false), None);
+        assert_eq!(window.next_to_send(0, &LIMITS), Some((3, &'c')));
+        assert_eq!(window.next_to_send(0, &LIMITS), None);
         assert_eq!(window.bytes(), 30);
     }
 
     #[test]
     fn what_is_too_late_is_dropped_without_an_identifier() {
         let mut window = Window::default();
-        for name in ['a', 'b', 'c', 'd'] {
+        for name in ['a', 'b', '1', 'd'] {
             offer(&mut window, name);
         }
         assert_eq!(window.answered(1, Answer::Acknowledged), Ok(()));
-        assert_eq!(window.next_to_send(0, &LIMITS, |name| *name == 'c'), Some((3, &'d')));
+        assert_eq!(window.next_to_send(1, &LIMITS), Some((3, &'d')));
         assert_eq!((window.bytes(), window.waiting_messages()), (20, 0));
+    }
+
+    #[test]
+    fn expired_messages_make_room_unless_they_are_in_flight() {
+        let mut window = Window::default();
+        let offers = ['0', '1', '0', 'c', '1', 'e'].map(|name| offer(&mut window, name));
+        let expected =
+            [Offer::Send(1), Offer::Send(2), Offer::Expired, Offer::Queued, Offer::Queued, Offer::Full];
+        assert_eq!(offers, expected);
+        window.drop_expired(1);
+        assert_eq!((window.bytes(), window.in_flight_messages(), window.waiting_messages()), (30, 2, 1));
+        assert_eq!(offer(&mut window, 'e'), Offer::Queued);
     }
 
     #[test]
@@ -278,7 +346,7 @@ mod tests {
             assert_eq!(window.answered(1, Answer::Received), Ok(()), "the client may repeat PUBREC");
         }
         assert_eq!((window.bytes(), window.in_flight_messages()), (10, 2));
-        assert_eq!(window.overdue(40, 40).collect::<Vec<_>>(), [(2, &'B')], "the client has A");
+        assert!(window.awaits_receipt(3, 4) && !window.awaits_receipt(4, 4), "that of B, for a while");
         for _ in 0..2 {
             assert_eq!(window.answered(1, Answer::Completed), Ok(()));
         }
@@ -324,8 +392,7 @@ mod tests {
         for packet_identifier in [2, 2, 7] {
             assert_eq!(window.answered(packet_identifier, Answer::Acknowledged), Ok(()));
         }
-        assert_eq!(window.in_flight_messages(), 2, "the place of b stays until a is acknowledged");
-        assert_eq!(window.bytes(), 10);
+        assert_eq!((window.in_flight_messages(), window.bytes()), (1, 10), "b has left its place");
         for _ in 0..2 {
             assert_eq!(window.answered(1, Answer::Acknowledged), Ok(()));
             assert_eq!((window.in_flight_messages(), window.bytes()), (0, 0));
@@ -344,6 +411,53 @@ mod tests {
                 assert_eq!(window.in_flight_messages(), 1);
             }
         }
+    }
+
+    /// Acknowledged messages kept their places behind an open one, which stopped all delivery.
+    #[test]
+    fn open_messages_take_their_own_places_and_identifiers_only() {
+        let limits = WindowLimits { in_flight_messages_max: 6, messages_max: 6, ..LIMITS };
+        let (mut window, mut open) = (Window::default(), Vec::new());
+        for round in 0..200_000 {
+            let Offer::Send(identifier) = window.offer(|| 'x', 1, 0, &limits) else {
+                panic!("{round} waits")
+            };
+            assert!(identifier != 0 && !open.contains(&identifier), "{identifier} in round {round}");
+            if [0, 1, 40_000, 65_534, 70_000].contains(&round) {
+                open.push(identifier);
+            } else {
+                assert_eq!(window.answered(identifier, Answer::Acknowledged), Ok(()));
+            }
+            assert_eq!(window.in_flight_messages(), open.len());
+        }
+        for (answered, position) in [3, 0, 4, 2, 1].into_iter().enumerate() {
+            assert_eq!(window.answered(open[position], Answer::Acknowledged), Ok(()));
+            assert_eq!(window.bytes(), 4 - answered);
+        }
+    }
+
+    #[test]
+    fn the_only_free_identifier_is_found() {
+        let limits =
+            WindowLimits { in_flight_messages_max: u16::MAX, messages_max: 70_000, bytes_max: 70_000 };
+        let mut window = Window::default();
+        for identifier in 1..=u16::MAX {
+            assert_eq!(window.offer(|| 'x', 1, 0, &limits), Offer::Send(identifier));
+        }
+        for identifier in [30_000, 7, u16::MAX, u16::MAX] {
+            assert_eq!(window.answered(identifier, Answer::Acknowledged), Ok(()));
+            assert_eq!(window.offer(|| 'x', 1, 0, &limits), Offer::Send(identifier));
+        }
+        assert_eq!(window.offer(|| 'x', 1, 0, &limits), Offer::Queued);
+    }
+
+    /// A paused `mosquitto_sub` printed each message with QoS 2 twice.
+    #[test]
+    fn messages_with_qos_2_and_retained_ones_are_never_overdue() {
+        let mut window = Window::default();
+        offer(&mut window, 'A');
+        offer(&mut window, 'r');
+        assert_eq!(window.overdue(1000, 40).count(), 0);
     }
 
     #[test]

@@ -258,7 +258,9 @@ impl ConnectionActor {
                 shard.send_acknowledgement(self.slot, PacketType::Pubcomp, packet.packet_identifier);
                 Flow::Continue
             }
-            Ok(ClientPacket::Subscribe(packet)) => session.subscribe(shard, self.slot, &packet, context),
+            Ok(ClientPacket::Subscribe(packet)) => {
+                session.subscribe(&self.environment, shard, self.slot, &packet, context)
+            }
             Ok(ClientPacket::Unsubscribe(packet)) => session.unsubscribe(shard, self.slot, &packet, context),
             Ok(ClientPacket::Pingreq) => {
                 session.note(shard, Activity::Other);
@@ -313,9 +315,7 @@ impl Handler<Subscribed> for ConnectionActor {
     fn handle(&mut self, message: Subscribed, _context: &mut Self::Context) {
         if let Phase::Live(session) = &mut self.phase {
             session.subscribed(&mut shard::current().borrow_mut(), &self.environment, self.slot, &message);
-            if session.begin_retained(&self.environment, &message) {
-                self.link.retained.set(RetainedTurn::Due);
-            }
+            self.link.retained.set(RetainedTurn::Due);
             self.resume();
         }
     }

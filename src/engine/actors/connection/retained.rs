@@ -1,4 +1,7 @@
-//! Retained messages for new subscriptions: after the SUBACK, as fast as the client takes them.
+//! What follows a SUBACK: retained messages as fast as the client takes them, and then the live ones that were held back.
+//!
+//! If live messages are about to fill the queue meanwhile, they go first, and the retained messages of their topics are
+//! skipped. Closing the session instead would make a client with many topics start over for ever.
 
 use super::ConnectionActor;
 use super::Phase;
@@ -9,10 +12,12 @@ use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::PacketOptions;
 use crate::actors::shard::delivery::Room;
 use crate::actors::shard::frame::{encode_acknowledged, encode_plain};
+use crate::actors::shard::held::HeldMessage;
 use crate::actors::shard::link::RetainedTurn;
 use crate::actors::shard::{self, ShardState, flusher};
 use crate::actors::space_actor::messages::Subscribed;
-use crate::domain::catalog::{DueMessage, RetainedReader};
+use crate::domain::catalog::{Catalog, DueMessage, RetainedReader, StoredMessage};
+use crate::domain::principal::SpaceId;
 use crate::domain::subscription::SubscriptionOptions;
 use crate::mqtt::packet::subscribe::RetainHandling;
 use crate::mqtt::properties::Properties;
@@ -21,19 +26,78 @@ use crate::mqtt::qos::QoS;
 /// Maximum number of topics checked in one go before the thread's other connections get their turn.
 const LOOKS_MAX: usize = 256;
 
+/// A session between a SUBSCRIBE and the last of its stored messages. Its live messages are held back.
+#[derive(Debug)]
+pub struct CatchUp {
+    reader: RetainedReader,
+    /// No held message comes from an earlier entry of the log than this one.
+    held_from_index: u64,
+    /// Whether a stored message was sent with QoS 1 or 2, which live ones could still overtake.
+    has_used_window: bool,
+}
+
+impl CatchUp {
+    /// Begins one, before its SUBSCRIBE goes to the log.
+    pub(super) fn new(environment: &Environment, shard: &mut ShardState) -> Self {
+        let held_from_index = environment.catalog.read(Catalog::applied_index);
+        flusher::take_in(shard);
+        Self { reader: RetainedReader::default(), held_from_index, has_used_window: false }
+    }
+
+    /// A subscription has ended.
+    pub(super) fn unsubscribe(&mut self, filter: &str) {
+        self.reader.remove(filter);
+    }
+
+    /// Skips the retained messages that are held themselves, because an earlier subscription has brought them live.
+    /// Older values may be held before them, and would follow.
+    fn skip_held(&mut self, shard: &mut ShardState, target: LocalSlot, catalog: &Catalog, space: &SpaceId) {
+        for (held, stored) in held_and_stored(shard, target, catalog, space) {
+            if stored.index >= self.held_from_index && held.ends_with(&stored.payload) {
+                self.reader.skip(stored);
+            }
+        }
+    }
+
+    /// Lets the messages that are held now go first, and skips the retained messages of their topics.
+    fn give_way(&mut self, shard: &mut ShardState, target: LocalSlot, catalog: &Catalog, space: &SpaceId) {
+        held_and_stored(shard, target, catalog, space).for_each(|(_, stored)| self.reader.skip(stored));
+        shard.release(target);
+        shard.hold(target);
+    }
+}
+
+/// The held messages whose topic has a retained one, each with that.
+fn held_and_stored<'a>(
+    shard: &'a mut ShardState,
+    target: LocalSlot,
+    catalog: &'a Catalog,
+    space: &'a SpaceId,
+) -> impl Iterator<Item = (&'a HeldMessage, &'a StoredMessage)> {
+    shard.held(target).filter_map(|held| Some((held, &**catalog.stored_message(space, held.topic()?)?)))
+}
+
 impl ConnectionActor {
-    /// Sends the next retained messages.
+    /// Sends the next retained messages, or after the last one the held messages.
     pub(super) fn send_retained(&mut self) {
         let Phase::Live(session) = &mut self.phase else { return self.link.retained.set(RetainedTurn::Over) };
         let shard = shard::current();
-        let turn = session.send_retained(&self.environment, &mut shard.borrow_mut(), self.slot);
+        let turn = session.continue_catch_up(&self.environment, &mut shard.borrow_mut(), self.slot.into());
         self.link.retained.set(turn);
     }
 }
 
 impl LiveSession {
-    /// Notes what was subscribed. Returns whether there may be retained messages to send.
-    pub(super) fn begin_retained(&mut self, environment: &Environment, message: &Subscribed) -> bool {
+    /// Notes what was subscribed.
+    pub(super) fn begin_retained(
+        &mut self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        message: &Subscribed,
+    ) {
+        let Some(catch_up) = &mut self.catch_up else { return };
+        catch_up.has_used_window |= message.stored.iter().any(|stored| stored.qos != QoS::AtMostOnce);
         let asked = message.requests.iter().zip(&message.decisions);
         let granted = asked.filter_map(|(asked, decision)| {
             let is_wanted = asked.retain_handling != RetainHandling::DoNotSend;
@@ -41,58 +105,83 @@ impl LiveSession {
             (is_wanted && !asked.filter.starts_with('$')).then_some((&asked.filter, options))
         });
         let mut granted = granted.peekable();
-        if granted.peek().is_some() && environment.catalog.read(|it| it.may_have_retained(&self.space.id)) {
-            let catalog = environment.catalog.view();
-            for (filter, options) in granted {
-                self.retained.add(&catalog, &self.identity.principal, filter, options, message.position);
-            }
+        if granted.peek().is_none() || !environment.catalog.read(|it| it.may_have_retained(&self.space.id)) {
+            return;
         }
-        !self.retained.is_empty()
+        // After this the connection has received everything applied before the subscription.
+        flusher::take_in(shard);
+        let catalog = environment.catalog.view();
+        for (filter, options) in granted {
+            catch_up.reader.add(&catalog, &self.identity.principal, filter, options, message.position);
+        }
+        catch_up.skip_held(shard, slot.into(), &catalog, &self.space.id);
     }
 
+    fn continue_catch_up(
+        &mut self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        target: LocalSlot,
+    ) -> RetainedTurn {
+        if let Some(turn) = self.send_retained(environment, shard, target) {
+            return turn;
+        }
+        let has_used_window = self.catch_up.as_ref().is_some_and(|catch_up| catch_up.has_used_window);
+        // With a crowded queue the order within the client's library is the lesser concern.
+        let is_crowded = shard.is_crowded(target, QoS::AtMostOnce, 0);
+        if has_used_window && (shard.has_waiting(target) || !is_crowded && shard.awaits_receipt(target)) {
+            return RetainedTurn::Waits;
+        }
+        self.catch_up = None;
+        shard.release(target);
+        RetainedTurn::Over
+    }
+
+    /// `None` when all are sent.
     fn send_retained(
         &mut self,
         environment: &Environment,
         shard: &mut ShardState,
-        slot: OutboxSlot,
-    ) -> RetainedTurn {
-        // After this the connection has received everything applied before the subscription, and the state below has
-        // all of it. Live messages from now on are newer than the subscription, so they are left out here.
-        flusher::take_in(shard);
+        target: LocalSlot,
+    ) -> Option<RetainedTurn> {
+        let catch_up = self.catch_up.as_mut().filter(|catch_up| !catch_up.reader.is_empty())?;
         let catalog = environment.catalog.view();
-        let reader = &self.identity.principal;
+        let principal = &self.identity.principal;
         for _ in 0..LOOKS_MAX {
-            if self.retained.is_empty() {
-                // Emptied trees keep their roots, which are as large as all the rest of an idle connection.
-                self.retained = RetainedReader::default();
-                return RetainedTurn::Over;
+            if catch_up.reader.is_empty() {
+                return None;
             }
-            if let Some(due) = self.retained.look(&catalog, reader, shard.time()) {
-                match shard.send_retained(slot.into(), &due) {
-                    Room::Now => {}
-                    Room::Later => return RetainedTurn::Waits,
+            if let Some(due) = catch_up.reader.look(&catalog, principal, shard.time()) {
+                let bytes = due.message.topic.len() + due.properties.len() + due.message.payload.len();
+                if shard.is_crowded(target, due.qos, bytes) && catch_up.reader.may_be_overtaken() {
+                    if shard.has_waiting(target) {
+                        return Some(RetainedTurn::Waits);
+                    }
+                    catch_up.give_way(shard, target, &catalog, &self.space.id);
+                    continue;
+                }
+                match shard.room_for_retained(target, due.qos, bytes) {
+                    Room::Now => {
+                        shard.ahead_of_held(target, |shard| shard.send_retained(target, &due));
+                        catch_up.has_used_window |= due.qos != QoS::AtMostOnce;
+                    }
+                    Room::Later => return Some(RetainedTurn::Waits),
                     Room::Never => {
                         shard.handle().counters.stored_messages_left_out.add(1);
                         environment.event_log.stored_messages_left_out(&self.identity, 1);
                     }
                 }
             }
-            self.retained.advance(&catalog, reader);
+            catch_up.reader.advance(&catalog, principal);
         }
-        RetainedTurn::Due
+        Some(RetainedTurn::Due)
     }
 }
 
 impl ShardState {
-    /// Sends a retained message if there is room for it.
-    fn send_retained(&mut self, target: LocalSlot, due: &DueMessage<'_>) -> Room {
+    fn send_retained(&mut self, target: LocalSlot, due: &DueMessage<'_>) {
         let DueMessage { message: stored, properties, qos, identifiers } = due;
-        let bytes = stored.topic.len() + properties.len() + stored.payload.len();
-        let room = self.room_for_retained(target, *qos, bytes);
-        if room != Room::Now {
-            return room;
-        }
-        let Some(version) = self.get(target).map(|outbox| outbox.version()) else { return Room::Never };
+        let Some(version) = self.get(target).map(|outbox| outbox.version()) else { return };
         let options = PacketOptions::new(version, identifiers.iter().copied());
         let message = OutgoingMessage::new(&stored.payload, Properties::from_checked(properties), *qos);
         let mut scratch = std::mem::take(&mut self.scratch);
@@ -104,6 +193,5 @@ impl ShardState {
             self.deliver_acknowledged(target, &frame.with_qos(*qos));
         }
         self.scratch = scratch;
-        room
     }
 }

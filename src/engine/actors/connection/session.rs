@@ -8,6 +8,7 @@ use smol_str::SmolStr;
 
 use super::incoming::UnreleasedIdentifiers;
 use super::order::Logged;
+use super::retained::CatchUp;
 use super::topic_aliases::TopicAliases;
 use crate::actors::environment::ConnectionSettings;
 use crate::actors::message::route::Route;
@@ -18,7 +19,6 @@ use crate::actors::space::Space;
 use crate::actors::space::namesakes::is_shared;
 use crate::actors::space_actor::SpaceActor;
 use crate::actors::space_actor::activity::{Activity, Reporter};
-use crate::domain::catalog::RetainedReader;
 use crate::domain::principal::Principal;
 use crate::domain::rate::Rate;
 use crate::mqtt::packet::connect::WillRef;
@@ -70,8 +70,8 @@ pub struct LiveSession {
     pub(super) last_route: Option<Rc<Route>>,
     /// Its retained messages that are in flight through the log.
     pub(super) logged: Logged,
-    /// The retained messages still to be sent to its new subscriptions.
-    pub(super) retained: RetainedReader,
+    /// What is still to be sent to its new subscriptions ahead of live messages.
+    pub(super) catch_up: Option<Box<CatchUp>>,
     /// What it publishes with QoS 2.
     pub(super) incoming: UnreleasedIdentifiers,
     /// Its topic aliases (MQTT 5).
@@ -104,7 +104,7 @@ impl LiveSession {
             is_bridge: false,
             last_route: None,
             logged: Logged::default(),
-            retained: RetainedReader::default(),
+            catch_up: None,
             incoming: UnreleasedIdentifiers::default(),
             topic_aliases: TopicAliases::default(),
             full_at_ns: 0,

@@ -1,12 +1,14 @@
 //! SUBSCRIBE and UNSUBSCRIBE: sent to the actor of the topic space, answered when in effect on all nodes that serve.
 //!
 //! Reading pauses meanwhile, so that a PUBLISH sent after the SUBSCRIBE sees the new subscription. Messages for the
-//! session are held back, so that the SUBACK goes first, then stored messages, then live ones.
+//! session are held back, so that the SUBACK goes first, then stored messages, then live ones
+//! ([`super::retained`]).
 
 use std::sync::Arc;
 
 use actix::prelude::{AsyncContext, Context};
 
+use super::retained::CatchUp;
 use super::session::LiveSession;
 use super::{ConnectionActor, Flow};
 use crate::actors::address::post::{offer, post};
@@ -36,13 +38,14 @@ use crate::observe::traces;
 impl LiveSession {
     pub(super) fn subscribe(
         &mut self,
+        environment: &Environment,
         shard: &mut ShardState,
         slot: OutboxSlot,
         packet: &SubscribeRef<'_>,
         context: &Context<ConnectionActor>,
     ) -> Flow {
         self.note(shard, Activity::Subscribe);
-        shard.hold(slot);
+        let begun = self.catch_up.is_none().then(|| Box::new(CatchUp::new(environment, shard)));
         let asked = packet.requests().map(|request| FilterRequest {
             filter: request.filter.into(),
             options: SubscriptionOptions {
@@ -62,12 +65,15 @@ impl LiveSession {
             span: traces::subscribe(packet.requests().count()),
             reply: Reply::new(context.address().recipient(), shard.shards(), slot),
         };
-        let Err((_, message)) = offer(&self.space_actor, message) else { return Flow::Pause };
+        let Err((_, message)) = offer(&self.space_actor, message) else {
+            self.catch_up = self.catch_up.take().or(begun);
+            shard.hold(slot.into());
+            return Flow::Pause;
+        };
         // The actor is overloaded: refuse, and the client may ask again.
         message.reply.release();
         let refused = message.requests.iter().map(|_| Reason::ImplementationSpecificError);
         send_suback(shard, slot, packet.packet_identifier, refused);
-        shard.release(slot);
         Flow::Continue
     }
 
@@ -79,7 +85,9 @@ impl LiveSession {
         context: &Context<ConnectionActor>,
     ) -> Flow {
         self.note(shard, Activity::Subscribe);
-        packet.filters().for_each(|filter| self.retained.remove(filter));
+        if let Some(catch_up) = &mut self.catch_up {
+            packet.filters().for_each(|filter| catch_up.unsubscribe(filter));
+        }
         let message = Unsubscribe {
             session_lease: Arc::clone(&self.session_lease),
             packet_identifier: packet.packet_identifier,
@@ -121,12 +129,13 @@ impl LiveSession {
         send_suback(shard, slot, message.packet_identifier, reasons);
         // All filters of a SUBSCRIBE have the same subscription identifier.
         let identifier = message.requests.first().and_then(|asked| asked.options.identifier);
-        let left_out = shard.send_stored(slot, &message.stored, identifier);
+        let left_out =
+            shard.ahead_of_held(slot.into(), |shard| shard.send_stored(slot, &message.stored, identifier));
         if left_out > 0 {
             shard.handle().counters.stored_messages_left_out.add(left_out as u64);
             environment.event_log.stored_messages_left_out(&self.identity, left_out);
         }
-        shard.release(slot);
+        self.begin_retained(environment, shard, slot, message);
     }
 }
 
@@ -164,8 +173,8 @@ pub(super) fn unsubscribed(shard: &mut ShardState, slot: OutboxSlot, message: &U
 }
 
 impl ShardState {
-    /// Sends stored messages, ahead of those that are held back. Returns how many were left out because the session's
-    /// queue has no room for them: closing it would only make the client ask again, for ever.
+    /// Sends stored messages. Returns how many were left out because the session's queue has no room for them: closing
+    /// it would only make the client ask again, for ever.
     pub(super) fn send_stored(
         &mut self,
         slot: OutboxSlot,
@@ -177,7 +186,6 @@ impl ShardState {
         let Some(version) = self.get(target).map(|outbox| outbox.version()) else { return 0 };
         let options = PacketOptions::new(version, identifier);
         let mut scratch = std::mem::take(&mut self.scratch);
-        let held = self.get(target).and_then(|outbox| outbox.held.take());
         for message in stored {
             let StoredDelivery { name, payload, properties, qos, retain } = message;
             let message = OutgoingMessage::new(payload, Properties::from_checked(properties), *qos);
@@ -193,9 +201,6 @@ impl ShardState {
                     left_out += 1;
                 }
             }
-        }
-        if let Some(outbox) = self.get(target) {
-            outbox.held = held;
         }
         self.scratch = scratch;
         left_out

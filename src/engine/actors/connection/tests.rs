@@ -486,7 +486,6 @@ async fn stored_messages_that_do_not_fit_are_left_out_and_leave_room_for_live_on
     let (_near, far) = tokio::io::duplex(64);
     let link = Rc::new(Link::new(Box::new(far)));
     let slot = shard.insert(Rc::clone(&link));
-    shard.hold(slot);
     let message = StoredDelivery {
         name: Arc::from("a"),
         payload: bytes::Bytes::from_static(b"stored"),
@@ -495,7 +494,6 @@ async fn stored_messages_that_do_not_fit_are_left_out_and_leave_room_for_live_on
         retain: true,
     };
     assert_eq!(shard.send_stored(slot, &vec![message; 10], None), 8, "half of the queue is filled");
-    shard.release(slot);
     assert_eq!(link.take_close(), None);
-    assert_eq!(shard.get(slot.into()).expect("it is there").held.as_ref().map(Vec::len), None);
+    assert_eq!(shard.get(slot.into()).expect("it is there").queued().0, 2);
 }

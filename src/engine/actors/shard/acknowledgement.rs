@@ -48,14 +48,41 @@ impl ShardState {
         while let Some(outbox) = self.get(target) {
             let limits = outbox.window_limits(limits);
             let window = &mut outbox.acknowledgements().window;
-            let before = window.bytes();
-            let next = window.next_to_send(tick, &limits, |frame| frame.is_late(tick));
+            let (messages, bytes) = (window.waiting_messages(), window.bytes());
+            let next = window.next_to_send(tick, &limits);
             let next = next.map(|(packet_identifier, frame)| (packet_identifier, frame.clone().at(tick)));
-            let expired = before - window.bytes();
-            self.bytes -= expired;
+            if window.bytes() != bytes {
+                let expired = messages - window.waiting_messages() - usize::from(next.is_some());
+                let freed = bytes - window.bytes();
+                self.note_expired(expired, freed);
+            }
             let Some((packet_identifier, frame)) = next else { return };
             self.write_acknowledged(target.index, &frame, packet_identifier, 0);
         }
+    }
+
+    /// Drops the expired messages that wait for a client. Returns whether there were any. However often it is called,
+    /// the queue is searched once per tick.
+    pub(super) fn drop_expired(&mut self, target: LocalSlot) -> bool {
+        let tick = self.wheel.now();
+        let Some(outbox) = self.get(target) else { return false };
+        let (messages, bytes) = outbox.queued();
+        if messages == 0 || outbox.acknowledgements().searched_tick.replace(tick) == Some(tick) {
+            return false;
+        }
+        outbox.acknowledgements().window.drop_expired(tick);
+        if let Some(held) = &mut outbox.held {
+            held.drop_expired(tick);
+        }
+        let (messages_left, bytes_left) = outbox.queued();
+        self.note_expired(messages - messages_left, bytes - bytes_left);
+        messages_left < messages
+    }
+
+    /// Messages have expired, and freed these bytes of an outbox.
+    pub(super) fn note_expired(&mut self, messages: usize, bytes: usize) {
+        self.bytes -= bytes;
+        self.handle().counters.messages_dropped_expired.add(messages as u64);
     }
 
     /// Sends PUBREL or PUBCOMP, the next step of a delivery with QoS 2.

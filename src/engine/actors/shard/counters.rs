@@ -97,6 +97,8 @@ counters! {
     counter messages_dropped_outbox_full,
     /// Messages above their subscriber's maximum packet size.
     counter messages_dropped_too_large,
+    /// Messages that expired in a subscriber's queue.
+    counter messages_dropped_expired,
     /// QoS 0 messages above their publisher's rate.
     counter messages_dropped_over_rate,
     /// Pauses of up to 0.5 s for publishers above their rate.

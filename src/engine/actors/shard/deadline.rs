@@ -66,7 +66,10 @@ impl ShardState {
             link.request_close(CloseReason::KeepAliveTimeout);
             return;
         }
+        self.drop_expired(target);
         self.redeliver(target);
+        // Held messages may wait for a time to pass.
+        link.note_room();
         let next = [
             deadlines.handshake_ticks_max.checked_sub(open),
             deadlines.silence_ticks_max.checked_sub(silent).filter(|_| deadlines.silence_ticks_max > 0),

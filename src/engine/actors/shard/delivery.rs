@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::frame::{AcknowledgedFrame, SharedPayload};
-use super::outbox::{HeldMessage, Outbox};
+use super::outbox::Outbox;
 use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::close::CloseReason;
@@ -63,7 +63,7 @@ impl ShardState {
             return;
         };
         let bytes = head.len() + payload.as_ref().map_or(0, |payload| payload.len());
-        if outbox.output.pending_bytes() + outbox.held_bytes + bytes > limit {
+        if outbox.output.pending_bytes() + bytes > limit {
             self.handle().counters.messages_dropped_outbox_full.add(1);
             return;
         }
@@ -71,12 +71,10 @@ impl ShardState {
             self.handle().counters.messages_dropped_too_large.add(1);
             return;
         }
-        self.bytes += bytes;
-        if let Some(held) = &mut outbox.held {
-            held.push(HeldMessage::Plain(Arc::from(head), payload.clone()));
-            outbox.held_bytes += bytes;
-            return;
+        if outbox.held.is_some() {
+            return self.hold_plain(target, head, payload);
         }
+        self.bytes += bytes;
         outbox.output.push_copied(&mut self.pool, head);
         if let Some(payload) = payload {
             outbox.output.push_shared(Arc::clone(payload));
@@ -118,16 +116,7 @@ impl ShardState {
             return;
         }
         if outbox.held.is_some() {
-            let messages = outbox.held.as_ref().map_or(0, Vec::len);
-            let full = outbox.held_bytes + bytes > limits.bytes_max || messages >= limits.messages_max;
-            if let Some(held) = outbox.held.as_mut().filter(|_| !full) {
-                held.push(HeldMessage::Acknowledged(frame.clone()));
-                outbox.held_bytes += bytes;
-                self.bytes += bytes;
-            } else {
-                self.close_slow(target);
-            }
-            return;
+            return self.hold_acknowledged(target, frame);
         }
         match outbox.acknowledgements().window.offer(|| frame.queued(tick), bytes, tick, &limits) {
             Offer::Send(packet_identifier) => {
@@ -135,7 +124,18 @@ impl ShardState {
                 self.write_acknowledged(target.index, frame, packet_identifier, 0);
             }
             Offer::Queued => self.bytes += bytes,
-            Offer::Full => self.close_slow(target),
+            Offer::Expired => self.note_expired(1, 0),
+            Offer::Full => self.make_room_or_close(target, frame),
+        }
+    }
+
+    /// The queue has no room for a message, unless expired ones take it up (MQTT5-3.3.2-5).
+    #[cold]
+    pub(super) fn make_room_or_close(&mut self, target: LocalSlot, frame: &AcknowledgedFrame) {
+        if self.drop_expired(target) {
+            self.deliver_acknowledged(target, frame);
+        } else {
+            self.close_slow(target);
         }
     }
 
@@ -153,16 +153,21 @@ impl ShardState {
     /// ones with QoS 0 would overtake it.
     pub fn room_for_retained(&mut self, target: LocalSlot, qos: QoS, bytes: usize) -> Room {
         let (limits, plain_max) = (self.window_limits(), self.plain_limit());
+        if qos != QoS::AtMostOnce && bytes > self.limits.window.bytes_max / 2 {
+            // Live messages would wait behind it until the client has acknowledged everything.
+            return Room::Never;
+        }
         let Some(outbox) = self.get(target) else { return Room::Never };
         let limits = outbox.window_limits(limits);
-        let unwritten = outbox.output.pending_bytes() + outbox.held_bytes;
+        let unwritten = outbox.output.pending_bytes();
         let window = outbox.acknowledgements.as_ref().map(|state| &state.window);
         let (in_flight, queued) =
             window.map_or((0, 0), |window| (window.in_flight_messages(), window.bytes()));
         let (is_free, fits) = if qos == QoS::AtMostOnce {
             (unwritten == 0, unwritten + bytes <= plain_max)
         } else {
-            let has_identifier = in_flight < usize::from(limits.in_flight_messages_max);
+            let in_flight_max = limits.messages_max.div_ceil(2).min(limits.in_flight_messages_max.into());
+            let has_identifier = in_flight < in_flight_max;
             (unwritten == 0 && in_flight == 0, has_identifier && queued + bytes <= limits.bytes_max / 2)
         };
         match fits && unwritten < RETAINED_BYTES_MAX {
@@ -177,29 +182,6 @@ impl ShardState {
         // Further messages may come before the connection has ended.
         if link.request_close(CloseReason::SlowSubscriber) {
             self.handle().counters.sessions_closed_slow.add(1);
-        }
-    }
-
-    /// From now on messages for the connection wait, until [`Self::release`]: its SUBACK must come first, and
-    /// stored messages before newer ones.
-    pub fn hold(&mut self, slot: OutboxSlot) {
-        if let Some(outbox) = self.get(LocalSlot::from(slot)) {
-            outbox.held.get_or_insert_default();
-        }
-    }
-
-    /// Delivers what was held back.
-    pub fn release(&mut self, slot: OutboxSlot) {
-        let target = LocalSlot::from(slot);
-        let Some(outbox) = self.get(target) else { return };
-        let held = outbox.held.take().unwrap_or_default();
-        let bytes = std::mem::take(&mut outbox.held_bytes);
-        self.bytes -= bytes;
-        for message in held {
-            match message {
-                HeldMessage::Plain(head, payload) => self.deliver_plain(target, &head, &payload),
-                HeldMessage::Acknowledged(frame) => self.deliver_acknowledged(target, &frame),
-            }
         }
     }
 }

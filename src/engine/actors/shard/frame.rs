@@ -14,6 +14,9 @@ use crate::mqtt::qos::QoS;
 /// The bits in which the first byte of a PUBLISH differs between QoS 1 and QoS 2.
 const EXACTLY_ONCE: u8 = (QoS::AtLeastOnce.bits() ^ QoS::ExactlyOnce.bits()) << 1;
 
+/// The RETAIN bit in the first byte of a PUBLISH.
+const RETAIN_FLAG: u8 = 0x01;
+
 /// A large payload, shared; `None` when the payload is inside the encoded bytes.
 pub type SharedPayload = Option<Arc<[u8]>>;
 
@@ -72,11 +75,6 @@ impl AcknowledgedFrame {
         Self { since_tick: tick, ..self.clone() }
     }
 
-    /// Whether it has expired while waiting.
-    pub fn is_late(&self, tick: u32) -> bool {
-        self.expiry().is_some_and(|expiry_s| expiry_s <= self.waited_s(tick))
-    }
-
     /// The same packet after it has waited until this tick: its expiry interval is reduced (MQTT5-3.3.2-6).
     #[must_use]
     pub fn at(self, tick: u32) -> Self {
@@ -103,6 +101,14 @@ impl AcknowledgedFrame {
 impl WindowMessage for AcknowledgedFrame {
     fn is_exactly_once(&self) -> bool {
         self.flags == EXACTLY_ONCE
+    }
+
+    fn is_retained(&self) -> bool {
+        self.head[0] & RETAIN_FLAG != 0
+    }
+
+    fn is_expired(&self, tick: u32) -> bool {
+        self.expiry().is_some_and(|expiry_s| expiry_s <= self.waited_s(tick))
     }
 }
 

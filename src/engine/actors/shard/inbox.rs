@@ -176,7 +176,7 @@ pub enum Control {
 pub struct Inspection {
     /// Sent and not acknowledged.
     pub in_flight_messages: usize,
-    /// Waiting for room in the in-flight window, or for a SUBACK.
+    /// Waiting for room in the in-flight window, or behind a SUBACK and its stored messages.
     pub queued_messages: usize,
     /// The bytes of all these, plus those not yet written to the socket.
     pub bytes: usize,

@@ -17,6 +17,7 @@ mod fence;
 pub mod flusher;
 mod forwarding;
 pub mod frame;
+pub mod held;
 pub mod inbox;
 pub mod link;
 pub mod outbox;

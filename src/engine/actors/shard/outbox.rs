@@ -5,7 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::buffer::OutputBuffer;
-use super::frame::{AcknowledgedFrame, SharedPayload};
+use super::frame::AcknowledgedFrame;
+use super::held::Held;
 use super::inbox::Inspection;
 use super::link::Link;
 use crate::actors::space::traffic::Presence;
@@ -19,15 +20,6 @@ use crate::store::EffectGuard;
 
 /// Maximum size in bytes of a CONNACK or DISCONNECT without its reason string.
 const REASON_BYTES: usize = 16;
-
-/// A message that came while the connection was waiting for the answer to its SUBSCRIBE.
-#[derive(Debug)]
-pub enum HeldMessage {
-    /// With QoS 0: the encoded packet and the large payload, if any.
-    Plain(Arc<[u8]>, SharedPayload),
-    /// With QoS 1 or 2.
-    Acknowledged(AcknowledgedFrame),
-}
 
 /// The answer to a PUBLISH: PUBACK or PUBREC.
 #[derive(Debug, Clone, Copy)]
@@ -73,6 +65,8 @@ pub struct Acknowledgements {
     /// QoS 2 messages whose PUBREC says that they are refused: no PUBREL follows, and their identifiers are free
     /// (MQTT5-4.3.3-9). The connection takes them before its next such message.
     pub refused: Vec<PacketIdentifier>,
+    /// The tick at which the queue was last searched for expired messages. Until the next one no more expire.
+    pub searched_tick: Option<u32>,
 }
 
 impl Acknowledgements {
@@ -135,10 +129,8 @@ pub struct Outbox {
     pub dirty: bool,
     /// QoS 1 and 2 in both directions.
     pub acknowledgements: Option<Box<Acknowledgements>>,
-    /// Messages held back while a SUBSCRIBE is being decided; `None` when nothing is being decided.
-    pub held: Option<Vec<HeldMessage>>,
-    /// Bytes of the held messages.
-    pub held_bytes: usize,
+    /// Live messages that wait behind a SUBACK and the stored messages that follow it; `None` at all other times.
+    pub held: Option<Box<Held>>,
     /// When the client times out.
     pub deadlines: Deadlines,
     /// Entries of the log that ended the session: they take effect when the connection has ended, and this slot is
@@ -159,7 +151,6 @@ impl Outbox {
             dirty: false,
             acknowledgements: None,
             held: None,
-            held_bytes: 0,
             deadlines: Deadlines::default(),
             ended_by: Vec::new(),
         }
@@ -184,8 +175,18 @@ impl Outbox {
     /// Bytes that this outbox keeps in memory for its client.
     pub fn bytes(&self) -> usize {
         self.output.pending_bytes()
-            + self.held_bytes
+            + self.held.as_ref().map_or(0, |held| held.bytes())
             + self.acknowledgements.as_ref().map_or(0, |state| state.window.bytes())
+    }
+
+    /// The messages with QoS 1 and 2 that count for the limits of the queue, and their bytes.
+    pub fn queued(&self) -> (usize, usize) {
+        let (mut messages, mut bytes) = self.held.as_ref().map_or((0, 0), |held| held.acknowledged());
+        if let Some(state) = &self.acknowledgements {
+            messages += state.window.in_flight_messages() + state.window.waiting_messages();
+            bytes += state.window.bytes();
+        }
+        (messages, bytes)
     }
 
     /// What waits for the client.
@@ -194,7 +195,7 @@ impl Outbox {
         Inspection {
             in_flight_messages: window.map_or(0, |window| window.in_flight_messages()),
             queued_messages: window.map_or(0, |window| window.waiting_messages())
-                + self.held.as_ref().map_or(0, Vec::len),
+                + self.held.as_ref().map_or(0, |held| held.messages()),
             bytes: self.bytes(),
         }
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::frame::{AcknowledgedFrame, encode_acknowledged};
 use super::link::Link;
 use super::wheel::TICK_MS;
 use super::wills::SentWill;
@@ -14,7 +15,7 @@ use crate::actors::close::CloseReason;
 use crate::actors::forward::Ticket;
 use crate::actors::forward::fixture::FakeLinks;
 use crate::actors::message::OutgoingMessage;
-use crate::actors::message::route::Route;
+use crate::actors::message::route::{PacketOptions, Route};
 use crate::actors::routing::fan_out;
 use crate::actors::shard::outbox::PublishAnswer;
 use crate::domain::id::BrokerId;
@@ -24,6 +25,7 @@ use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::{PacketIdentifier, QoS};
 use crate::mqtt::reason::Reason;
+use crate::mqtt::version::Version;
 use crate::store::{EffectGuard, Effects, Lease};
 
 const LIMITS: OutboxLimits = OutboxLimits {
@@ -95,12 +97,12 @@ fn acknowledgements_that_wait_behind_a_slow_disk_stop_the_reading() {
 #[test]
 fn a_burst_meets_the_limits_of_an_outbox_as_its_packets_would() {
     let pair = b"\x30\x03\0\x01a\x30\x06\0\x01axyz";
-    // Pairs, the largest packet of the client, whether messages are held back; then packets sent, and bytes held.
+    // Pairs, the largest packet of the client, whether messages are held back; then packets sent, and held.
     let cases = [
         (10, 1000, false, (20, 0)),
         (100, 2000, false, (154, 0)),
         (10, 5, false, (10, 0)),
-        (10, 1000, true, (0, 130)),
+        (5, 1000, true, (0, 10)),
     ];
     for (pairs, packet_bytes_max, is_held, expected) in cases {
         let (mut shard, _link, slot) = shard_with_one();
@@ -109,8 +111,51 @@ fn a_burst_meets_the_limits_of_an_outbox_as_its_packets_would() {
         outbox.held = is_held.then(Default::default);
         shard.deliver_burst(slot.into(), Burst { bytes: &pair.repeat(pairs as usize), count: 2 * pairs });
         let sent = shard.handle().counters.messages_sent.get();
-        assert_eq!((sent, shard.get(slot.into()).expect("it is there").held_bytes), expected);
+        assert_eq!((sent, shard.get(slot.into()).expect("it is there").inspect().queued_messages), expected);
     }
+}
+
+/// A message with QoS 1 that expires after this many seconds.
+fn expiring(seconds: u8) -> AcknowledgedFrame {
+    let properties = [2, 0, 0, 0, seconds];
+    let message = OutgoingMessage::new(&[7; 150], Properties::from_checked(&properties), QoS::AtLeastOnce);
+    encode_acknowledged(&mut Vec::new(), "a/b", &message, &PacketOptions::new(Version::V5, []), false)
+}
+
+/// A subscriber was closed as slow although all that waited for it had expired.
+#[test]
+fn expired_messages_make_room_in_the_queue_and_among_the_held_ones() {
+    for (is_held, expired) in [(false, 1), (true, 3)] {
+        let (mut shard, link, slot) = shard_with_one();
+        let target = slot.into();
+        if is_held {
+            shard.hold(target);
+            shard.deliver_acknowledged(target, &expiring(9));
+            assert_eq!(shard.held(target).map(|held| held.topic()).collect::<Vec<_>>(), [Some("a/b")]);
+        }
+        let first = if is_held { &[1, 1, 1][..] } else { &[1, 1, 9, 1][..] };
+        first.iter().for_each(|seconds| shard.deliver_acknowledged(target, &expiring(*seconds)));
+        // No check of the connection comes in between.
+        (0..1000 / TICK_MS).for_each(|_| drop(shard.wheel.advance()));
+        for _ in 0..expired {
+            shard.deliver_acknowledged(target, &expiring(9));
+        }
+        assert_eq!(link.take_close(), None);
+        assert_eq!(shard.handle().counters.messages_dropped_expired.get(), expired);
+        shard.deliver_acknowledged(target, &expiring(9));
+        assert_eq!(link.take_close(), Some(CloseReason::SlowSubscriber), "the others still count");
+        shard.remove(slot);
+        assert_eq!(shard.bytes, 0);
+    }
+}
+
+#[test]
+fn expired_messages_do_not_stay_in_memory_until_the_queue_is_full() {
+    let (mut shard, _link, slot) = shard_with_one();
+    (0..3).for_each(|_| shard.deliver_acknowledged(slot.into(), &expiring(1)));
+    tick(&mut shard, 20_000 / TICK_MS);
+    let left = shard.get(slot.into()).expect("it is there").inspect();
+    assert_eq!((left.in_flight_messages, left.queued_messages, left.bytes), (2, 0, shard.bytes));
 }
 
 fn puback(packet_identifier: PacketIdentifier) -> PublishAnswer {

@@ -1,9 +1,9 @@
 //! What new subscriptions are still to be sent of the retained messages on free topics.
 //!
 //! They are read from the catalog piece by piece, in the order of their topics, as fast as the client takes them. So
-//! the memory for a reader depends on its subscriptions only, and each topic has the value that it has when it is read.
-//! A message that is newer than the subscription was delivered live and is skipped: no client gets an old value after a
-//! newer one.
+//! a reader keeps no message in memory, and each topic has the value that it has when it is read.
+//! A message that is newer than the subscription is delivered live and is skipped. So is one that a live message has
+//! overtaken: no client gets an old value after a newer one.
 //!
 //! Rights are also checked at the time of reading: the reader's, and the publisher's. A message whose publisher could
 //! not send it any more is not delivered (A18).
@@ -25,6 +25,9 @@ use crate::domain::subscription::SubscriptionOptions;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 
+/// Topics that a reader remembers as overtaken before it asks for no more; about 16 MiB.
+const OVERTAKEN_TOPICS_MAX: usize = 250_000;
+
 /// The position of one session in the retained messages of its space.
 #[derive(Debug, Default)]
 pub struct RetainedReader {
@@ -33,6 +36,10 @@ pub struct RetainedReader {
     /// For each pattern the topic that it comes to next, with its filter and number. Begins with the empty topic, which
     /// does not exist.
     next: BTreeSet<(Arc<str>, SmolStr, usize)>,
+    /// The position of the newest subscription.
+    newest: LogPosition,
+    /// Topics still to come that are skipped for the subscriptions up to a position.
+    overtaken: BTreeMap<Arc<str>, LogPosition>,
 }
 
 #[derive(Debug)]
@@ -74,6 +81,7 @@ impl RetainedReader {
         position: LogPosition,
     ) {
         self.remove(filter);
+        self.newest = position;
         let beginning: Arc<str> = Arc::from("");
         let patterns = patterns(catalog, reader, filter);
         if patterns.is_empty() {
@@ -94,6 +102,18 @@ impl RetainedReader {
         }
     }
 
+    /// Whether there is memory for live messages to go ahead of those that are still to be read.
+    pub fn may_be_overtaken(&self) -> bool {
+        self.overtaken.len() < OVERTAKEN_TOPICS_MAX
+    }
+
+    /// The present subscriptions skip this message: the client gets it, or a newer one of its topic, live.
+    pub fn skip(&mut self, message: &StoredMessage) {
+        if self.next.first().is_some_and(|(next, ..)| *next <= message.topic) {
+            self.overtaken.insert(Arc::clone(&message.topic), self.newest);
+        }
+    }
+
     /// The next message. `None` if it is not for the reader, or gone.
     pub fn look<'a>(
         &self,
@@ -106,7 +126,10 @@ impl RetainedReader {
         let message = catalog.stored_message(&space, topic)?;
         let granted = self.at(topic).filter_map(|(_, filter, _)| self.subscriptions.get(filter));
         let stored = LogPosition { index: message.index, offset: message.offset };
-        let granted: Vec<_> = granted.filter(|it| stored <= it.position).map(|it| it.granted).collect();
+        let overtaken = self.overtaken.get(topic);
+        let is_due =
+            |it: &&Subscription| stored <= it.position && overtaken.is_none_or(|at| *at < it.position);
+        let granted: Vec<_> = granted.filter(is_due).map(|it| it.granted).collect();
         let qos = granted.iter().map(|it| it.qos).max()?.min(message.qos);
         let may_read = free_rights(reader, catalog).allow(Action::Subscribe, topic);
         if !may_read || !is_valid(catalog, &space, message) {
@@ -120,6 +143,9 @@ impl RetainedReader {
     pub fn advance(&mut self, catalog: &Catalog, reader: &Principal) {
         let Some((topic, ..)) = self.next.first().cloned() else { return };
         let space = reader.space();
+        while self.overtaken.first_key_value().is_some_and(|(passed, _)| *passed <= topic) {
+            self.overtaken.pop_first();
+        }
         let here: Vec<_> = self.at(&topic).cloned().collect();
         for place in here {
             self.next.remove(&place);

@@ -230,6 +230,26 @@ fn a_slow_reader_gets_each_topic_once_and_what_is_newer_comes_live() {
 }
 
 #[test]
+fn an_overtaken_message_is_skipped_but_not_for_later_subscriptions() {
+    let mut fixture = Fixture::new();
+    for topic in ["a", "b", "c"] {
+        fixture.retain(&broker(), topic, "old").expect("allowed");
+    }
+    let (catalog, mut reader) = (&fixture.catalog, fixture.reader(&broker(), &["#"]));
+    for topic in ["a", "c"] {
+        reader.skip(catalog.stored_message(&broker().space(), topic).expect("it is stored"));
+    }
+    reader.add(
+        catalog,
+        &broker(),
+        &"c".into(),
+        QoS::AtLeastOnce.into(),
+        (catalog.applied_index() + 1).into(),
+    );
+    assert_eq!(rest(&mut reader, catalog, &broker()), ["b=old", "c=old"]);
+}
+
+#[test]
 fn a_snapshot_holds_them_and_whose_they_are() {
     let mut fixture = Fixture::new();
     fixture.set_rules(vec![rule("#", "#")]);
