@@ -276,7 +276,7 @@ pub(super) fn refusal(refusal: Refusal) -> Option<(&'static str, &'static str)> 
         ),
         Refusal::BadWebSocket => (
             "it does not speak MQTT over WebSocket as it must",
-            "Connect to the path /mqtt with the sub-protocol mqtt, and send binary frames.",
+            "Connect with the sub-protocol mqtt, and send binary frames.",
         ),
         Refusal::ProxyHeader => (
             "the server and its load balancer disagree about the PROXY header",

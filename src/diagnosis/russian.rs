@@ -298,7 +298,7 @@ pub(super) fn refusal(refusal: Refusal) -> Option<(&'static str, &'static str)> 
         ),
         Refusal::BadWebSocket => (
             "нарушены правила MQTT поверх WebSocket",
-            "Подключайтесь по пути /mqtt с подпротоколом mqtt и отправляйте двоичные кадры.",
+            "Подключайтесь с подпротоколом mqtt и отправляйте двоичные кадры.",
         ),
         Refusal::ProxyHeader => (
             "сервер и балансировщик по-разному настроены на заголовок PROXY",

@@ -5,6 +5,7 @@
 mod demo;
 mod exchange;
 mod mosquitto;
+mod paho_c;
 mod python;
 mod samples;
 mod version_5;

@@ -131,7 +131,7 @@ fn a5_requests_that_open_nothing_are_told_what_is_missing() {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
         let protocol = "Sec-WebSocket-Protocol: mqtt";
-        let long = format!("Cookie: {}", "x".repeat(9 * 1024));
+        let long = format!("Cookie: {}", "x".repeat(64 * 1024));
         for (request, status, told) in [
             (request("/mqtt", &[]), 400, "Sec-WebSocket-Protocol: mqtt"),
             (
@@ -139,8 +139,8 @@ fn a5_requests_that_open_nothing_are_told_what_is_missing() {
                 400,
                 "does not offer the sub-protocol",
             ),
-            (request("/ws", &[protocol]), 404, "at the path /mqtt"),
-            (request("/mqtt", &[protocol, &long]), 431, "more than 8 KiB"),
+            (request("/mqtt", &[protocol]).replace("Sec-WebSocket-Key", "Other"), 400, "has no key"),
+            (request("/mqtt", &[protocol, &long]), 431, "more than 64 KiB"),
             ("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n".to_owned(), 426, "opens no WebSocket"),
             ("GET /mqtt\r\n\r\n".to_owned(), 400, "cannot be read"),
         ] {
@@ -159,6 +159,22 @@ fn a5_requests_that_open_nothing_are_told_what_is_missing() {
             assert!(head.contains(&format!("\r\nsec-websocket-protocol: {chosen}\r\n")), "{head}");
         }
         bystander.is_unaffected(&fixture).await;
+    });
+}
+
+#[test]
+fn any_path_large_cookies_and_the_short_key_of_paho_for_android_open_a_websocket() {
+    run(async {
+        let protocol = "Sec-WebSocket-Protocol: mqtt";
+        let cookies = format!("Cookie: {}", format!("session={}; ", "x".repeat(4000)).repeat(15));
+        for path in ["/mqtt", "/mqtt/", "/ws", "/", "/site/7?token=1"] {
+            let wire = encrypted(node(), &TlsOptions::default()).await;
+            let (head, _) = WebSocket::ask(wire, request(path, &[protocol, &cookies]).as_bytes()).await;
+            assert!(head.starts_with("HTTP/1.1 101 "), "{path}: {head}");
+        }
+        let short = request("/mqtt", &[protocol]).replace("dGhlIHNhbXBsZSBub25jZQ==", "bXF0dC0xNzAwMDAwMDAw");
+        let (head, _) = WebSocket::ask(plain().await, short.as_bytes()).await;
+        assert!(head.contains("\r\nsec-websocket-accept: BElcwLUBJwcTrCOmnMUgF/AHmP8=\r\n"), "{head}");
     });
 }
 

@@ -8,8 +8,8 @@
 //! that will serve it, [`websocket`] unwraps what browsers send, [`records`] splits output into TLS records,
 //! [`handover`] gives all that to an actor, and [`refusal`] says why a client was refused.
 //!
-//! Invariants: nothing here parses a byte of MQTT beyond the first, looks anything up in the catalog, or decides that a
-//! certificate is good or bad.
+//! Invariants: nothing here reads more of MQTT than the fixed header, looks anything up in the catalog, or decides that
+//! a certificate is good or bad.
 
 pub mod client_certificate;
 pub mod client_hello;

@@ -14,15 +14,13 @@ use super::WebSockets;
 use super::frames::{FrameEvent, Frames, Misuse};
 use super::request::{self, Opened};
 use crate::domain::connection_event::Cause;
+use crate::mqtt::frame::{FrameLimits, packet_bytes_needed};
 
-/// The most payload in one frame. What waits for a client may be more, and many clients take no message above 1 MiB.
+/// The most payload in one frame. A packet may be larger, and many clients take no message above 1 MiB.
 const FRAME_BYTES_MAX: usize = 512 * 1024;
 
-/// Maximum number of pieces in one write.
-const PIECES_MAX: usize = 64;
-
-/// Buffer capacity for frame headers and control frames that is kept while nothing is written.
-const OUT_BYTES_KEPT: usize = 16;
+/// Frames are collected up to this size, so that many small packets leave in one write.
+const COLLECTED_BYTES_MAX: usize = 64 * 1024;
 
 /// The stage of a WebSocket.
 #[derive(Debug)]
@@ -44,10 +42,12 @@ enum WebSocketStage {
 pub struct Carrier {
     stage: WebSocketStage,
     frames: Frames,
-    /// Goes out before anything else: a response, control frames, the header of a data frame.
+    /// Goes out before anything else: a response, or frames. It has no memory while nothing is to be written.
     out: Vec<u8>,
-    /// How much payload the last header has announced that is not written yet. Meanwhile no other frame may begin.
+    /// How much payload the last header has announced that is not taken yet. Meanwhile no other frame may begin.
     announced: usize,
+    /// How much of the current packet is left for further frames.
+    unannounced: usize,
     /// The payload of the last ping. Earlier ones that were not answered yet need no answer (RFC 6455, 5.5.3).
     ping: Option<Vec<u8>>,
     /// The close code, until it is sent.
@@ -64,6 +64,7 @@ impl Carrier {
             frames: Frames::default(),
             out: Vec::new(),
             announced: 0,
+            unannounced: 0,
             ping: None,
             close: None,
             is_closed: false,
@@ -135,7 +136,12 @@ impl Carrier {
         let WebSocketStage::Requested { received, websockets } = &mut self.stage else {
             return self.payload(bytes);
         };
+        // Parsing starts over each time, so a long line that trickles in is not parsed again for each piece.
+        let has_new_line = received.is_empty() || bytes.contains(&b'\n');
         received.extend_from_slice(bytes);
+        if !has_new_line && received.len() < request::REQUEST_BYTES_MAX {
+            return 0;
+        }
         let Some(answer) = request::answer(received, &websockets.origins) else { return 0 };
         // Frames may follow at once, and lie within these bytes: before them the request was not complete.
         let rest = received.len() - answer.length;
@@ -184,56 +190,95 @@ impl Carrier {
         )
     }
 
-    /// Writes payload, in a frame of its own or as the rest of the last one.
+    /// Takes packets, each into a frame of its own. They are written by the next call, or by [`Self::poll_answers`]. No
+    /// fixed header may be split between pieces.
     pub fn poll_write(
         &mut self,
         stream: &mut (impl AsyncWrite + Unpin),
         task: &mut Context<'_>,
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if self.announced == 0 {
-            let offered: usize = pieces.iter().map(|piece| piece.len()).sum();
-            if offered == 0 || self.is_closed {
-                // The client reads nothing after a close frame.
-                return Poll::Ready(Ok(offered));
-            }
-            self.put_pong();
-            self.announced = offered.min(FRAME_BYTES_MAX);
-            self.put_head(OpCode::Data(Data::Binary), self.announced);
+        let offered: usize = pieces.iter().map(|piece| piece.len()).sum();
+        if offered == 0 || self.is_closed {
+            // The client reads nothing after a close frame.
+            return Poll::Ready(Ok(offered));
         }
-        loop {
-            let mut slices = [IoSlice::new(&[]); PIECES_MAX + 1];
-            slices[0] = IoSlice::new(&self.out);
-            let (mut count, mut room) = (1, self.announced);
-            for piece in pieces.iter().take(PIECES_MAX) {
-                slices[count] = IoSlice::new(&piece[..piece.len().min(room)]);
-                room -= slices[count].len();
-                count += 1;
-            }
-            let skipped = usize::from(self.out.is_empty());
-            let written = ready!(Pin::new(&mut *stream).poll_write_vectored(task, &slices[skipped..count]))?;
-            if written == 0 {
-                return Poll::Ready(Ok(0));
-            }
-            let of_out = written.min(self.out.len());
-            self.out.drain(..of_out);
-            if written > of_out {
-                self.announced -= written - of_out;
-                return Poll::Ready(Ok(written - of_out));
-            }
+        ready!(self.poll_out(stream, task))?;
+        let large = &pieces[0][..pieces[0].len().min(self.announced)];
+        if large.len() >= COLLECTED_BYTES_MAX {
+            // Enough for a write of its own, so it is not copied.
+            let written = ready!(Pin::new(stream).poll_write(task, large))?;
+            self.announced -= written;
+            return Poll::Ready(Ok(written));
         }
+        // An eighth more is enough for the frame headers of all but the smallest packets.
+        let expected = offered.min(COLLECTED_BYTES_MAX);
+        self.out.reserve(expected + expected / 8);
+        let mut taken = 0;
+        for piece in pieces {
+            taken += self.collect(piece);
+        }
+        Poll::Ready(Ok(taken))
     }
 
-    /// Writes pending output other than payload, as far as that is possible between two frames.
+    /// Puts as much of `bytes` into frames as there is room for, and returns how much that is.
+    fn collect(&mut self, bytes: &[u8]) -> usize {
+        let mut rest = bytes;
+        while !rest.is_empty() && self.out.len() < COLLECTED_BYTES_MAX {
+            if self.announced == 0 {
+                self.begin_frame(rest);
+            }
+            let (now, later) = rest.split_at(rest.len().min(self.announced).min(self.room()));
+            self.out.extend_from_slice(now);
+            self.announced -= now.len();
+            rest = later;
+        }
+        bytes.len() - rest.len()
+    }
+
+    /// At least one byte follows a frame header, so that each write makes progress.
+    fn room(&self) -> usize {
+        COLLECTED_BYTES_MAX.saturating_sub(self.out.len()).max(1)
+    }
+
+    /// Begins the frame for what `bytes` start with: a packet, or the rest of a large one.
+    fn begin_frame(&mut self, bytes: &[u8]) {
+        if self.unannounced == 0 {
+            let packet_bytes = packet_bytes_needed(bytes, FrameLimits { packet_bytes_max: usize::MAX });
+            self.unannounced = packet_bytes.ok().flatten().unwrap_or(bytes.len());
+        }
+        self.announced = self.unannounced.min(FRAME_BYTES_MAX);
+        self.unannounced -= self.announced;
+        self.put_pong();
+        self.put_head(OpCode::Data(Data::Binary), self.announced);
+    }
+
+    /// Writes what was collected, and then control frames, as far as that is possible between two frames.
     pub fn poll_answers(
         &mut self,
         stream: &mut (impl AsyncWrite + Unpin),
         task: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
+        // First, so that pongs do not pile up for a client that does not read.
+        ready!(self.poll_out(stream, task))?;
         if self.announced == 0 && !self.is_closed {
             self.put_pong();
             self.put_close();
+            ready!(self.poll_out(stream, task))?;
         }
+        self.out = Vec::new();
+        if self.is_unflushed {
+            ready!(Pin::new(stream).poll_flush(task))?;
+            self.is_unflushed = false;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_out(
+        &mut self,
+        stream: &mut (impl AsyncWrite + Unpin),
+        task: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
         while !self.out.is_empty() {
             let written = ready!(Pin::new(&mut *stream).poll_write(task, &self.out))?;
             if written == 0 {
@@ -241,13 +286,6 @@ impl Carrier {
             }
             self.out.drain(..written);
             self.is_unflushed = true;
-        }
-        if self.out.capacity() > OUT_BYTES_KEPT {
-            self.out = Vec::new();
-        }
-        if self.is_unflushed {
-            ready!(Pin::new(stream).poll_flush(task))?;
-            self.is_unflushed = false;
         }
         Poll::Ready(Ok(()))
     }

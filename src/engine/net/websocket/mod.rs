@@ -1,15 +1,15 @@
 //! MQTT over WebSocket, on the ports of plain MQTT: browsers can speak nothing else.
 //!
 //! The first byte tells them apart: a WebSocket begins with `GET`, and no packet of MQTT with a `G`. From then on a
-//! [`ClientStream`] is either the stream below it or the payload of binary frames, whose boundaries mean nothing
-//! (MQTT-6.0.0-2).
+//! [`ClientStream`] is either the stream below it or the payload of binary frames. The boundaries of those that come mean
+//! nothing (MQTT-6.0.0-2). Those that go carry one packet each: Paho C leaves the rest of a frame until more arrives.
 //!
 //! Reading order: [`request`] opens a WebSocket, [`frames`] reads what comes, `carrier` writes and keeps both apart.
 //!
 //! The library reads requests and the frame headers. Its own type for connections is not used: it reserves as many
 //! bytes as a frame announces, before any login, and keeps buffers for idle connections. Here payload is handed on as
-//! it arrives, and what is written stays in the outbox of the connection until the socket takes it. So a WebSocket
-//! meets the same limits as plain MQTT, and an idle one costs 250 bytes more.
+//! it arrives, and all but 64 KiB of what is written stays in the outbox of the connection until the socket takes it.
+//! So a WebSocket meets the same limits as plain MQTT, and an idle one costs 250 bytes more.
 
 mod carrier;
 pub mod frames;

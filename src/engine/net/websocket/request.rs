@@ -1,16 +1,17 @@
 //! The HTTP request with which a WebSocket begins, and the answer to it.
 
+use tungstenite::handshake::derive_accept_key;
 use tungstenite::handshake::machine::TryParse as _;
 use tungstenite::handshake::server::{Request, create_response, write_response};
 use tungstenite::http::{HeaderMap, HeaderValue, header};
 
 use crate::domain::connection_event::{self, Cause};
 
-/// The longest request.
-pub const REQUEST_BYTES_MAX: usize = 8 * 1024;
+/// The longest request. A browser adds all cookies of the domain, and a page cannot prevent that.
+pub const REQUEST_BYTES_MAX: usize = 64 * 1024;
 
-/// The paths of MQTT; the shorter one is for clients that cannot be given a path.
-const PATHS: [&str; 2] = ["/mqtt", "/"];
+/// A key that the library accepts: 16 bytes in Base64.
+const WELL_FORMED_KEY: &str = "AAAAAAAAAAAAAAAAAAAAAA==";
 
 /// The names of MQTT as a sub-protocol: the registered one (MQTT-6.0.0-3), and the only one that old clients know.
 const PROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
@@ -44,7 +45,7 @@ const NO_HTTP: HttpRefusal = HttpRefusal {
     status: "400 Bad Request",
     cause: Cause {
         problem: "its HTTP request cannot be read",
-        remedy: "this port speaks MQTT, and MQTT over WebSocket at the path /mqtt",
+        remedy: "this port speaks MQTT, and MQTT over WebSocket",
         code: connection_event::Refusal::BadWebSocket.code(),
     },
 };
@@ -52,7 +53,7 @@ const NO_HTTP: HttpRefusal = HttpRefusal {
 const TOO_LONG: HttpRefusal = HttpRefusal {
     status: "431 Request Header Fields Too Large",
     cause: Cause {
-        problem: "its HTTP request has more than 8 KiB",
+        problem: "its HTTP request has more than 64 KiB",
         remedy: "send fewer or shorter headers, such as cookies",
         code: connection_event::Refusal::BadWebSocket.code(),
     },
@@ -62,16 +63,16 @@ const NO_WEBSOCKET: HttpRefusal = HttpRefusal {
     status: "426 Upgrade Required",
     cause: Cause {
         problem: "its HTTP request opens no WebSocket",
-        remedy: "this port speaks MQTT, and MQTT over WebSocket (version 13) at the path /mqtt",
+        remedy: "this port speaks MQTT, and MQTT over WebSocket (version 13)",
         code: connection_event::Refusal::BadWebSocket.code(),
     },
 };
 
-const OTHER_PATH: HttpRefusal = HttpRefusal {
-    status: "404 Not Found",
+const NO_KEY: HttpRefusal = HttpRefusal {
+    status: "400 Bad Request",
     cause: Cause {
-        problem: "its WebSocket request has another path than /mqtt",
-        remedy: "MQTT over WebSocket is at the path /mqtt",
+        problem: "its WebSocket request has no key",
+        remedy: "add the header Sec-WebSocket-Key, and have proxies pass it on",
         code: connection_event::Refusal::BadWebSocket.code(),
     },
 };
@@ -95,7 +96,7 @@ pub fn answer(received: &[u8], origins: &[String]) -> Option<HttpAnswer> {
         Ok(None) if received.len() >= REQUEST_BYTES_MAX => refuse(&TOO_LONG),
         Ok(None) => None,
         Ok(Some((length, _))) if length > REQUEST_BYTES_MAX => refuse(&TOO_LONG),
-        Ok(Some((length, request))) => match open(&request) {
+        Ok(Some((length, mut request))) => match open(&mut request) {
             Ok(bytes) => {
                 let is_of_foreign_page = is_of_foreign_page(request.headers(), origins);
                 Some(HttpAnswer { length, bytes, outcome: Ok(Opened { is_of_foreign_page }) })
@@ -106,11 +107,16 @@ pub fn answer(received: &[u8], origins: &[String]) -> Option<HttpAnswer> {
     }
 }
 
-fn open(request: &Request) -> Result<Vec<u8>, &'static HttpRefusal> {
+/// Any path will do: the port serves nothing else, and each library has a default of its own.
+fn open(request: &mut Request) -> Result<Vec<u8>, &'static HttpRefusal> {
+    // So will any key, which is only hashed and sent back. The library insists on 16 bytes, and Paho for Android sends
+    // 15.
+    let key =
+        request.headers_mut().insert(header::SEC_WEBSOCKET_KEY, HeaderValue::from_static(WELL_FORMED_KEY));
     let mut response = create_response(request).map_err(|_| &NO_WEBSOCKET)?;
-    if !PATHS.contains(&request.uri().path()) {
-        return Err(&OTHER_PATH);
-    }
+    let key = key.filter(|key| !key.is_empty()).ok_or(&NO_KEY)?;
+    let accept = HeaderValue::try_from(derive_accept_key(key.as_bytes())).map_err(|_| &NO_HTTP)?;
+    response.headers_mut().insert(header::SEC_WEBSOCKET_ACCEPT, accept);
     let offers = request.headers().get_all(header::SEC_WEBSOCKET_PROTOCOL);
     let offered: Vec<&str> = offers
         .iter()

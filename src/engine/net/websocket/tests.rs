@@ -73,18 +73,42 @@ async fn other_clients_are_served_as_they_are() {
 }
 
 #[tokio::test]
-async fn one_write_is_one_frame_and_a_pong_waits_for_its_end() {
-    let (mut near, mut server) = opened(1000).await;
-    let pieces = [&b"ab"[..], b"", b"cde"].map(IoSlice::new);
-    assert_eq!(server.write_vectored(&pieces).await.unwrap(), 5);
-    let mut read = [0; 7];
-    near.read_exact(&mut read).await.unwrap();
-    assert_eq!(&read, b"\x82\x05abcde");
+async fn each_packet_has_a_frame_and_all_leave_in_one_write() {
+    let (_near, mut server) = opened(1000).await;
+    let pieces = [&b"\x40\x02\0\x01\xd0\0\x30\x05\0\x01t"[..], b"", b"xy", b"\xd0\0"].map(IoSlice::new);
+    assert_eq!(server.write_vectored(&pieces).await.unwrap(), 15);
+    let Framing::WebSocket(carrier) = &mut server.framing else { panic!("it is a WebSocket") };
+    let mut writes = Writes::default();
+    assert!(carrier.poll_answers(&mut writes, &mut Context::from_waker(std::task::Waker::noop())).is_ready());
+    assert_eq!(writes.0, [b"\x82\x04\x40\x02\0\x01\x82\x02\xd0\0\x82\x07\x30\x05\0\x01txy\x82\x02\xd0\0"]);
+}
 
-    // The client takes the beginning of a frame, and pings.
-    let large = vec![7; 3000];
+/// Takes everything, and remembers each write.
+#[derive(Default)]
+struct Writes(Vec<Vec<u8>>);
+
+impl AsyncWrite for Writes {
+    fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.0.push(bytes.to_vec());
+        Poll::Ready(Ok(bytes.len()))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[tokio::test]
+async fn a_large_packet_has_several_frames_and_a_pong_waits_for_the_end_of_one() {
+    let (mut near, mut server) = opened(1000).await;
+    // A PUBLISH of 512 KiB and its fixed header, then a PINGRESP.
+    let large = [&b"\x30\x80\x80\x20"[..], &vec![7; 512 * 1024], b"\xd0\0"].concat();
     let written = server.write(&large).await.unwrap();
-    assert_eq!(written, 1000 - 4, "the head has 4 bytes");
+    assert!(written <= 64 * 1024, "the rest stays with the caller");
     for payload in [b"one", b"two"] {
         near.write_all(&frame(0x89, payload, [9; 4])).await.unwrap();
     }
@@ -103,8 +127,13 @@ async fn one_write_is_one_frame_and_a_pong_waits_for_its_end() {
         }
     );
     let () = rest;
-    let expected = [&b"\x82\x7e\x0b\xb8"[..], &large, b"\x8a\x03two", b"\x88\x02\x03\xe8"].concat();
-    assert!(frames == expected, "the frame, the last pong, the end: {:?}", &frames[frames.len() - 20..]);
+    let expected = [
+        &b"\x82\x7f\0\0\0\0\0\x08\0\0"[..],
+        &large[..512 * 1024],
+        b"\x8a\x03two\x82\x04\x07\x07\x07\x07\x82\x02\xd0\0\x88\x02\x03\xe8",
+    ]
+    .concat();
+    assert!(frames == expected, "it ends with {:?}", &frames[frames.len() - 20..]);
 }
 
 #[tokio::test]
@@ -116,13 +145,13 @@ async fn the_client_ends_the_websocket_and_gets_its_answer_first() {
     let mut payload = [0; 4];
     server.read_exact(&mut payload).await.unwrap();
     assert_eq!(&payload, b"last");
-    server.write_all(b"ack").await.unwrap();
+    server.write_all(b"\xd0\0").await.unwrap();
     assert_eq!(server.read(&mut payload).await.unwrap(), 0, "as when a plain client ends its stream");
     server.write_all(b"nobody reads this").await.unwrap();
     server.shutdown().await.unwrap();
     let mut frames = Vec::new();
     near.read_to_end(&mut frames).await.unwrap();
-    assert_eq!(frames, b"\x82\x03ack\x88\x02\x03\xe8");
+    assert_eq!(frames, b"\x82\x02\xd0\0\x88\x02\x03\xe8");
     assert!(server.refusal().is_none());
 }
 
