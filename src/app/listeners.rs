@@ -33,7 +33,7 @@ use super::certificates::CertificateWatch;
 use super::operators::ClusterOperators;
 use super::parts::ListenerParts;
 use super::publisher::MessagePath;
-use super::{NodeStartError, descriptors, first_start, health, samples};
+use super::{NodeStartError, balancers, descriptors, first_start, health, samples};
 use crate::api::audit::Auditor;
 use crate::api::peer::Peer;
 use crate::api::{self, Backend, ServerLimits};
@@ -119,7 +119,8 @@ pub async fn open(
     api_settings.lists_refused = false;
 
     let on_acceptor = acceptor.enter();
-    let mqtt = bind_mqtt(config, &ConnectionLimit::new(shares.mqtt), &tls)?;
+    let is_closed = close_for_balancers(config, parts, service);
+    let mqtt = bind_mqtt(config, &ConnectionLimit::new(shares.mqtt), &tls, &is_closed)?;
     let api = config.listen.api.map(|address| bind(address, api_settings, Some(api_tls))).transpose()?;
     drop(on_acceptor);
     let ops = match config.listen.ops {
@@ -164,11 +165,27 @@ pub async fn open(
     Ok(listeners)
 }
 
+/// Whether the MQTT ports are to be closed for the moment. Without load balancers clients are told why instead.
+fn close_for_balancers(
+    config: &Config,
+    parts: &ListenerParts<'_>,
+    service: &Runtime,
+) -> watch::Receiver<bool> {
+    let (sender, is_closed) = watch::channel(false);
+    if !config.listen.proxies.is_empty() {
+        let ready = health::readiness(parts, parts.certificate);
+        let steering = balancers::steer(ready, Arc::clone(&parts.environment.gate), sender);
+        service.spawn(task::essential("closing of MQTT ports", steering).boxed());
+    }
+    is_closed
+}
+
 /// The MQTT listeners with their names: one for each address.
 fn bind_mqtt(
     config: &Config,
     limit: &ConnectionLimit,
     tls: &Arc<ServerTls>,
+    is_closed: &watch::Receiver<bool>,
 ) -> Result<Vec<(&'static str, Listener)>, NodeStartError> {
     let (listen, limits) = (&config.listen, &config.limits);
     let proxies = Proxies { networks: listen.proxies.clone(), timeout: limits.handshake_timeout() };
@@ -181,6 +198,7 @@ fn bind_mqtt(
             pending_handshakes_max: limits.handshakes_max,
             proxies: Arc::clone(&proxies),
             is_only_v6: address.port() != 0 && has_v4(address.port()),
+            is_closed: is_closed.clone(),
             ..ListenerSettings::new(name, limit.clone())
         };
         Ok((*name, bind(*address, settings, tls.clone())?))

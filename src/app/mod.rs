@@ -8,6 +8,7 @@ mod answers;
 mod api_sessions;
 mod astray;
 mod audit_log;
+mod balancers;
 mod certificates;
 mod connection_log;
 mod descriptors;

@@ -99,6 +99,10 @@ fn a12_headers_that_are_wrong_missing_or_of_strangers_end_the_connection() {
             |line| line.contains("does not begin with a PROXY header"),
             "what the balancer lacks",
         );
+        node.wait_for_log(
+            |line| line.contains("WARN") && line.contains("PROXY header is malformed"),
+            "the others",
+        );
 
         // A stranger who claims an address, and a certificate that a balancer has seen.
         let certificate = [0x20, 0, 8, 7, 0, 0, 0, 0, 0x22, 0, 0];

@@ -17,7 +17,7 @@ use std::time::Duration;
 use rookery_background::Backoff;
 use rustls::pki_types::CertificateDer;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 
 use super::pending::{HandshakeSlot, PendingHandshakes};
@@ -106,6 +106,8 @@ pub struct ListenerSettings {
     /// Whether clients whose handshake fails are listed as refused: those of MQTT, and not browsers at the API.
     /// Default true.
     pub lists_refused: bool,
+    /// While this is true the port refuses connections, which sends load balancers to another node. Default never.
+    pub is_closed: watch::Receiver<bool>,
 }
 
 impl ListenerSettings {
@@ -120,6 +122,7 @@ impl ListenerSettings {
             proxies: Arc::default(),
             is_only_v6: false,
             lists_refused: true,
+            is_closed: watch::channel(false).1,
         }
     }
 }
@@ -189,8 +192,20 @@ impl Listener {
 
     /// Accepts until the future is dropped, which closes the listening socket and the connections still in their
     /// handshake, and nothing else.
-    pub async fn run(self, accept: Arc<dyn Accept>) {
+    pub async fn run(mut self, accept: Arc<dyn Accept>) {
         let mut handshakes = JoinSet::new();
+        let mut is_closed = self.settings.is_closed.clone();
+        loop {
+            tokio::select! {
+                () = self.accept_all(&accept, &mut handshakes) => {}
+                () = until(&mut is_closed, true) => {}
+            }
+            drop(self.socket);
+            self.socket = reopen(self.local, &self.settings, &mut is_closed).await;
+        }
+    }
+
+    async fn accept_all(&self, accept: &Arc<dyn Accept>, handshakes: &mut JoinSet<()>) {
         let mut backoff = ACCEPT_RETRY;
         loop {
             // A connection that begins with TLS or a PROXY header needs a slot; waiting for one leaves new connections
@@ -202,7 +217,7 @@ impl Listener {
             match self.socket.accept().await {
                 Ok((stream, peer)) => {
                     backoff.reset();
-                    self.admit(stream, peer, slot.map(HandshakeSlot::begin), &accept, &mut handshakes);
+                    self.admit(stream, peer, slot.map(HandshakeSlot::begin), accept, handshakes);
                 }
                 Err(error) => self.recover(&error, &mut backoff).await,
             }
@@ -263,6 +278,35 @@ impl Listener {
         tracing::warn!(target: LOG_TARGET, listener = self.settings.name, %error, pause_ms = pause.as_millis() as u64,
             "cannot accept connections; raise the limit of open files if this persists");
         tokio::time::sleep(pause).await;
+    }
+}
+
+/// Waits until the value is `wanted`; for ever if it cannot change any more.
+async fn until(value: &mut watch::Receiver<bool>, wanted: bool) {
+    if value.wait_for(|value| *value == wanted).await.is_err() {
+        std::future::pending::<()>().await;
+    }
+}
+
+/// Keeps the address of a listener that was closed, and listens there again when it is to be open.
+async fn reopen(
+    address: SocketAddr,
+    settings: &ListenerSettings,
+    is_closed: &mut watch::Receiver<bool>,
+) -> TcpListener {
+    let mut backoff = ACCEPT_RETRY;
+    loop {
+        // Without the reservation the port is most likely still free; if not, listening says so.
+        let reserved = socket::reserve(address, settings.is_only_v6, &settings.socket);
+        until(is_closed, false).await;
+        drop(reserved);
+        match socket::listen(address, settings.is_only_v6, &settings.socket) {
+            Ok(socket) => return socket,
+            Err(error) => {
+                tracing::error!(target: LOG_TARGET, listener = settings.name, %address, %error, "cannot listen again; retrying");
+                tokio::time::sleep(backoff.next_delay()).await;
+            }
+        }
     }
 }
 

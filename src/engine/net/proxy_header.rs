@@ -26,6 +26,9 @@ const FIXED_BYTES: usize = 16;
 /// This many bytes distinguish a header from anything else that clients send first.
 const PEEKED_BYTES: usize = 5;
 
+/// Version 2 and the command LOCAL, in the byte after the signature.
+const LOCAL_COMMAND: u8 = 0x20;
+
 /// How a header of version 1 begins.
 const TEXT_BEGINNING: &[u8] = b"PROXY ";
 
@@ -42,6 +45,20 @@ pub const UNEXPECTED: Cause = Cause {
 /// A load balancer sends none.
 const MISSING: Cause = Cause {
     problem: "its address is in listen.proxies, and it does not begin with a PROXY header",
+    remedy: "switch the header on in the load balancer (HAProxy: send-proxy-v2), or take the address off the list",
+    code: Refusal::ProxyHeader.code(),
+};
+
+/// A load balancer sends one that is of no use.
+const UNREADABLE: Cause = Cause {
+    problem: "its PROXY header is malformed or has more than 4 KiB",
+    remedy: "have the load balancer send version 1 or 2 of the header; rookery::net=debug in log.filter shows the fault",
+    code: Refusal::ProxyHeader.code(),
+};
+
+/// A load balancer keeps its connection open without one.
+const LATE: Cause = Cause {
+    problem: "its address is in listen.proxies, and no complete PROXY header came within limits.handshake_timeout_s",
     remedy: "switch the header on in the load balancer (HAProxy: send-proxy-v2), or take the address off the list",
     code: Refusal::ProxyHeader.code(),
 };
@@ -93,7 +110,12 @@ pub enum HeaderError {
 impl HeaderError {
     /// Why the balancer was refused, if its owner can do something about it.
     pub fn cause(&self) -> Option<Cause> {
-        matches!(self, Self::Missing).then_some(MISSING)
+        match self {
+            Self::Connection(_) => None,
+            Self::Missing => Some(MISSING),
+            Self::Malformed(_) | Self::TooLong(_) => Some(UNREADABLE),
+            Self::Timeout(_) => Some(LATE),
+        }
     }
 }
 
@@ -167,9 +189,12 @@ fn client(header: &[u8]) -> Result<Option<SocketAddr>, HeaderError> {
             v1::Addresses::Unknown => None,
         });
     }
+    // The family and the addresses of such a header must be ignored, and the parser would check them.
+    if header[BEGINNING_BYTES] == LOCAL_COMMAND {
+        return Ok(None);
+    }
     let header = v2::Header::try_from(header).map_err(|error| HeaderError::Malformed(error.to_string()))?;
     Ok(match header.addresses {
-        _ if header.command == v2::Command::Local => None,
         v2::Addresses::IPv4(of) => Some((of.source_address, of.source_port).into()),
         v2::Addresses::IPv6(of) => Some((of.source_address, of.source_port).into()),
         v2::Addresses::Unspecified | v2::Addresses::Unix(_) => None,
@@ -225,6 +250,8 @@ mod tests {
             (binary(1, 0x11, &claimed), client),
             (binary(0, 0x11, &ADDRESSES), None),
             (binary(0, 0, &[]), None),
+            (binary(0, 0x11, &[]), None),
+            (binary(0, 0xff, &[1, 2, 3]), None),
             (binary(1, 0, &[]), None),
         ] {
             let (result, rest) = read_of(&[&header, b"\x16\x03\x01"]).await;

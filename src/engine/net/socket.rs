@@ -46,6 +46,13 @@ pub fn listen(
     is_only_v6: bool,
     settings: &SocketSettings,
 ) -> io::Result<tokio::net::TcpListener> {
+    let socket = reserve(address, is_only_v6, settings)?;
+    socket.listen(LISTEN_BACKLOG)?;
+    tokio::net::TcpListener::from_std(socket.into())
+}
+
+/// Binds a socket that does not listen: connections are refused, and the kernel does not pick the port for others.
+pub fn reserve(address: SocketAddr, is_only_v6: bool, settings: &SocketSettings) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     // Without it a restart has to wait until old connections leave TIME_WAIT.
     socket.set_reuse_address(true)?;
@@ -56,8 +63,7 @@ pub fn listen(
     set_options(&socket, settings)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
-    socket.listen(LISTEN_BACKLOG)?;
-    tokio::net::TcpListener::from_std(socket.into())
+    Ok(socket)
 }
 
 /// Ensures that an accepted connection has the options. Linux has copied those of the listening socket, so there one

@@ -1,5 +1,6 @@
 //! The tests. A few run at once, each in a place of the [`pool`]. Those that leave a cluster as it was pass it on.
 
+mod balancers;
 mod delivery;
 mod disk;
 mod five;

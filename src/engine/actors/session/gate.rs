@@ -96,6 +96,12 @@ impl ConnectGate {
         self.closed.borrow().is_draining
     }
 
+    /// Waits until the node starts or stops draining, or is cut off or no longer so.
+    pub async fn until_changed(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.closed.subscribe().changed().await;
+    }
+
     /// Starts or stops draining.
     pub fn set_draining(&self, is_draining: bool) {
         self.change(|closed| closed.is_draining = is_draining);
