@@ -31,8 +31,16 @@ const RECIPES: [Recipe; 4] = [
             ("homeassistant", "homeassistant/status", "kitchen", "homeassistant/status"),
             ("kitchen", "homeassistant/light/kitchen/lamp/config", "homeassistant", "homeassistant/#"),
             ("homeassistant", "kitchen/light/lamp/command", "kitchen", "kitchen/#"),
+            // ESPHome does this after every CONNACK, unless `discover_ip` is off.
+            ("kitchen", "esphome/discover/kitchen", "homeassistant", "esphome/discover/#"),
+            ("homeassistant", "esphome/discover", "kitchen", "esphome/discover"),
+            ("homeassistant", "esphome/ping/kitchen", "kitchen", "esphome/ping/kitchen"),
         ],
-        refused: &[("kitchen", "zigbee2mqtt/lamp/set"), ("kitchen", "homeassistant/light/other/lamp/config")],
+        refused: &[
+            ("kitchen", "zigbee2mqtt/lamp/set"),
+            ("kitchen", "homeassistant/light/other/lamp/config"),
+            ("kitchen", "esphome/discover/other"),
+        ],
     },
     Recipe {
         heading: "Sparkplug B",
