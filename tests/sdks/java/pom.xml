@@ -1,0 +1,41 @@
+<?xml version="1.0" encoding="UTF-8"?>
+<!-- Only fetches the libraries, into the folder that the property `libraries` names: two are versions of one. -->
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>rookery.test</groupId>
+  <artifactId>sdks</artifactId>
+  <version>0</version>
+  <build>
+    <directory>${libraries}</directory>
+    <plugins>
+      <plugin>
+        <artifactId>maven-dependency-plugin</artifactId>
+        <version>3.6.1</version>
+        <configuration>
+          <outputDirectory>${libraries}</outputDirectory>
+          <overWriteReleases>true</overWriteReleases>
+          <artifactItems>
+            <artifactItem>
+              <groupId>org.eclipse.paho</groupId>
+              <artifactId>org.eclipse.paho.client.mqttv3</artifactId>
+              <version>1.2.5</version>
+              <destFileName>paho-3.jar</destFileName>
+            </artifactItem>
+            <artifactItem>
+              <groupId>org.eclipse.paho</groupId>
+              <artifactId>org.eclipse.paho.mqttv5.client</artifactId>
+              <version>1.2.5</version>
+              <destFileName>paho-5.jar</destFileName>
+            </artifactItem>
+            <artifactItem>
+              <groupId>org.eclipse.paho</groupId>
+              <artifactId>org.eclipse.paho.client.mqttv3</artifactId>
+              <version>1.1.0</version>
+              <destFileName>paho-android.jar</destFileName>
+            </artifactItem>
+          </artifactItems>
+        </configuration>
+      </plugin>
+    </plugins>
+  </build>
+</project>
