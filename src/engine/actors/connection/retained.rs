@@ -1,4 +1,4 @@
-//! What follows a SUBACK: retained messages as fast as the client takes them, and then the live ones that were held back.
+//! What follows a SUBACK: retained messages as fast as the client takes them, then the live ones that were held back.
 //!
 //! If live messages are about to fill the queue meanwhile, they go first, and the retained messages of their topics are
 //! skipped. Closing the session instead would make a client with many topics start over for ever.

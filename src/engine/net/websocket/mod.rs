@@ -1,8 +1,9 @@
 //! MQTT over WebSocket, on the ports of plain MQTT: browsers can speak nothing else.
 //!
 //! The first byte tells them apart: a WebSocket begins with `GET`, and no packet of MQTT with a `G`. From then on a
-//! [`ClientStream`] is either the stream below it or the payload of binary frames. The boundaries of those that come mean
-//! nothing (MQTT-6.0.0-2). Those that go carry one packet each: Paho C leaves the rest of a frame until more arrives.
+//! [`ClientStream`] is either the stream below it or the payload of binary frames. The boundaries of those that come
+//! mean nothing (MQTT-6.0.0-2). Those that go carry one packet each: Paho C leaves the rest of a frame until more
+//! arrives.
 //!
 //! Reading order: [`request`] opens a WebSocket, [`frames`] reads what comes, `carrier` writes and keeps both apart.
 //!
