@@ -7,6 +7,7 @@ use rookery_harness::{
     packet::Message,
     runtime::run,
 };
+use rookery_proto::rookery::messages::v1::{self as pb, message_service_client::MessageServiceClient};
 
 use super::{
     on_own_nodes,
@@ -45,8 +46,6 @@ fn the_largest_messages_reach_every_node_and_outlive_a_restart() {
             (0..3).all(|node| cluster.status(node).is_ok_and(|it| it.format >= 3))
         });
         let (payload, folder) = (payload(), janitor::new_directory("large-"));
-        let file = folder.join("payload").display().to_string();
-        std::fs::write(&file, &payload).expect("the folder is writable");
         run(async {
             let (site, leader) = (Site::create(cluster).await, cluster.leader(0));
             let [follower, last] = others(cluster, leader)[..] else { panic!("there are three nodes") };
@@ -67,7 +66,19 @@ fn the_largest_messages_reach_every_node_and_outlive_a_restart() {
                     );
                 }
             }
-            cluster.run(last, &["message", "publish", site.device.id(), "-t", &state, "-f", &file]);
+            let (channel, bearer) = cluster.api(last).parts();
+            let message = pb::Message {
+                topic: state.clone(),
+                payload: payload.clone().into(),
+                qos: 1,
+                ..pb::Message::default()
+            };
+            let request =
+                pb::PublishRequest { entity_id: site.device.id().to_owned(), message: Some(message) };
+            MessageServiceClient::with_interceptor(channel, bearer)
+                .publish(request)
+                .await
+                .expect("it is stored");
             // A node that had lost its lease would have lost its sessions.
             for client in readers.iter_mut().chain([&mut writer]) {
                 client.fence().await;

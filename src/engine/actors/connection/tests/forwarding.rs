@@ -100,8 +100,9 @@ async fn a_message_of_another_node_reaches_the_sessions_here_and_goes_no_further
     }
     assert_eq!(read(&mut acknowledged, message.len()).await, message);
     world.deliver("a/nobody\r\n", b"x", QoS::AtMostOnce).await;
-    let odd = publish("a/nobody\r\n", b"x", QoS::AtMostOnce);
-    assert_eq!(read(&mut plain, odd.len()).await, odd, "characters of a topic are its own");
+    world.deliver("a/next", b"x", QoS::AtMostOnce).await;
+    let next = publish("a/next", b"x", QoS::AtMostOnce);
+    assert_eq!(read(&mut plain, next.len()).await, next, "a topic that clients hang up at is left out");
     // A session that comes later gets what comes later still.
     let mut late = world.subscriber("a/b", QoS::AtMostOnce).await;
     world.deliver("a/b", b"y", QoS::AtMostOnce).await;
