@@ -9,7 +9,7 @@ use rookery_harness::{
 };
 
 use super::{
-    on_own_nodes,
+    on_own_nodes, on_three_nodes,
     site::{Site, connect},
 };
 
@@ -75,7 +75,6 @@ fn a_will_is_out_before_its_client_says_anything_new() {
 #[test]
 fn a_shared_login_that_is_back_on_any_node_has_no_late_will() {
     on_three_nodes(|cluster| {
-        cluster.run(0, &["cluster", "set-lease", "10000"]);
         run(async {
             let site = Site::create(cluster).await;
             let mut watcher = site.subscriber(0, &site.broker, "status").await;
