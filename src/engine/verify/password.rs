@@ -15,8 +15,9 @@ use super::cache::{CacheSettings, VerifiedCache};
 use super::hash::{HashCost, HashCostError, Hasher, matches};
 use super::pool::{HashPool, PoolError, PoolSettings, Requester};
 
-/// Longest password that is hashed, in bytes; a longer one is wrong (U-A6).
-pub const PASSWORD_BYTES_MAX: usize = 128;
+/// Longest password that is remembered, in bytes: looking one up takes the time of a connection's thread. Any length is
+/// verified, because the limit for new passwords (U-A6) does not hold for imported ones.
+const CACHED_BYTES_MAX: usize = 4096;
 
 /// Maximum number of stored hashes tried for one password. The quota of passwords per entity is lower.
 pub const CANDIDATES_MAX: usize = 20;
@@ -75,7 +76,7 @@ impl PasswordVerifier {
         password: &[u8],
         now: Instant,
     ) -> Option<usize> {
-        if password.len() > PASSWORD_BYTES_MAX {
+        if password.len() > CACHED_BYTES_MAX {
             return None;
         }
         let mut candidates = candidates.iter().take(CANDIDATES_MAX);
@@ -120,15 +121,15 @@ impl PasswordVerifier {
         if let Some(index) = self.check_cached(login, candidates, password, now) {
             return Some(index);
         }
-        let fits = password.len() <= PASSWORD_BYTES_MAX;
-        if candidates.is_empty() || !fits {
-            let shown = if fits { password } else { b"" };
-            matches(shown, &self.decoy);
+        if candidates.is_empty() {
+            matches(password, &self.decoy);
             return None;
         }
         let mut tried = candidates.iter().take(CANDIDATES_MAX);
         let index = tried.position(|stored| matches(password, stored))?;
-        self.cache.insert(login, &candidates[index], password, now);
+        if password.len() <= CACHED_BYTES_MAX {
+            self.cache.insert(login, &candidates[index], password, now);
+        }
         Some(index)
     }
 }
