@@ -27,6 +27,7 @@ mod recover;
 mod resource;
 mod sealed;
 mod secret;
+mod source;
 mod table;
 mod tree;
 

@@ -69,7 +69,7 @@ fn the_same_export_gives_the_same_files_however_often() {
 
     let fleet = fs::read_to_string(out.join("fleet.yaml")).unwrap();
     let expected = format!(
-        "registries:\n  - id: {REGISTRY}\n    name: plant-7\n    folder: b1g\n    devices_from:\n      - devices.jsonl\n"
+        "registries:\n  - id: {REGISTRY}\n    name: plant-7\n    folder: b1g\n    source:\n      name: yandex\n      complete:\n        - topic_aliases\n    devices_from:\n      - devices.jsonl\n"
     );
     assert_eq!(fleet, expected);
     let devices = fs::read_to_string(out.join("devices.jsonl")).unwrap();
@@ -105,6 +105,10 @@ fn with_mistakes_nothing_is_written() {
     fs::write(folder.path().join("a.json"), "[{\"id\":").unwrap();
     fs::write(folder.path().join("passwd"), "\u{1b}]0;x\n").unwrap();
     fs::write(folder.path().join("d.csv"), "\u{9b}2J,x\n").unwrap();
+    // What `yc` prints without `--format json`.
+    fs::write(folder.path().join("t.json"), "+----+\n| ID |\n+----+\n").unwrap();
+    let error = failed(&import(folder.path(), &["yandex", "."]));
+    assert!(error.contains("t.json: has plain text"), "{error}");
     for command in [
         &["yandex", "a.json"][..],
         &["yandex", "missing"],

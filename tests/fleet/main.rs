@@ -2,6 +2,7 @@
 
 mod files;
 mod gateways;
+mod imports;
 mod moves;
 mod presence;
 mod prune;

@@ -31,14 +31,15 @@ Example:
 Devices keep their user names and passwords. Passwords that were made by Mosquitto before 2.0 are protected too weakly to be
 kept; the report names them.
 
-Example:
+Examples:
+  rookery import mosquitto --conf /etc/mosquitto/mosquitto.conf --registry-name plant-7
   rookery import mosquitto --passwords /etc/mosquitto/passwd --acl /etc/mosquitto/acl --registry-name plant-7")]
     Mosquitto(MosquittoArguments),
     /// AWS IoT Core: things with their certificates, and the usual policies
     #[command(after_help = "\
 Reads what these commands of `aws iot` print, each output in a file of its own: list-things, describe-certificate, get-policy; and
-with the name of the thing or policy at the end of the file's name: list-thing-principals, list-targets-for-policy. The manual has
-them ready to copy.
+with the name of the thing or policy at the end of the file's name: list-thing-principals, list-targets-for-policy; and in
+group-NAME.json: list-things-in-thing-group --recursive. The manual has them ready to copy.
 
 Example:
   rookery import aws aws-export/ --registry-name plant-7")]
@@ -106,15 +107,21 @@ pub struct CsvArguments {
 /// What to read of Mosquitto.
 #[derive(Args, Clone, Debug)]
 pub struct MosquittoArguments {
-    /// The file of `password_file`
-    #[arg(long, value_name = "FILE", required_unless_present_any = ["dynsec", "acl"])]
-    pub passwords: Option<PathBuf>,
+    /// mosquitto.conf, which names the other files
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["passwords", "acl", "dynsec"])]
+    pub conf: Option<PathBuf>,
+    /// The file of `password_file`; repeat it for several, and a user keeps its password of each
+    #[arg(long, value_name = "FILE", required_unless_present_any = ["conf", "dynsec", "acl"])]
+    pub passwords: Vec<PathBuf>,
     /// The file of `acl_file`
     #[arg(long, value_name = "FILE")]
     pub acl: Option<PathBuf>,
     /// The file of the dynamic security plugin
     #[arg(long, value_name = "FILE")]
     pub dynsec: Option<PathBuf>,
+    /// A name for this broker, if the registry gets devices of several
+    #[arg(long, value_name = "NAME", default_value = "mosquitto")]
+    pub source: String,
     #[command(flatten)]
     pub registry: RegistryArguments,
     #[command(flatten)]
@@ -128,6 +135,9 @@ pub struct MosquittoArguments {
 pub struct AwsArguments {
     /// Folder with the outputs of the AWS command line
     pub path: PathBuf,
+    /// A name for this account and region, if the registry gets devices of several
+    #[arg(long, value_name = "NAME", default_value = "aws")]
+    pub source: String,
     #[command(flatten)]
     pub registry: RegistryArguments,
     #[command(flatten)]

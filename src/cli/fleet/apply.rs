@@ -9,7 +9,7 @@ use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::answers::{self, ApplyResults, ProgressLine, Supplement};
 use super::read::{self, FleetFile, Object};
-use super::{report, secrets};
+use super::{imported, report, secrets};
 use crate::arguments::fleet::ApplyArguments;
 use crate::commands::CommandContext;
 use crate::error::CliError;
@@ -27,6 +27,11 @@ impl CommandContext {
         let fleet = read::read(&arguments.file, arguments.text.encoding);
         let mut fleet = fleet.map_err(CliError::reading(&arguments.file))?;
         report::notes(&fleet.mistakes);
+        // What could not be read looks as if the source did not have it.
+        if fleet.mistakes.count() > 0 {
+            fleet.sources.clear();
+        }
+        let replaced = imported::compare(&mut self.client, &mut fleet, arguments.prune).await?;
         let objects = Arc::new(std::mem::take(&mut fleet.objects));
         let options = pb::ApplyOptions {
             dry_run: true,
@@ -35,6 +40,7 @@ impl CommandContext {
             folder_id: self.client.folder_id().to_owned(),
         };
         let (mut planned, passwords) = self.plan(&mut fleet, &objects, options.clone()).await?;
+        replaced.add_to(&mut planned);
         let ended = planned.ended.take();
         // A call that ends because too much would be removed has already sent the whole plan.
         if arguments.dry_run && (ended.is_none() || planned.count(Change::Delete) > 0) {
@@ -59,6 +65,10 @@ impl CommandContext {
         let made = answers::call(&mut self.client, &mut fleet, &objects, order, options, supplement);
         let mut made = made.await?;
         secrets::note_unused(&mut fleet, &objects, &passwords, &made);
+        if made.ended.is_none() && fleet.mistakes.count() == 0 {
+            replaced.remove(&mut self.client).await?;
+            replaced.add_to(&mut made);
+        }
         self.finish(&fleet, &mut made, objects.len())
     }
 

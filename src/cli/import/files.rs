@@ -55,7 +55,6 @@ pub fn read(
         true => collect(&root, DEPTH_MAX, &mut paths)?,
         false => paths.push(root.clone()),
     }
-    paths.sort();
     let base = if root.is_dir() { root.as_path() } else { root.parent().unwrap_or(Path::new("")) };
     let mut sources = Vec::with_capacity(paths.len());
     for path in &paths {
@@ -69,12 +68,14 @@ pub fn read(
 }
 
 fn collect(parent: &Path, depth: usize, paths: &mut Vec<PathBuf>) -> Result<(), CliError> {
-    for entry in fs::read_dir(parent).map_err(CliError::reading(parent))? {
-        let path = entry.map_err(CliError::reading(parent))?.path();
-        let is_hidden = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with('.'));
-        match path.is_dir() {
-            _ if is_hidden || folder::is_written(&path) => {}
-            true if depth > 0 => collect(&path, depth - 1, paths)?,
+    let entries = fs::read_dir(parent).and_then(Iterator::collect);
+    let mut entries: Vec<fs::DirEntry> = entries.map_err(CliError::reading(parent))?;
+    entries.sort_by_cached_key(fs::DirEntry::file_name);
+    for entry in entries.iter().filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b".")) {
+        let path = entry.path();
+        // An export may have a hundred thousand files, and the entry knows its kind without a further call.
+        match !entry.file_type().is_ok_and(|kind| kind.is_file()) && path.is_dir() {
+            true if depth > 0 && !folder::is_written(&path) => collect(&path, depth - 1, paths)?,
             true => {}
             false => paths.push(path),
         }
@@ -118,6 +119,13 @@ fn values(text: &str, location: &FileLine, mistakes: &mut ImportMistakes) -> Opt
         return None;
     }
     match lenient::parse(text) {
+        // To YAML almost any text is one value.
+        Ok(nodes) if nodes.iter().any(|node| node.as_text().is_some()) => {
+            let rule = "has plain text, such as a table or an error message, and no JSON or YAML: repeat the command \
+                        with `--format json` (yc) or `--output json` (aws)";
+            mistakes.add(location, rule);
+            None
+        }
         Ok(nodes) => Some(SourceContent::Values(nodes)),
         Err(error) => {
             mistakes.add(&location.at(error.line), error.message);

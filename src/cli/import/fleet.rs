@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use super::names::digest;
 use crate::output::value::Value;
-
-/// Name under which a password of a former server is kept.
-pub const IMPORTED: &str = "imported";
+use crate::source::{ImportSource, PASSWORD_DIGITS, PASSWORD_NAME, RULE_NOTE};
 
 /// What a folder for `rookery apply` says.
 #[derive(Debug, Default)]
@@ -21,8 +20,12 @@ pub struct ImportedFleet {
 pub struct ImportedRegistry {
     /// What it has in common with a broker.
     pub space: ImportedSpace,
-    /// What its devices may do with topics of their own.
-    pub rules: Vec<ImportedRule>,
+    /// Where its devices come from.
+    pub source: ImportSource,
+    /// Whether a forbidden message of MQTT 3.1.1 is dropped, where the connection would be closed.
+    pub drops_refused: bool,
+    /// What its devices may do with topics of their own; `None` if the source says nothing about that.
+    pub rules: Option<Vec<ImportedRule>>,
     /// Its devices.
     pub devices: Vec<ImportedDevice>,
 }
@@ -77,6 +80,8 @@ pub struct ImportedDevice {
     pub certificates: Vec<ImportedCertificate>,
     /// Passwords.
     pub passwords: Vec<ImportedPassword>,
+    /// Whether the source keeps it out, so that no password is generated for it.
+    pub is_locked_out: bool,
 }
 
 /// A certificate: its text, or only its digest where no text is left.
@@ -105,7 +110,7 @@ pub enum ImportedPassword {
 /// What devices may do with topics of their own.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct ImportedRule {
-    /// What they have in common, such as `id` or `label.KEY`; empty for all devices.
+    /// What they have in common, such as `id` or `label.KEY`.
     pub devices: BTreeMap<String, String>,
     /// Where they may publish.
     pub publish: Vec<String>,
@@ -124,12 +129,22 @@ impl ImportedDevice {
         [self.id.as_str(), self.name.as_str()].into_iter().filter(|text| !text.is_empty()).collect()
     }
 
+    /// Its id, or its name if it has none.
+    pub fn word(&self) -> &str {
+        if self.id.is_empty() { &self.name } else { &self.id }
+    }
+
+    /// Whether a password can be generated for it.
+    pub fn needs_credential(&self) -> bool {
+        !self.has_credential() && !self.is_locked_out
+    }
+
     /// One line of `devices.jsonl`.
-    pub fn to_value(&self) -> Value {
+    pub fn to_value(&self, source: &ImportSource) -> Value {
         let mut fields = WrittenFields::default();
         fields.text("id", &self.id).text("name", &self.name).text("description", &self.description);
         fields.map("labels", &self.labels).map("topic_aliases", &self.topic_aliases);
-        fields.text("created_at", &self.created_at).credentials(&self.certificates, &self.passwords);
+        fields.text("created_at", &self.created_at).credentials(&self.certificates, &self.passwords, source);
         fields.finish()
     }
 }
@@ -143,7 +158,7 @@ impl ImportedFleet {
     /// Has `rookery apply` make a password for each login that has no credential.
     pub fn generate_passwords(&mut self) {
         for registry in &mut self.registries {
-            for device in registry.devices.iter_mut().filter(|device| !device.has_credential()) {
+            for device in registry.devices.iter_mut().filter(|device| device.needs_credential()) {
                 device.passwords.push(ImportedPassword::Generate);
             }
         }
@@ -156,8 +171,17 @@ impl ImportedFleet {
     /// `fleet.yaml`. The devices are in files of their own, one for each registry that has any.
     pub fn to_value(&self, devices_file: impl Fn(&ImportedRegistry) -> String) -> Value {
         let registry = |registry: &ImportedRegistry| {
-            let mut fields = registry.space.fields();
-            fields.list("rules", registry.rules.iter().map(ImportedRule::to_value).collect());
+            let mut fields = registry.space.fields(&registry.source);
+            let parts = registry.source.complete.iter().map(|part| Value::Text(part.as_str().to_owned()));
+            let mut source = WrittenFields::default();
+            source.text("name", &registry.source.name).list("complete", parts.collect());
+            fields
+                .object("source", source)
+                .text("refused_publish", if registry.drops_refused { "drop" } else { "" });
+            // An empty list is written too: it ends the rules of an earlier import.
+            if let Some(rules) = &registry.rules {
+                fields.add("rules", Value::List(rules.iter().map(ImportedRule::to_value).collect()), false);
+            }
             if !registry.devices.is_empty() {
                 fields.list("devices_from", vec![Value::Text(devices_file(registry))]);
             }
@@ -165,7 +189,8 @@ impl ImportedFleet {
         };
         let mut file = WrittenFields::default();
         file.list("registries", self.registries.iter().map(registry).collect());
-        file.list("brokers", self.brokers.iter().map(|broker| broker.fields().finish()).collect());
+        let brokers = self.brokers.iter().map(|broker| broker.fields(&ImportSource::default()).finish());
+        file.list("brokers", brokers.collect());
         file.finish()
     }
 }
@@ -176,7 +201,7 @@ impl ImportedSpace {
         !self.certificates.is_empty() || !self.passwords.is_empty()
     }
 
-    fn fields(&self) -> WrittenFields {
+    fn fields(&self, source: &ImportSource) -> WrittenFields {
         let mut fields = WrittenFields::default();
         fields.text("id", &self.id).text("name", &self.name).text("folder", &self.folder);
         fields.text("description", &self.description).map("labels", &self.labels);
@@ -184,7 +209,7 @@ impl ImportedSpace {
         let mut log = WrittenFields::default();
         log.text("level", &self.log_level).flag("off", self.log_off);
         log.text("group", &self.log_group).text("folder", &self.log_folder);
-        fields.object("log", log).credentials(&self.certificates, &self.passwords);
+        fields.object("log", log).credentials(&self.certificates, &self.passwords, source);
         fields
     }
 }
@@ -194,7 +219,7 @@ impl ImportedRule {
         let texts = |texts: &[String]| texts.iter().cloned().map(Value::Text).collect();
         let mut fields = WrittenFields::default();
         fields.map("devices", &self.devices).list("publish", texts(&self.publish));
-        fields.list("subscribe", texts(&self.subscribe));
+        fields.list("subscribe", texts(&self.subscribe)).text("note", RULE_NOTE);
         fields.finish()
     }
 }
@@ -245,19 +270,25 @@ impl WrittenFields {
         self.object(name, Self(fields.collect()))
     }
 
-    /// Passwords have names; further ones are numbered.
+    /// A password is set once under its name, so a changed one gets another.
     fn credentials(
         &mut self,
         certificates: &[ImportedCertificate],
         passwords: &[ImportedPassword],
+        source: &ImportSource,
     ) -> &mut Self {
         self.list("certificates", certificates.iter().map(ImportedCertificate::to_value).collect());
-        let passwords = (1..).zip(passwords).map(|(number, password)| {
-            let name = if number == 1 { IMPORTED.to_owned() } else { format!("{IMPORTED}-{number}") };
+        let passwords = passwords.iter().map(|password| {
             let mut fields = Self::default();
-            match password {
-                ImportedPassword::Hash(hash) => fields.text("hash", hash),
-                ImportedPassword::Generate => fields.flag("generate", true),
+            let name = match password {
+                ImportedPassword::Hash(hash) => {
+                    fields.text("hash", hash);
+                    source.password_name(&digest(hash, PASSWORD_DIGITS))
+                }
+                ImportedPassword::Generate => {
+                    fields.flag("generate", true);
+                    PASSWORD_NAME.to_owned()
+                }
             };
             (name, fields.finish())
         });

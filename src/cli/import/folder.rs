@@ -1,6 +1,7 @@
 //! Writes the folder that `rookery apply` reads. Files get their names when they are complete, and only their owner can
 //! read them: there may be hashes of passwords in them.
 
+use std::collections::HashMap;
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -13,8 +14,11 @@ use super::report::ImportReport;
 use crate::arguments::import::Destination;
 use crate::error::CliError;
 use crate::output::{json, yaml};
+use crate::tree::lenient;
+use crate::tree::node::Node;
 
 const FLEET: &str = "fleet.yaml";
+const DEVICES: &str = "devices.jsonl";
 const REPORT: &str = "report.md";
 
 /// Writes all files, and returns the path of the report. Files that already have the same content are left alone.
@@ -32,7 +36,8 @@ pub fn write(
     let with_devices = || fleet.registries.iter().filter(|registry| !registry.devices.is_empty());
     let is_alone = with_devices().count() == 1;
     for registry in with_devices() {
-        let lines = registry.devices.iter().map(|device| json::line(&device.to_value())).collect();
+        let lines =
+            registry.devices.iter().map(|device| json::line(&device.to_value(&registry.source))).collect();
         files.push((devices_file(registry, is_alone), lines));
     }
     let file = yaml::to_yaml(&fleet.to_value(|registry| devices_file(registry, is_alone)));
@@ -65,6 +70,19 @@ pub fn write(
     Ok(folder.join(REPORT).display().to_string())
 }
 
+/// The hashes of passwords that an earlier import of one registry has written, by the id or name of their device. What
+/// cannot be read counts as none.
+pub fn earlier_hashes(destination: &Destination) -> HashMap<String, Vec<String>> {
+    let text = fs::read_to_string(expand(&destination.out).join(DEVICES)).unwrap_or_default();
+    let devices = lenient::parse_lines(&text).unwrap_or_default();
+    let hashes = devices.iter().map(|device| {
+        let passwords = device.get("passwords").map_or(&[][..], Node::fields).iter();
+        let word = device.text(if device.has_any(&["id"]) { "id" } else { "name" });
+        (word.to_owned(), passwords.map(|(_, password)| password.text("hash").to_owned()).collect())
+    });
+    hashes.collect()
+}
+
 /// Whether an earlier import has written this folder. It may be inside the export, but is not part of it.
 pub fn is_written(folder: &Path) -> bool {
     folder.join(FLEET).is_file() && folder.join(REPORT).is_file()
@@ -74,7 +92,7 @@ pub fn is_written(folder: &Path) -> bool {
 fn devices_file(registry: &ImportedRegistry, is_alone: bool) -> String {
     let space = &registry.space;
     match is_alone {
-        true => "devices.jsonl".to_owned(),
+        true => DEVICES.to_owned(),
         false => format!("devices-{}.jsonl", if space.id.is_empty() { &space.name } else { &space.id }),
     }
 }

@@ -1,10 +1,12 @@
 //! Labels out of columns and attributes of other products.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_engine::domain::labels::{LABEL_CHARACTERS_MAX, Labels};
 
+use super::names::digest;
 use super::report::{ImportReport, code};
+use crate::source::{RIGHTS_LABEL, SOURCE_LABEL};
 
 /// Texts that had to change to be values of labels: label, text, value.
 pub type Changed = BTreeMap<(String, String), String>;
@@ -16,14 +18,38 @@ pub fn key(text: &str) -> Option<String> {
     (!key.is_empty()).then(|| key.to_owned())
 }
 
-/// A value in the form that values have here. Equal texts stay equal, which is all that rules ask for.
+/// A key of its own for each of these texts. Those that differ only in what a key cannot have get digits at their end.
+pub fn keys<'a>(texts: impl IntoIterator<Item = &'a str>) -> BTreeMap<&'a str, String> {
+    let texts: BTreeSet<&str> = texts.into_iter().collect();
+    let mut uses = BTreeMap::from([(SOURCE_LABEL.to_owned(), 1), (RIGHTS_LABEL.to_owned(), 1)]);
+    for key in texts.iter().filter_map(|text| key(text)) {
+        *uses.entry(key).or_default() += 1;
+    }
+    let own = |text: &str| match key(text) {
+        Some(key) if uses[&key] == 1 || (key == text && ![SOURCE_LABEL, RIGHTS_LABEL].contains(&text)) => key,
+        key => distinct(&key.unwrap_or_default(), text),
+    };
+    texts.iter().map(|text| (*text, own(text))).collect()
+}
+
+/// A value in the form that values have here. Equal texts stay equal and different ones different, also in different
+/// imports, because rules tell devices apart by them.
 pub fn value(key: &str, text: &str, changed: &mut Changed) -> String {
     if Labels::parse([(key, text)]).is_ok() {
         return text.to_owned();
     }
-    let value = plain(text);
+    let value = distinct(&plain(text), text);
     changed.insert((key.to_owned(), text.to_owned()), value.clone());
     value
+}
+
+/// What can be read of a text, and digits that depend on all of it.
+fn distinct(readable: &str, text: &str) -> String {
+    /// Enough that no two of a million texts have the same.
+    const DIGITS: usize = 16;
+    let readable = readable.trim_matches(['-', '_']);
+    let beginning = &readable[..readable.len().min(LABEL_CHARACTERS_MAX - 1 - DIGITS)];
+    format!("{}-{}", if beginning.is_empty() { "x" } else { beginning }, digest(text, DIGITS))
 }
 
 /// Says which texts had to change.
@@ -55,14 +81,20 @@ mod tests {
     fn texts_become_labels() {
         assert_eq!(key("Site Name").as_deref(), Some("site-name"));
         assert_eq!((key("7 Ort").as_deref(), key("№ 7")), (Some("ort"), None));
+    }
+
+    #[test]
+    fn different_texts_stay_different() {
+        let (long, longer) = ("a".repeat(70), "a".repeat(71));
+        let texts =
+            ["riga-nord", "Riga Nord", "riga nord", "Москва", "Казань", "b/1-2", "b-1/2", &long, &longer];
         let mut changed = Changed::new();
-        for (text, expected) in
-            [("riga-1", "riga-1"), ("Riga Nord", "riga-nord"), ("", ""), (&"a".repeat(70), &"a".repeat(63))]
-        {
-            let value = value("site", text, &mut changed);
-            assert_eq!(value, expected);
-            assert!(Labels::parse([("site", value)]).is_ok());
-        }
-        assert_eq!(changed.len(), 2);
+        let values: BTreeSet<String> = texts.iter().map(|text| value("site", text, &mut changed)).collect();
+        assert_eq!((values.len(), changed.len()), (texts.len(), texts.len() - 1));
+        assert!(values.iter().all(|value| Labels::parse([("site", value)]).is_ok()), "{values:?}");
+        let keys = keys(texts.into_iter().chain(["Site", SOURCE_LABEL]));
+        assert_eq!((keys["riga-nord"].as_str(), keys["Site"].as_str()), ("riga-nord", "site"));
+        assert_ne!(keys[SOURCE_LABEL], SOURCE_LABEL);
+        assert_eq!(Labels::parse(keys.values().map(|key| (key, "x"))).unwrap().len(), keys.len());
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! An importer makes a [`fleet`] and a [`report`], and [`folder`] writes both. [`files`] reads exports of
 //! JSON and YAML; [`mistakes`] collects what is wrong with them. [`names`], [`labels`] and [`rights`] give names,
-//! labels and permissions the form that they have here.
+//! labels and permissions the form that they have here, and [`values`] does so for times and levels.
 //!
 //! Everything in an export is untrusted text: it goes into the files as data and onto the terminal with escapes.
 
@@ -17,6 +17,7 @@ mod names;
 mod report;
 mod rights;
 mod table;
+mod values;
 mod yandex;
 
 use rookery_engine::domain::plain_text::one_line;
@@ -28,6 +29,7 @@ use super::arguments::import::{Destination, ImportCommand, RegistryArguments};
 use super::error::CliError;
 use super::output::value::Value;
 use super::output::{note, print_object};
+use super::source::{ImportSource, SourcePart};
 
 /// Imports, and says what came of it.
 ///
@@ -40,6 +42,8 @@ pub fn run(command: &ImportCommand, client: &ClientArguments) -> Result<(), CliE
         ImportCommand::Csv(arguments) => (table::import(arguments)?, &arguments.destination),
         ImportCommand::Mosquitto(arguments) => (mosquitto::import(arguments)?, &arguments.destination),
     };
+    values::convert(&mut fleet, &mut report);
+    name_sources(&mut fleet, command);
     report_credentials(&fleet, destination, &mut report);
     report_steps(&fleet, destination, &mut report);
     if destination.generate_passwords {
@@ -79,13 +83,50 @@ fn registry_of(arguments: &RegistryArguments) -> Result<ImportedRegistry, CliErr
     Ok(ImportedRegistry { space, ..ImportedRegistry::default() })
 }
 
+/// The source with the name that was asked for.
+fn source_of(name: &str, complete: &[SourcePart]) -> Result<ImportSource, CliError> {
+    match ImportSource::is_name(name) {
+        true => Ok(ImportSource { name: name.to_owned(), complete: complete.to_vec() }),
+        false => Err(CliError::Argument {
+            flag: "--source",
+            rule: ImportSource::NAME_RULE.to_owned(),
+            value: name.to_owned(),
+        }),
+    }
+}
+
+/// A table or an export of Yandex may have some of the devices only, and some of their fields. It is taken to have all
+/// of a field that any device has.
+fn name_sources(fleet: &mut ImportedFleet, command: &ImportCommand) {
+    let name = match command {
+        ImportCommand::Yandex(_) => "yandex",
+        ImportCommand::Csv(_) => "table",
+        ImportCommand::Aws(_) | ImportCommand::Mosquitto(_) => return,
+    };
+    for ImportedRegistry { source, devices, .. } in &mut fleet.registries {
+        let is_given = |part: &SourcePart| {
+            devices.iter().any(|device| match part {
+                SourcePart::Devices => false,
+                SourcePart::Labels => !device.labels.is_empty(),
+                SourcePart::TopicAliases => !device.topic_aliases.is_empty(),
+                SourcePart::Certificates => !device.certificates.is_empty(),
+                SourcePart::Passwords => !device.passwords.is_empty(),
+            })
+        };
+        *source = ImportSource {
+            name: name.to_owned(),
+            complete: SourcePart::ALL.into_iter().filter(is_given).collect(),
+        };
+    }
+}
+
 /// Says how many there are of everything, and which logins have no credential.
 fn report_credentials(fleet: &ImportedFleet, destination: &Destination, report: &mut ImportReport) {
     let registries = &fleet.registries;
     let devices: Vec<&ImportedDevice> = registries.iter().flat_map(|registry| &registry.devices).collect();
     let certificates: usize = devices.iter().map(|device| device.certificates.len()).sum();
     let passwords: usize = devices.iter().map(|device| device.passwords.len()).sum();
-    let rules: usize = registries.iter().map(|registry| registry.rules.len()).sum();
+    let rules: usize = registries.iter().filter_map(|registry| registry.rules.as_ref()).map(Vec::len).sum();
     let counts = [
         (registries.len(), "registry", "registries"),
         (devices.len(), "device", "devices"),
@@ -104,7 +145,7 @@ fn report_credentials(fleet: &ImportedFleet, destination: &Destination, report: 
              `--generate-passwords`."
         }
     };
-    let without = devices.iter().filter(|device| !device.has_credential());
+    let without = devices.iter().filter(|device| device.needs_credential());
     report.missing(
         "Devices without a credential",
         advice,

@@ -13,6 +13,13 @@ pub fn fits(text: &str) -> bool {
         && text.chars().all(is_allowed)
 }
 
+/// Up to 64 hex digits that depend on a text alone.
+pub fn digest(text: &str, digits: usize) -> String {
+    let bytes = Sha256::digest(text);
+    let nibbles = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]).take(digits);
+    nibbles.filter_map(|nibble| char::from_digit(nibble.into(), 16)).collect()
+}
+
 fn is_allowed(character: char) -> bool {
     character.is_ascii_alphanumeric() || "._:@-".contains(character)
 }
@@ -45,10 +52,9 @@ impl NameMapper {
         let readable: String =
             text.chars().map(|character| if is_allowed(character) { character } else { '-' }).collect();
         let readable = readable.trim_matches(|character: char| !character.is_ascii_alphanumeric());
-        let digest: String = Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect();
         let mut digits = DIGITS;
         let form = loop {
-            let end = &digest[..digits];
+            let end = digest(text, digits);
             let beginning = &readable[..readable.len().min(NAME_CHARACTERS_MAX - 1 - digits)];
             let form = if beginning.is_empty() { format!("x-{end}") } else { format!("{beginning}-{end}") };
             if self.given.insert(form.clone()) {

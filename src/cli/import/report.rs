@@ -15,6 +15,7 @@ pub struct ImportReport {
     pub source: String,
     taken: Vec<String>,
     missing: Vec<ReportSection>,
+    unrestricted: Option<&'static str>,
     steps: Vec<String>,
 }
 
@@ -45,6 +46,11 @@ impl ImportReport {
         }
     }
 
+    /// Says what the source could restrict and rules cannot.
+    pub fn unrestricted(&mut self, text: &'static str) {
+        self.unrestricted = Some(text);
+    }
+
     /// A step to take after the import.
     pub fn step(&mut self, step: impl Into<String>) {
         self.steps.push(step.into());
@@ -70,6 +76,9 @@ impl ImportReport {
             for entry in &section.entries {
                 let _ = writeln!(out, "- {entry}");
             }
+        }
+        if let Some(text) = self.unrestricted {
+            let _ = write!(out, "\n## What rules do not restrict\n\n{text}\n");
         }
         out.push_str("\n## What to do\n\n");
         for (number, step) in (1..).zip(&self.steps) {

@@ -7,6 +7,7 @@
 mod credentials;
 mod files;
 mod rules;
+mod source;
 mod table;
 
 #[cfg(test)]
@@ -25,10 +26,11 @@ use rookery_proto::rookery::fleet::v1 as pb;
 
 pub use self::credentials::{PasswordLocation, PasswordReference};
 pub use self::files::read;
+use crate::source::ImportSource;
 pub use crate::tree::location::{Location, Mistakes, Path};
 use crate::tree::node::{self, Fields, Node};
 
-const REGISTRY_KEYS: [&str; 14] = [
+const REGISTRY_KEYS: [&str; 15] = [
     "id",
     "name",
     "folder",
@@ -43,6 +45,7 @@ const REGISTRY_KEYS: [&str; 14] = [
     "devices",
     "devices_from",
     "refused_publish",
+    "source",
 ];
 const DEVICE_KEYS: [&str; 8] =
     ["id", "name", "description", "labels", "topic_aliases", "certificates", "passwords", "created_at"];
@@ -93,6 +96,12 @@ pub struct Object {
 }
 
 impl Object {
+    /// One that no file has.
+    pub fn unlisted(location: Location, title: String, message: Message) -> Self {
+        let message = pb::FleetObject { object: Some(message) };
+        Self { location, title, message, fields: Vec::new(), passwords: Vec::new() }
+    }
+
     /// The position of a field, or of the object.
     pub fn location_of(&self, field: &str) -> Location {
         let field = if field == "folder_id" { "folder" } else { field };
@@ -105,6 +114,8 @@ impl Object {
 pub struct FleetFile {
     /// The objects.
     pub objects: Vec<Object>,
+    /// The registries that name a source, by their position among the objects.
+    pub sources: Vec<(usize, ImportSource)>,
     /// What is wrong.
     pub mistakes: Mistakes,
     /// The position of each identity, by the kind and scope of the name, and the name.
@@ -158,6 +169,10 @@ impl FleetFile {
         let disabled =
             disabled.and_then(|node| node.into_flag(&Path::Key(path, "disabled"), &mut self.mistakes));
         let rules = rules::rules(&mut fields, path, &mut self.mistakes);
+        if let Some(node) = fields.take("source") {
+            let source = source::source(node, &Path::Key(path, "source"), &mut self.mistakes);
+            self.sources.push((self.objects.len(), source));
+        }
         let word = common.word().to_owned();
         self.check_unique(&mut common, format!("registry in folder {folder_id:?}"), path);
         let EntityFields { location, fields: locations, sources, is_identified, .. } = common;

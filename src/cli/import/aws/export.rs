@@ -1,6 +1,6 @@
 //! Outputs of `aws iot`, recognized by their keys. If an output does not name its owner, the end of the file name does.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 
 use rookery_engine::input::document::TextEncoding;
@@ -11,36 +11,66 @@ use crate::error::CliError;
 use crate::import::files::{self, SourceContent};
 use crate::import::mistakes::{FileLine, ImportMistakes};
 use crate::import::report::{ImportReport, code};
-use crate::import::rights::Refused;
 use crate::tree::node::Node;
+
+/// What the name of a file with the things of a group begins with.
+const GROUP_FILE: &str = "group-";
 
 /// All that was found.
 #[derive(Default)]
 pub struct AwsExport {
-    /// Things with their attributes.
-    pub things: BTreeMap<String, BTreeMap<String, String>>,
+    /// Things by name.
+    pub things: BTreeMap<String, Thing>,
     /// Certificates by id.
-    pub certificates: BTreeMap<String, AwsCertificate>,
-    /// Ids of certificates by thing.
-    pub principals: BTreeMap<String, BTreeSet<String>>,
+    pub certificates: HashMap<String, AwsCertificate>,
     /// Policies by name.
     pub policies: BTreeMap<String, Policy>,
-    /// Ids of certificates by policy.
-    pub targets: BTreeMap<String, BTreeSet<String>>,
-    /// Policies that belong to groups of things.
-    pub group_policies: BTreeSet<String>,
+    /// To what policies are attached, by their names.
+    pub targets: BTreeMap<String, PolicyTargets>,
+    /// Names of things by group.
+    pub groups: BTreeMap<String, Vec<String>>,
 }
 
-/// A certificate.
+/// A thing.
+#[derive(Default)]
+pub struct Thing {
+    /// The name of its type; may be empty.
+    pub kind: String,
+    /// Its attributes.
+    pub attributes: BTreeMap<String, String>,
+    /// Ids of its certificates, each with the beginning of its ARN, which has region and account.
+    pub certificates: BTreeMap<String, String>,
+}
+
+/// A certificate that is described or listed.
+#[derive(Default)]
 pub struct AwsCertificate {
-    /// Its PEM text.
+    /// Its PEM text; empty if it is only listed.
     pub pem: String,
-    /// Whether it may be used.
-    pub is_active: bool,
+    /// Whether any file says that it must not be used.
+    pub is_inactive: bool,
+    /// Why nobody can log in with it here.
+    pub defect: Option<CertificateError>,
 }
 
-/// Lists of ARNs whose owner is given by the name of their file.
-type Lists = Vec<(FileLine, String, Vec<String>)>;
+/// To what a policy is attached.
+#[derive(Default)]
+pub struct PolicyTargets {
+    /// Ids of certificates.
+    pub certificates: BTreeSet<String>,
+    /// Names of groups of things.
+    pub groups: BTreeSet<String>,
+    /// Whether there are more than the file has.
+    pub is_cut: bool,
+}
+
+/// ARNs whose owner is given by the name of their file.
+struct ArnList {
+    location: FileLine,
+    stem: String,
+    arns: Vec<String>,
+    is_cut: bool,
+}
 
 /// Reads a folder.
 ///
@@ -50,12 +80,11 @@ pub fn read(
     path: &Path,
     encoding: Option<TextEncoding>,
     mistakes: &mut ImportMistakes,
-    refused: &mut Refused,
     report: &mut ImportReport,
 ) -> Result<AwsExport, CliError> {
     let mut export = AwsExport::default();
-    let (mut principals, mut targets) = (Lists::new(), Lists::new());
-    let (mut unknown, mut cut, mut unusable) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut principals, mut targets) = (Vec::new(), Vec::new());
+    let (mut unknown, mut cut) = (Vec::new(), Vec::new());
     for source in files::read(path, encoding, mistakes)? {
         let SourceContent::Values(nodes) = source.content else {
             unknown.push(code(&source.location.file));
@@ -63,41 +92,34 @@ pub fn read(
         };
         for node in nodes {
             let location = source.location.at(node.line());
-            if !node.text("next_token").is_empty() || !node.text("NextToken").is_empty() {
-                cut.push(code(&location.to_string()));
-            }
-            let arns =
+            let is_cut =
+                ["next_token", "NextToken", "next_marker"].iter().any(|key| !node.text(key).is_empty());
+            cut.extend(is_cut.then(|| code(&location.to_string())));
+            let texts =
                 |key: &str| node.list(key).iter().filter_map(Node::as_text).map(str::to_owned).collect();
-            if let Some(description) = node.get("certificate_description") {
-                export.certificate(description, &location, mistakes, &mut unusable);
+            let list = |arns| ArnList { location: location.clone(), stem: source.stem.clone(), arns, is_cut };
+            let group = source.stem.rsplit('/').next().and_then(|name| name.strip_prefix(GROUP_FILE));
+            let has_names =
+                node.has_any(&["things"]) && node.list("things").iter().all(|it| it.as_text().is_some());
+            if node.has_any(&["principals"]) {
+                principals.push(list(texts("principals")));
+            } else if let Some(description) = node.get("certificate_description") {
+                export.certificate(description, &location, mistakes);
+            } else if node.has_any(&["certificates"]) {
+                node.list("certificates").iter().for_each(|listed| export.status(listed));
             } else if node.has_any(&["policy_document"]) {
-                let name = node.text("policy_name");
-                match policy::read(name, node.text("policy_document"), refused) {
-                    Ok(policy) => drop(export.policies.insert(name.to_owned(), policy)),
-                    Err(error) => {
-                        mistakes.add(&location, format!("the policy {name:?} cannot be read: {error}"))
-                    }
-                }
-            } else if node.has_any(&["principals"]) {
-                principals.push((location, source.stem.clone(), arns("principals")));
+                export.policy(&node, &location, mistakes);
             } else if node.has_any(&["thing_principal_objects"]) {
                 let objects = node.list("thing_principal_objects").iter();
-                principals.push((
-                    location,
-                    source.stem.clone(),
-                    objects.map(|it| it.text("principal").to_owned()).collect(),
-                ));
+                principals.push(list(objects.map(|it| it.text("principal").to_owned()).collect()));
             } else if node.has_any(&["targets"]) {
-                targets.push((location, source.stem.clone(), arns("targets")));
-            } else if node.has_any(&["things", "thing_name"]) {
-                let single = std::slice::from_ref(&node);
-                let things = if node.has_any(&["things"]) { node.list("things") } else { single };
-                for thing in things.iter().filter(|thing| !thing.text("thing_name").is_empty()) {
-                    let attributes =
-                        thing.texts("attributes").map(|(key, text)| (key.to_owned(), text.to_owned()));
-                    export.things.entry(thing.text("thing_name").to_owned()).or_default().extend(attributes);
-                }
-            } else if !node.has_any(&["certificates", "policies"]) {
+                targets.push(list(texts("targets")));
+            } else if let Some(group) = group.filter(|_| has_names) {
+                // A part of the members does not say who is none.
+                export.groups.extend((!is_cut).then(|| (group.to_owned(), texts("things"))));
+            } else if node.has_any(&["things", "thing_name"]) && !has_names {
+                export.add_things(&node);
+            } else if !node.has_any(&["policies", "thing_groups"]) {
                 // Those two are lists of names only.
                 unknown.push(code(&location.to_string()));
             }
@@ -105,11 +127,6 @@ pub fn read(
     }
     export.assign(principals, targets, mistakes);
     report.missing("Lists that were cut off", "Export again without `--max-items` and `--no-paginate`.", cut);
-    report.missing(
-        "Certificates that cannot be used",
-        "They are left out: nobody could log in with them.",
-        unusable,
-    );
     report.missing(
         "Files of which nothing was taken",
         "They are no output of a command that is needed.",
@@ -119,65 +136,89 @@ pub fn read(
 }
 
 impl AwsExport {
-    fn certificate(
-        &mut self,
-        node: &Node,
-        location: &FileLine,
-        mistakes: &mut ImportMistakes,
-        unusable: &mut Vec<String>,
-    ) {
-        let id = node.text("certificate_id").to_owned();
-        match parse_pem(node.text("certificate_pem")) {
-            Ok((_, pem)) => {
-                let is_active = node.text("status") == "ACTIVE";
-                self.certificates.insert(id, AwsCertificate { pem: pem.into_owned(), is_active });
+    fn add_things(&mut self, node: &Node) {
+        let nodes = if node.has_any(&["things"]) { node.list("things") } else { std::slice::from_ref(node) };
+        for node in nodes.iter().filter(|node| !node.text("thing_name").is_empty()) {
+            let thing = self.things.entry(node.text("thing_name").to_owned()).or_default();
+            thing
+                .attributes
+                .extend(node.texts("attributes").map(|(key, text)| (key.to_owned(), text.to_owned())));
+            if thing.kind.is_empty() {
+                node.text("thing_type_name").clone_into(&mut thing.kind);
             }
+        }
+    }
+
+    fn policy(&mut self, node: &Node, location: &FileLine, mistakes: &mut ImportMistakes) {
+        // `get-policy-version` also prints versions that are not in force.
+        if node.text("is_default_version") == "false" {
+            return;
+        }
+        let name = node.text("policy_name");
+        match policy::read(node.text("policy_document")) {
+            Ok(policy) => drop(self.policies.insert(name.to_owned(), policy)),
+            Err(error) => mistakes.add(location, format!("the policy {name:?} cannot be read: {error}")),
+        }
+    }
+
+    fn entry(&mut self, node: &Node) -> &mut AwsCertificate {
+        self.certificates.entry(node.text("certificate_id").to_lowercase()).or_default()
+    }
+
+    fn status(&mut self, node: &Node) {
+        self.entry(node).is_inactive |= node.text("status") != "ACTIVE";
+    }
+
+    fn certificate(&mut self, node: &Node, location: &FileLine, mistakes: &mut ImportMistakes) {
+        self.status(node);
+        match parse_pem(node.text("certificate_pem")) {
+            Ok((_, pem)) => self.entry(node).pem = pem.into_owned(),
             Err(error @ (CertificateError::Key(_) | CertificateError::TooLarge(_))) => {
-                unusable.push(format!("{}: {error}", code(&id)));
+                self.entry(node).defect = Some(error);
             }
             Err(error) => mistakes.add(location, error),
         }
     }
 
-    fn assign(&mut self, principals: Lists, targets: Lists, mistakes: &mut ImportMistakes) {
-        for (location, stem, arns) in principals {
-            match last_name(&stem, self.things.keys()) {
-                Some(thing) => self
-                    .principals
-                    .entry(thing)
-                    .or_default()
-                    .extend(arns.iter().filter_map(|arn| certificate_id(arn))),
-                None => mistakes.add(
-                    &location,
-                    "the file's name must end with the name of the thing: nothing in it says which one it is",
-                ),
-            }
-        }
-        for (location, stem, arns) in targets {
-            let Some(policy) = last_name(&stem, self.policies.keys()) else {
-                mistakes.add(&location, "the file's name must end with the name of the policy, whose own output (get-policy) must be there");
+    fn assign(&mut self, principals: Vec<ArnList>, targets: Vec<ArnList>, mistakes: &mut ImportMistakes) {
+        for ArnList { location, stem, arns, .. } in principals {
+            let name = ends(&stem).find(|name| self.things.contains_key(*name));
+            let Some(thing) = name.and_then(|name| self.things.get_mut(name)) else {
+                let rule =
+                    "the file's name must end with the name of the thing: nothing in it says which one it is";
+                mistakes.add(&location, rule);
                 continue;
             };
-            if arns.iter().any(|arn| arn.contains(":thinggroup/")) {
-                self.group_policies.insert(policy.clone());
-            }
-            self.targets.entry(policy).or_default().extend(arns.iter().filter_map(|arn| certificate_id(arn)));
+            let certificates = arns.iter().filter_map(|arn| certificate_of(arn));
+            thing.certificates.extend(certificates.map(|(id, account)| (id, account.to_owned())));
+        }
+        for ArnList { location, stem, arns, is_cut } in targets {
+            let Some(policy) = ends(&stem).find(|name| self.policies.contains_key(*name)) else {
+                let rule = "the file's name must end with the name of the policy, whose own output (get-policy) must \
+                            be there";
+                mistakes.add(&location, rule);
+                continue;
+            };
+            let targets = self.targets.entry(policy.to_owned()).or_default();
+            targets.is_cut |= is_cut;
+            targets.certificates.extend(arns.iter().filter_map(|arn| Some(certificate_of(arn)?.0)));
+            targets
+                .groups
+                .extend(arns.iter().filter_map(|arn| Some(arn.split_once(":thinggroup/")?.1.to_owned())));
         }
     }
 }
 
-/// The id in the ARN of a certificate, which is the SHA-256 of the certificate.
-fn certificate_id(arn: &str) -> Option<String> {
+/// The id in the ARN of a certificate, which is the SHA-256 of the certificate, and what comes before it.
+fn certificate_of(arn: &str) -> Option<(String, &str)> {
     const DIGITS: usize = 64;
-    let (_, id) = arn.split_once(":cert/")?;
-    (id.len() == DIGITS && id.bytes().all(|digit| digit.is_ascii_hexdigit())).then(|| id.to_lowercase())
+    let (account, id) = arn.split_once(":cert/")?;
+    (id.len() == DIGITS && id.bytes().all(|digit| digit.is_ascii_hexdigit()))
+        .then(|| (id.to_lowercase(), account))
 }
 
-/// The longest of the names that the name of a file ends with.
-fn last_name<'a>(stem: &str, names: impl Iterator<Item = &'a String>) -> Option<String> {
-    let ends = |name: &&String| {
-        let before = stem.strip_suffix(name.as_str());
-        before.is_some_and(|before| !before.ends_with(|last: char| last.is_alphanumeric()))
-    };
-    names.filter(ends).max_by_key(|name| name.len()).cloned()
+/// The names that the name of a file may end with, the longest first.
+fn ends(stem: &str) -> impl Iterator<Item = &str> {
+    let separators = stem.match_indices(|character: char| !character.is_alphanumeric());
+    std::iter::once(stem).chain(separators.map(|(at, separator)| &stem[at + separator.len()..]))
 }

@@ -1,33 +1,46 @@
-//! `rookery import aws`: each thing becomes a device of its name, with its certificates. [`export`] reads the outputs
-//! of the AWS command line, [`policy`] makes rights of policies.
+//! `rookery import aws`: each thing becomes a device of its name, with its certificates and what their policies allow.
+//!
+//! [`export`] reads the outputs of the AWS command line and [`policy`] the documents in them. [`attachments`] finds the
+//! policies of a certificate, and [`decision`] works out what they allow it, with [`variables`] and [`glob`].
 
+mod attachments;
+mod decision;
 mod export;
+mod glob;
 mod policy;
+mod variables;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::HashMap;
 
-use self::export::{AwsCertificate, AwsExport};
-use self::policy::Policy;
-use super::fleet::{ImportedCertificate, ImportedDevice, ImportedFleet, ImportedRegistry};
+use self::attachments::Attachments;
+use self::decision::CertificateAccess;
+use self::export::{AwsCertificate, AwsExport, Thing};
+use self::variables::PolicyContext;
+use super::fleet::{ImportedCertificate, ImportedDevice, ImportedFleet};
 use super::labels::{self, Changed};
 use super::mistakes::ImportMistakes;
 use super::names::NameMapper;
-use super::registry_of;
 use super::report::{ImportReport, code, codes};
-use super::rights::{self, ImportedRights, Refused};
+use super::rights::{self, SourceRights};
+use super::{registry_of, source_of};
 use crate::arguments::import::AwsArguments;
 use crate::error::CliError;
+use crate::source::SourcePart;
+
+const ONE_CERTIFICATE: &str =
+    "not every certificate of the thing has this right, and here they all have the same";
 
 /// The fleet of an account, and the report on it.
 ///
 /// # Errors
 /// [`CliError`] with all mistakes of all files.
 pub fn import(arguments: &AwsArguments) -> Result<(ImportedFleet, ImportReport), CliError> {
-    let (mut mistakes, mut refused) = (ImportMistakes::default(), Refused::new());
+    let mut mistakes = ImportMistakes::default();
     let mut report = ImportReport::new("AWS IoT Core");
     let mut registry = registry_of(&arguments.registry)?;
-    let export =
-        export::read(&arguments.path, arguments.text.encoding, &mut mistakes, &mut refused, &mut report)?;
+    let complete = [SourcePart::Devices, SourcePart::Labels, SourcePart::Certificates];
+    registry.source = source_of(&arguments.source, &complete)?;
+    let export = export::read(&arguments.path, arguments.text.encoding, &mut mistakes, &mut report)?;
     mistakes.check()?;
     if export.things.is_empty() {
         return Err(CliError::NotDone(format!(
@@ -35,109 +48,204 @@ pub fn import(arguments: &AwsArguments) -> Result<(ImportedFleet, ImportReport),
             arguments.path.display()
         )));
     }
-    add_devices(&export, &mut registry, &mut report);
-    add_rules(&export, &mut registry, &mut refused, &mut report);
-    rights::report_refused(refused, &mut report);
+    registry.devices = devices(&export, &mut report);
+    let attachments = Attachments::new(&export, &mut report);
+    let mut logins =
+        ThingLogins { export: &export, attachments, owners: HashMap::new(), notes: LoginNotes::default() };
+    let things = export.things.iter().zip(&mut registry.devices);
+    let rights = things.map(|((name, thing), device)| logins.admit(name, thing, device)).collect();
+    logins.report(&mut report);
+    rights::grant(&mut registry, rights, &mut report);
+    let others = export.policies.iter().filter(|(_, policy)| !policy.other_actions.is_empty());
+    report.missing(
+        "Actions that do not exist here",
+        "There are no shadows, jobs or other services, and no `$aws` topics for them.",
+        others
+            .map(|(name, it)| {
+                format!("{}: {}", code(name), codes(it.other_actions.iter().map(String::as_str)))
+            })
+            .collect(),
+    );
+    report.unrestricted(
+        "A device may choose any client identifier, may retain where it may publish, \
+         and has its built-in topics. No wildcard gives it `$aws` topics: there are none.",
+    );
     Ok((ImportedFleet { registries: vec![registry], brokers: Vec::new() }, report))
 }
 
-fn add_devices(export: &AwsExport, registry: &mut ImportedRegistry, report: &mut ImportReport) {
+/// A device for each thing, without credentials.
+fn devices(export: &AwsExport, report: &mut ImportReport) -> Vec<ImportedDevice> {
     let mut names = NameMapper::among(export.things.keys().map(String::as_str));
+    let keys =
+        labels::keys(export.things.values().flat_map(|thing| thing.attributes.keys().map(String::as_str)));
     let mut changed = Changed::new();
-    let mut inactive = Vec::new();
-    let mut shared = Vec::new();
-    let mut owners: BTreeMap<&str, &str> = BTreeMap::new();
-    for (thing, attributes) in &export.things {
-        let labels = attributes.iter().filter_map(|(key, text)| {
-            let key = labels::key(key)?;
-            let value = labels::value(&key, text, &mut changed);
-            Some((key, value))
+    let mut devices = Vec::with_capacity(export.things.len());
+    for (name, thing) in &export.things {
+        let labels = thing.attributes.iter().map(|(attribute, text)| {
+            let key = &keys[attribute.as_str()];
+            (key.clone(), labels::value(key, text, &mut changed))
         });
-        let mut device =
-            ImportedDevice { name: names.form(thing), labels: labels.collect(), ..ImportedDevice::default() };
-        for id in export.principals.get(thing).into_iter().flatten() {
-            if let Some(first) = owners.get(id.as_str()) {
-                shared.push(format!("{}: {}", code(id), codes([*first, thing])));
-                continue;
-            }
-            owners.insert(id, thing);
-            match export.certificates.get(id) {
-                Some(AwsCertificate { is_active: false, .. }) => {
-                    inactive.push(format!("{} of {}", code(id), code(thing)))
+        devices.push(ImportedDevice {
+            name: names.form(name),
+            labels: labels.collect(),
+            ..ImportedDevice::default()
+        });
+    }
+    let change = |text: &str, form: &str| format!("{} is {}", code(text), code(form));
+    report.missing(
+        "Names that had to change",
+        "Names have letters, digits and characters of `._:@-`, at most 50. Topics keep the first name.",
+        names.changed.iter().map(|(text, form)| change(text, form)).collect(),
+    );
+    report.missing(
+        "Attributes whose labels have another name",
+        "Rules that name a label must use the second form.",
+        keys.iter()
+            .filter(|(text, key)| text.to_lowercase() != **key)
+            .map(|(text, key)| change(text, key))
+            .collect(),
+    );
+    labels::report(&changed, report);
+    devices
+}
+
+/// Gives devices the certificates that could log in.
+struct ThingLogins<'a> {
+    export: &'a AwsExport,
+    attachments: Attachments<'a>,
+    /// The first thing of each certificate.
+    owners: HashMap<&'a str, &'a str>,
+    notes: LoginNotes,
+}
+
+/// Entries for the report.
+#[derive(Default)]
+struct LoginNotes {
+    inactive: Vec<String>,
+    unusable: Vec<String>,
+    shared: Vec<String>,
+    locked_out: Vec<String>,
+    undecided: Vec<String>,
+    undescribed: Vec<String>,
+}
+
+impl<'a> ThingLogins<'a> {
+    /// Adds the certificates of a thing, and returns the rights that all of them have.
+    fn admit(&mut self, name: &'a str, thing: &'a Thing, device: &mut ImportedDevice) -> SourceRights {
+        let mut common: Option<SourceRights> = None;
+        for (id, account) in &thing.certificates {
+            let first = *self.owners.entry(id).or_insert(name);
+            let context = PolicyContext { name, thing, device, account, client_id: None };
+            let Some(rights) = self.rights(id, context) else { continue };
+            match self.export.certificates.get(id) {
+                _ if first != name => {
+                    self.notes.shared.push(format!("{}: {}", code(id), codes([first, name])));
                 }
-                Some(AwsCertificate { pem, .. }) => {
+                Some(AwsCertificate { defect: Some(error), .. }) => {
+                    self.notes.unusable.push(format!("{} of {}: {error}", code(id), code(name)));
+                }
+                Some(AwsCertificate { pem, .. }) if !pem.is_empty() => {
                     device
                         .certificates
                         .push(ImportedCertificate::Pem { pem: pem.clone(), fingerprint: String::new() });
                 }
-                // The id of a certificate is the digest that it is found by here.
-                None => device.certificates.push(ImportedCertificate::Sha256(id.clone())),
+                listed => {
+                    self.notes
+                        .undescribed
+                        .extend(listed.is_none().then(|| format!("{} of {}", code(id), code(name))));
+                    // The id of a certificate is the digest that it is found by here.
+                    device.certificates.push(ImportedCertificate::Sha256(id.clone()));
+                }
             }
+            common = Some(match common {
+                Some(common) if common != rights => in_both(common, rights),
+                _ => rights,
+            });
         }
-        registry.devices.push(device);
+        device.is_locked_out = !thing.certificates.is_empty() && common.is_none();
+        common.unwrap_or_default()
     }
-    let without_thing = export.certificates.keys().filter(|id| !owners.contains_key(id.as_str()));
-    report.missing(
-        "Certificates that belong to no thing",
-        "They are left out. If they should belong to one, the output of `list-thing-principals` is missing.",
-        without_thing.map(|id| code(id)).collect(),
-    );
-    report.missing("Certificates that are not active", "They are left out.", inactive);
-    report.missing(
-        "Certificates of several things",
-        "A certificate says who a client is, so only the first thing has it. Give the other one a certificate of its own.",
-        shared,
-    );
-    report.missing(
-        "Names that had to change",
-        "Names have letters, digits and characters of `._:@-`, at most 50. Topics with the name change with it.",
-        names.changed.iter().map(|(text, form)| format!("{} is {}", code(text), code(form))).collect(),
-    );
-    labels::report(&changed, report);
+
+    /// `None` if the certificate could not connect.
+    fn rights(&mut self, id: &str, context: PolicyContext<'_>) -> Option<SourceRights> {
+        let title = || format!("{} of {}", code(id), code(context.name));
+        if self.export.certificates.get(id).is_some_and(|certificate| certificate.is_inactive) {
+            self.notes.inactive.push(title());
+            return None;
+        }
+        // An export without policies is about things and certificates only.
+        if self.export.policies.is_empty() {
+            return Some(SourceRights::default());
+        }
+        let cause = match decision::decide(context, &self.attachments.of(context.name, id)) {
+            CertificateAccess::Connects(rights) => return Some(rights),
+            CertificateAccess::Undecided(rights) => {
+                self.notes.undecided.push(title());
+                return Some(rights);
+            }
+            CertificateAccess::Denied(policy) => format!("{} denies it, or may", code(policy)),
+            CertificateAccess::NotAllowed => "no policy allows it".to_owned(),
+        };
+        self.notes.locked_out.push(format!("{}: {cause}", title()));
+        None
+    }
+
+    fn report(self, report: &mut ImportReport) {
+        let ids = self.export.certificates.keys().filter(|id| !self.owners.contains_key(id.as_str()));
+        let mut without_thing: Vec<String> = ids.map(|id| code(id)).collect();
+        without_thing.sort_unstable();
+        let LoginNotes { inactive, unusable, shared, locked_out, undecided, undescribed } = self.notes;
+        report.missing(
+            "Certificates that belong to no thing",
+            "They are left out. If they should belong to one, the output of `list-thing-principals` is missing.",
+            without_thing,
+        );
+        report.missing(
+            "Certificates that are not active",
+            "They are left out, with their policies.",
+            inactive,
+        );
+        report.missing(
+            "Certificates that may not connect",
+            "They are left out, with their policies, because of `iot:Connect`.",
+            locked_out,
+        );
+        report.missing(
+            "Certificates of which it is not certain that they may connect",
+            "They can log in, but no rule gives them topics. `iot:Connect` has a condition that cannot be kept, or is \
+             in a policy that may be another's.",
+            undecided,
+        );
+        report.missing(
+            "Certificates that cannot be used",
+            "They are left out: nobody could log in with them.",
+            unusable,
+        );
+        report.missing(
+            "Certificates of several things",
+            "A certificate says who a client is, so only the first thing has it. Give the other one a certificate of \
+             its own.",
+            shared,
+        );
+        report.missing(
+            "Certificates whose status is not in the export",
+            "They can log in, even if they were revoked. Add the output of `aws iot list-certificates`, and import again.",
+            undescribed,
+        );
+        if self.export.policies.is_empty() {
+            report.took("no policies, so devices have their built-in topics only".to_owned());
+        }
+    }
 }
 
-/// Gives each device the rights of the policies of its certificates.
-fn add_rules(
-    export: &AwsExport,
-    registry: &mut ImportedRegistry,
-    refused: &mut Refused,
-    report: &mut ImportReport,
-) {
-    let mut unassigned = Vec::new();
-    let only = export.policies.len() == 1 && export.targets.is_empty();
-    if !only {
-        let without = export.policies.keys().filter(|name| !export.targets.contains_key(*name));
-        unassigned.extend(without.map(|name| code(name)));
-    }
-    let targets_of = |policy: &str, certificates: Option<&BTreeSet<String>>| {
-        let targets = export.targets.get(policy);
-        only || targets
-            .zip(certificates)
-            .is_some_and(|(targets, certificates)| !targets.is_disjoint(certificates))
+fn in_both(one: SourceRights, other: SourceRights) -> SourceRights {
+    let mut both = SourceRights {
+        publish: one.publish.intersect(&other.publish),
+        subscribe: one.subscribe.intersect(&other.subscribe),
     };
-    let mut all = Vec::with_capacity(registry.devices.len());
-    for (device, thing) in registry.devices.iter().zip(export.things.keys()) {
-        let certificates = export.principals.get(thing);
-        let policies = export.policies.iter().filter(|(name, _)| targets_of(name, certificates));
-        let policies: Vec<&Policy> = policies.map(|(_, policy)| policy).collect();
-        let mut own = ImportedRights::default();
-        policies.iter().for_each(|policy| own.extend(&policy.allowed));
-        policies.iter().for_each(|policy| own.deny(device, &policy.denied, refused));
-        all.push(own);
-    }
-    let mut general = ImportedRights::default();
-    export.policies.values().for_each(|policy| general.extend(&policy.allowed));
-    registry.rules = rights::rules(&mut registry.devices, all, general, report);
-    report.missing(
-        "Policies of which nothing says whose they are",
-        "They are left out. `aws iot list-targets-for-policy --policy-name NAME` tells it: put its output into `targets-NAME.json`.",
-        unassigned,
-    );
-    report.missing(
-        "Policies of groups of things",
-        "They are left out: write rules for these devices, or attach the policy to their certificates and export again.",
-        export.group_policies.iter().map(|name| code(name)).collect(),
-    );
+    both.add(one.doubted(ONE_CERTIFICATE));
+    both.add(other.doubted(ONE_CERTIFICATE));
+    both
 }
 
 #[cfg(test)]

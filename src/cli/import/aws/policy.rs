@@ -1,224 +1,167 @@
-//! Policies of AWS IoT as rights on topics.
-//!
-//! Their `*` stands for any characters, also `/`; topic filters of MQTT have whole levels. What has no equivalent here
-//! is reported.
+//! The document of a policy, as far as it is about MQTT.
 
-use std::collections::BTreeSet;
-
-use rookery_engine::mqtt::topic::intersect;
-
-use crate::import::labels;
-use crate::import::rights::{ImportedRights, Refused, refusal};
+use super::glob;
 use crate::tree::lenient;
-use crate::tree::node::{Content, Node};
+use crate::tree::node::Node;
 
-/// Variables and what stands for them here. The client identifier is the thing's name wherever a policy may use things.
-const VARIABLES: [(&str, &str); 2] =
-    [("${iot:Connection.Thing.ThingName}", "{name}"), ("${iot:ClientId}", "{name}")];
-const ATTRIBUTE: &str = "${iot:Connection.Thing.Attributes[";
-
-/// Actions that have nothing to do with topics of ours, and that every device may do anyway.
-const IGNORED: [&str; 2] = ["iot:connect", "iot:retainpublish"];
-
-/// A condition that is always met here: every certificate belongs to a device.
-const IS_ATTACHED: &str = "iot:Connection.Thing.IsAttached";
-
-const ACTIONS: [&str; 3] = ["iot:publish", "iot:subscribe", "iot:receive"];
-
-/// What a policy allows and denies.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Policy {
-    /// Patterns that are allowed.
-    pub allowed: ImportedRights,
-    /// Patterns that are denied.
-    pub denied: ImportedRights,
+/// What a client does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PolicyAction {
+    /// Logs in with a client identifier.
+    Connect,
+    /// Sends to a topic.
+    Publish,
+    /// Asks for a topic filter.
+    Subscribe,
+    /// Is sent a message of a topic.
+    Receive,
 }
 
-/// Patterns of the three actions.
-#[derive(Default)]
-struct Topics([BTreeSet<String>; 3]);
+/// Each action with its name, and the only kind of resource that counts for it.
+const ACTIONS: [(PolicyAction, &str, &str); 4] = [
+    (PolicyAction::Connect, "iot:connect", "client/"),
+    (PolicyAction::Publish, "iot:publish", "topic/"),
+    (PolicyAction::Subscribe, "iot:subscribe", "topicfilter/"),
+    (PolicyAction::Receive, "iot:receive", "topic/"),
+];
 
-/// Reads the document of a policy. What cannot become a rule is recorded under its name.
+/// Parts of an ARN before the resource: `arn:aws:iot:REGION:ACCOUNT`.
+const ACCOUNT_PARTS: usize = 5;
+
+/// A policy.
+#[derive(Clone, Debug, Default)]
+pub struct Policy {
+    /// One for each action of each statement of the document.
+    pub statements: Vec<Statement>,
+    /// Allowed actions that do not exist here.
+    pub other_actions: Vec<String>,
+}
+
+/// What a policy says about one action.
+#[derive(Clone, Debug)]
+pub struct Statement {
+    /// Which.
+    pub action: PolicyAction,
+    /// Whether it allows; otherwise it denies.
+    pub is_allow: bool,
+    /// Whether it is about all resources but these (`NotResource`).
+    pub is_inverted: bool,
+    /// Those of the action's kind.
+    pub resources: Vec<PolicyResource>,
+    /// All must hold.
+    pub conditions: Vec<PolicyCondition>,
+}
+
+/// Clients, topics or topic filters.
+#[derive(Clone, Debug)]
+pub struct PolicyResource {
+    /// Patterns for the first parts of the ARN; fewer than all if the last one takes the rest.
+    account: Vec<String>,
+    /// The pattern for their names, with variables.
+    pub name: String,
+}
+
+/// A test of one variable.
+#[derive(Clone, Debug)]
+pub struct PolicyCondition {
+    /// Such as `StringEquals`.
+    pub operator: String,
+    /// Such as `iot:ClientId`.
+    pub variable: String,
+    /// One of them must fit.
+    pub values: Vec<String>,
+}
+
+/// Why a text is no policy.
+#[derive(Debug, thiserror::Error)]
+pub enum PolicyError {
+    /// It is no JSON.
+    #[error("{0}")]
+    Syntax(String),
+    /// It says nothing.
+    #[error("has no Statement")]
+    NoStatement,
+    /// A statement neither allows nor denies.
+    #[error("Effect must be Allow or Deny")]
+    Effect,
+    /// A statement has both forms of a key, or none.
+    #[error("a statement must have either {0} or Not{0}")]
+    Either(&'static str),
+}
+
+impl PolicyResource {
+    /// Whether it is in this region and account, given as the beginning of an ARN.
+    pub fn is_in(&self, account: &str) -> bool {
+        self.account.iter().zip(account.split(':')).all(|(pattern, part)| glob::matches(pattern, part))
+    }
+}
+
+/// Reads the document of a policy.
 ///
 /// # Errors
-/// A message if it is not a policy.
-pub fn read(name: &str, document: &str, refused: &mut Refused) -> Result<Policy, String> {
-    let nodes = lenient::parse(document).map_err(|error| error.message)?;
-    let statements = nodes.first().and_then(|policy| policy.get("Statement")).ok_or("has no Statement")?;
+/// [`PolicyError`]. A statement that is not understood may be a denial, so none is skipped.
+pub fn read(document: &str) -> Result<Policy, PolicyError> {
+    let nodes = lenient::parse(document).map_err(|error| PolicyError::Syntax(error.message))?;
+    let statements = nodes.first().and_then(|it| it.get("Statement")).ok_or(PolicyError::NoStatement)?;
     let single = std::slice::from_ref(statements);
-    let statements = if statements.items().is_empty() { single } else { statements.items() };
-    let (mut allowed, mut denied) = (Topics::default(), Topics::default());
-    for statement in statements {
-        let is_allowed = statement.text("Effect") == "Allow";
-        let into = if is_allowed { &mut allowed } else { &mut denied };
-        add(statement, is_allowed, into, name, refused);
-    }
-    let [publish, subscribe, receive] = allowed.0;
-    // AWS requires both to deliver a message.
-    let read = subscribe.iter().flat_map(|one| receive.iter().filter_map(|other| intersect(one, other)));
-    let read = read.collect();
-    let [denied_publish, denied_subscribe, denied_receive] = denied.0;
-    let denied_read = denied_subscribe.into_iter().chain(denied_receive).collect();
-    Ok(Policy {
-        allowed: ImportedRights { publish, subscribe: read },
-        denied: ImportedRights { publish: denied_publish, subscribe: denied_read },
-    })
-}
-
-fn add(statement: &Node, is_allowed: bool, into: &mut Topics, name: &str, refused: &mut Refused) {
-    let mut refuse = |reason, what: &str| {
-        refused.entry((reason, what.to_owned())).or_default().insert(name.to_owned());
-    };
-    if statement.has_any(&["NotAction", "NotResource"]) {
-        refuse("`NotAction` and `NotResource` allow all but something, which no rule can", "Statement");
-        return;
-    }
-    let conditions =
-        statement.get("Condition").map_or(&[][..], Node::fields).iter().flat_map(|(_, tests)| tests.fields());
-    if is_allowed && conditions.into_iter().any(|(variable, _)| variable.text != IS_ATTACHED) {
-        refuse("conditions have no equal here", "Condition");
-        return;
-    }
-    for action in texts(statement, "Action") {
-        let lower = action.to_lowercase();
-        let is_meant = |known: &str| {
-            lower == known || lower.strip_suffix('*').is_some_and(|start| known.starts_with(start))
+    let mut policy = Policy::default();
+    for statement in if statements.fields().is_empty() { statements.items() } else { single } {
+        let is_allow = match statement.text("Effect") {
+            "Allow" => true,
+            "Deny" => false,
+            _ => return Err(PolicyError::Effect),
         };
-        if !ACTIONS.iter().any(|known| is_meant(known)) {
-            if !IGNORED.contains(&lower.as_str()) && is_allowed {
-                refuse("the action does not exist here", action);
-            }
-            continue;
-        }
-        for resource in texts(statement, "Resource") {
-            let Some(topic) = topic(resource) else { continue };
-            match pattern(topic, is_allowed) {
-                Ok(pattern) => {
-                    for (_, patterns) in ACTIONS.iter().zip(&mut into.0).filter(|(known, _)| is_meant(known))
-                    {
-                        patterns.insert(pattern.clone());
-                    }
-                }
-                Err(reason) if is_allowed => refuse(reason, topic),
-                Err(_) => {}
+        let (actions, is_all_but) = either(statement, "Action")?;
+        let (resources, is_inverted) = either(statement, "Resource")?;
+        let means = |pattern: &str, name: &str| glob::matches(&pattern.to_lowercase(), name);
+        for (action, name, kind) in ACTIONS {
+            if actions.iter().any(|pattern| means(pattern, name)) != is_all_but {
+                let resources = resources.iter().flat_map(|arn| resources_of(arn, kind)).collect();
+                let conditions = conditions(statement);
+                policy.statements.push(Statement { action, is_allow, is_inverted, resources, conditions });
             }
         }
+        // Whoever may publish here may also retain.
+        let known = ACTIONS.iter().map(|(_, name, _)| *name).chain(["iot:retainpublish"]);
+        let others = actions.into_iter().filter(|pattern| !known.clone().any(|name| means(pattern, name)));
+        policy.other_actions.extend(others.filter(|_| is_allow && !is_all_but).map(str::to_owned));
+    }
+    Ok(policy)
+}
+
+/// The texts of `KEY` or `NotKEY`, and whether it was the latter.
+fn either<'a>(statement: &'a Node, key: &'static str) -> Result<(Vec<&'a str>, bool), PolicyError> {
+    match (statement.get(key), statement.get(&format!("Not{key}"))) {
+        (Some(node), None) => Ok((texts(node), false)),
+        (None, Some(node)) => Ok((texts(node), true)),
+        _ => Err(PolicyError::Either(key)),
     }
 }
 
-/// The texts of a key that may have one or several.
-fn texts<'a>(node: &'a Node, key: &str) -> Vec<&'a str> {
-    match node.get(key) {
-        Some(Node { content: Content::List(items), .. }) => items.iter().filter_map(Node::as_text).collect(),
-        Some(text) => text.as_text().into_iter().collect(),
-        None => Vec::new(),
-    }
+/// One text, or a list of them.
+fn texts(node: &Node) -> Vec<&str> {
+    node.as_text().into_iter().chain(node.items().iter().filter_map(Node::as_text)).collect()
 }
 
-/// The topic in a resource; `None` if it is about something else, such as a client.
-fn topic(resource: &str) -> Option<&str> {
-    if resource == "*" {
-        return Some(resource);
-    }
-    // arn:aws:iot:REGION:ACCOUNT:topic/TOPIC
-    let resource = resource.splitn(6, ':').nth(5)?;
-    match resource.split_once('/') {
-        Some(("topic" | "topicfilter", topic)) => Some(topic),
-        None if resource == "*" => Some(resource),
-        _ => None,
-    }
+fn resources_of(arn: &str, kind: &str) -> Vec<PolicyResource> {
+    let mut account: Vec<String> = arn.splitn(ACCOUNT_PARTS + 1, ':').map(str::to_owned).collect();
+    let rest = match account.len() > ACCOUNT_PARTS {
+        true => account.pop().unwrap_or_default(),
+        false if arn.ends_with('*') => "*".to_owned(),
+        false => return Vec::new(),
+    };
+    let names = glob::behind(&rest, kind).into_iter();
+    names.map(|name| PolicyResource { account: account.clone(), name: name.to_owned() }).collect()
 }
 
-/// The topic filter of a topic in a policy. One that is denied may become wider, but not narrower.
-fn pattern(topic: &str, is_allowed: bool) -> Result<String, &'static str> {
-    let mut text = topic.to_owned();
-    for (variable, placeholder) in VARIABLES {
-        text = text.replace(variable, placeholder);
+fn conditions(statement: &Node) -> Vec<PolicyCondition> {
+    let mut conditions = Vec::new();
+    for (operator, tests) in statement.get("Condition").map_or(&[][..], Node::fields) {
+        conditions.extend(tests.fields().iter().map(|(variable, values)| PolicyCondition {
+            operator: operator.text.to_string(),
+            variable: variable.text.to_string(),
+            values: texts(values).into_iter().map(str::to_owned).collect(),
+        }));
     }
-    while let Some(start) = text.find(ATTRIBUTE) {
-        let rest = &text[start + ATTRIBUTE.len()..];
-        let (key, behind) = rest.split_once("]}").ok_or("the variable has no end")?;
-        let key = labels::key(key).ok_or("no label can have the name of the attribute")?;
-        text = format!("{}{{label.{key}}}{behind}", &text[..start]);
-    }
-    if text.contains("${") {
-        return if is_allowed { Err("the variable has no equal here") } else { Ok("#".to_owned()) };
-    }
-    let levels: Vec<&str> = text.split('/').collect();
-    let mut filter = Vec::with_capacity(levels.len());
-    for (index, level) in levels.iter().enumerate() {
-        let is_last = index + 1 == levels.len();
-        match *level {
-            "*" if is_last => filter.push("#"),
-            // It may stand for several levels there.
-            "*" if is_allowed => filter.push("+"),
-            level if level.contains(['*', '?']) && is_allowed => {
-                return Err("a wildcard must be a whole level of the topic here");
-            }
-            level if level.contains(['*', '?']) => {
-                filter.push("#");
-                break;
-            }
-            level => filter.push(level),
-        }
-    }
-    let filter = filter.join("/");
-    match refusal(&filter) {
-        // Nothing below `$` is allowed by any pattern, so it need not be denied.
-        Some(reason) if is_allowed || filter.starts_with('$') => Err(reason),
-        _ => Ok(filter),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn policy(statements: &str) -> (Policy, Vec<String>) {
-        let mut refused = Refused::new();
-        let document = format!(r#"{{"Version":"2012-10-17","Statement":[{statements}]}}"#);
-        let policy = read("p", &document, &mut refused).unwrap();
-        (policy, refused.into_keys().map(|(_, what)| what).collect())
-    }
-
-    fn rights(publish: &[&str], subscribe: &[&str]) -> ImportedRights {
-        let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-        ImportedRights { publish: owned(publish), subscribe: owned(subscribe) }
-    }
-
-    #[test]
-    fn usual_policies_become_rights() {
-        let (policy, refused) = policy(
-            r#"{"Effect":"Allow","Action":"iot:Connect","Resource":"arn:aws:iot:eu-west-1:1:client/${iot:Connection.Thing.ThingName}"},
-            {"Effect":"Allow","Action":["iot:Publish","iot:Receive"],"Resource":[
-                "arn:aws:iot:eu-west-1:1:topic/dt/${iot:Connection.Thing.ThingName}/*","arn:aws:iot:eu-west-1:1:topic/cmd/${iot:ClientId}/*"]},
-            {"Effect":"Allow","Action":"iot:Subscribe","Resource":"arn:aws:iot:eu-west-1:1:topicfilter/cmd/${iot:ClientId}/+/req"},
-            {"Effect":"Allow","Action":"iot:Publish","Resource":"arn:aws:iot:eu-west-1:1:topic/${iot:Connection.Thing.Attributes[Site]}/x",
-                "Condition":{"Bool":{"iot:Connection.Thing.IsAttached":["true"]}}}"#,
-        );
-        assert_eq!(
-            policy.allowed,
-            rights(&["cmd/{name}/#", "dt/{name}/#", "{label.site}/x"], &["cmd/{name}/+/req"])
-        );
-        assert_eq!(refused, [""; 0]);
-    }
-
-    #[test]
-    fn everything_is_everything() {
-        let (policy, _) = policy(r#"{"Effect":"Allow","Action":"iot:*","Resource":"*"}"#);
-        assert_eq!(policy.allowed, rights(&["#"], &["#"]));
-    }
-
-    #[test]
-    fn what_has_no_equal_is_named_and_never_widens() {
-        let (policy, refused) = policy(
-            r#"{"Effect":"Allow","Action":["iot:Publish","iot:UpdateThingShadow"],"Resource":["arn:aws:iot:r:1:topic/$aws/things/a/shadow/update",
-                "arn:aws:iot:r:1:topic/dt/abc*","arn:aws:iot:r:1:topic/${iot:Certificate.Subject.CommonName}/x"]},
-            {"Effect":"Allow","Action":"iot:Publish","Resource":"*","Condition":{"Bool":{"aws:SecureTransport":["true"]}}},
-            {"Effect":"Allow","NotAction":"iot:Connect","Resource":"*"},
-            {"Effect":"Deny","Action":"iot:Publish","Resource":"arn:aws:iot:r:1:topic/dt/ab*"}"#,
-        );
-        assert_eq!((policy.allowed, policy.denied), (ImportedRights::default(), rights(&["dt/#"], &[])));
-        assert_eq!(refused.len(), 6, "{refused:?}");
-    }
+    conditions
 }

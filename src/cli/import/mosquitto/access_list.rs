@@ -1,66 +1,86 @@
 //! The access list: lines with `user`, `topic` and `pattern`.
 
-use super::{Topic, Users};
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::entry::{AccessEntry, Placeholders};
 use crate::import::mistakes::{FileLine, ImportMistakes};
 
-/// Whose topics follow.
-enum TopicOwner {
-    /// Those of clients without a login, until a line says `user`.
-    Anonymous,
-    User(String),
+/// The file of `acl_file`.
+#[derive(Default)]
+pub(super) struct AccessList {
+    /// The lines `topic` of each user.
+    pub(super) users: BTreeMap<String, Vec<AccessLine>>,
+    /// The lines `pattern`, which are for all users wherever they stand.
+    patterns: Vec<AccessLine>,
+    /// Topics of clients without a login: the lines `topic` before the first user.
+    pub(super) anonymous: BTreeSet<String>,
 }
 
-/// Adds the rights of the file.
-pub(super) fn read(text: &str, location: &FileLine, users: &mut Users, mistakes: &mut ImportMistakes) {
-    users.has_access_list = true;
-    let mut whose = TopicOwner::Anonymous;
+/// A line with a topic.
+pub(super) struct AccessLine {
+    entry: AccessEntry,
+    is_for_publish: bool,
+    is_for_read: bool,
+}
+
+impl AccessList {
+    /// The entries for publishing or reading: the user's own before the patterns, and of both the denials first.
+    pub(super) fn entries(&self, user: &str, is_publish: bool) -> impl Iterator<Item = &AccessEntry> {
+        // Mosquitto gives no pattern to a name that would act as a wildcard in it.
+        let patterns = Some(&self.patterns).filter(|_| !user.contains(['+', '#']));
+        let lines = self.users.get(user).into_iter().chain(patterns).flatten();
+        lines
+            .filter(move |line| if is_publish { line.is_for_publish } else { line.is_for_read })
+            .map(|line| &line.entry)
+    }
+}
+
+/// Reads the file.
+pub(super) fn read(text: &str, location: &FileLine, mistakes: &mut ImportMistakes) -> AccessList {
+    let mut list = AccessList::default();
+    let mut user = None;
     for (number, line) in (1..).zip(text.lines()) {
-        let line = line.trim();
+        let line = line.trim_ascii();
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let (word, rest) = split(line);
-        match (word, rest) {
+        match split(line) {
             (_, "") => mistakes.add(&location.at(number), "needs a value behind the first word"),
             ("user", name) => {
-                users.user(name);
-                whose = TopicOwner::User(name.to_owned());
+                list.users.entry(name.to_owned()).or_default();
+                user = Some(name);
             }
-            ("topic" | "pattern", rest) => match access(rest) {
-                None => mistakes.add(
+            (word @ ("topic" | "pattern"), rest) => match (access(rest, word == "pattern"), user) {
+                (None, _) => mistakes.add(
                     &location.at(number),
                     "the word before the topic must be read, write, readwrite or deny",
                 ),
-                Some((access, topic)) => match &whose {
-                    _ if word == "pattern" => add(users, None, access, Topic::Pattern(topic)),
-                    TopicOwner::User(name) => add(users, Some(name), access, Topic::Literal(topic)),
-                    TopicOwner::Anonymous => {
-                        users.anonymous.insert(topic.to_owned());
-                    }
-                },
+                (Some(line), _) if word == "pattern" => list.patterns.push(line),
+                (Some(line), Some(user)) => list.users.entry(user.to_owned()).or_default().push(line),
+                (Some(line), None) => list.anonymous.extend(line.entry.is_allow.then_some(line.entry.topic)),
             },
             _ => mistakes.add(&location.at(number), "must begin with user, topic or pattern"),
         }
     }
-}
-
-fn add(users: &mut Users, user: Option<&str>, access: &str, topic: Topic<'_>) {
-    match access {
-        "deny" => users.deny(user, topic, true, true),
-        _ => users.allow(user, topic, access != "read", access != "write"),
+    for lines in list.users.values_mut().chain([&mut list.patterns]) {
+        lines.sort_by_key(|line| line.entry.is_allow);
     }
+    list
 }
 
 /// The word for the access, which may be missing, and the topic, which may have spaces.
-fn access(rest: &str) -> Option<(&str, &str)> {
-    match split(rest) {
-        (topic, "") => Some(("readwrite", topic)),
-        (access @ ("read" | "write" | "readwrite" | "deny"), topic) => Some((access, topic)),
-        _ => None,
-    }
+fn access(rest: &str, is_pattern: bool) -> Option<AccessLine> {
+    let (access, topic) = match split(rest) {
+        (topic, "") => ("readwrite", topic),
+        (access @ ("read" | "write" | "readwrite" | "deny"), topic) => (access, topic),
+        _ => return None,
+    };
+    let placeholders = if is_pattern { Placeholders::Replaced } else { Placeholders::Literal };
+    let entry = AccessEntry { topic: topic.to_owned(), is_allow: access != "deny", placeholders };
+    Some(AccessLine { entry, is_for_publish: access != "read", is_for_read: access != "write" })
 }
 
 fn split(text: &str) -> (&str, &str) {
     let (first, rest) = text.split_once([' ', '\t']).unwrap_or((text, ""));
-    (first, rest.trim_start())
+    (first, rest.trim_ascii_start())
 }

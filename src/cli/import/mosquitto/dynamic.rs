@@ -1,99 +1,245 @@
 //! The file of the plugin for dynamic security: clients, groups and roles.
+//!
+//! The plugin asks the roles of a client, then those of its groups, and in each role the entries. Each of these lists
+//! is ordered by priority, the highest first; roles and groups of equal priority by name.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashSet};
 
 use rookery_engine::domain::name::DESCRIPTION_CHARACTERS_MAX;
-use rookery_engine::mqtt::topic::intersect;
+use rookery_engine::mqtt::topic::has_wildcard;
 use zeroize::Zeroizing;
 
-use super::{Topic, Users};
+use super::entry::{AccessEntry, Placeholders};
 use crate::import::mistakes::{FileLine, ImportMistakes};
 use crate::tree::lenient;
-use crate::tree::node::Node;
+use crate::tree::node::{Content, Node};
 
-/// What the plugin decides about, in the words of its file.
-const SEND: &str = "publishClientSend";
-const RECEIVE: &str = "publishClientReceive";
-const SUBSCRIBE: [&str; 2] = ["subscribePattern", "subscribeLiteral"];
+/// The priority of a role or of a member of a group that has none; that of an entry is 0.
+const NO_PRIORITY: i64 = -1;
 
-/// Adds clients and their rights.
-pub(super) fn read(text: &str, location: &FileLine, users: &mut Users, mistakes: &mut ImportMistakes) {
+/// What the plugin decides about.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PluginAction {
+    Send,
+    Receive,
+    Subscribe,
+}
+
+/// The file.
+#[derive(Default)]
+pub(super) struct DynamicSecurity {
+    pub(super) clients: BTreeMap<String, PluginClient>,
+    /// The group of clients without a login; may be empty.
+    pub(super) anonymous_group: String,
+    roles: BTreeMap<String, PluginRole>,
+    /// What is allowed if no entry decides.
+    defaults: Vec<PluginAction>,
+}
+
+/// A login.
+pub(super) struct PluginClient {
+    pub(super) description: String,
+    pub(super) hash: Option<Zeroizing<String>>,
+    pub(super) client_id: Option<String>,
+    pub(super) is_disabled: bool,
+    /// In the order in which they are asked.
+    roles: Vec<String>,
+}
+
+struct PluginRole {
+    send: Vec<AccessEntry>,
+    receive: Vec<AccessEntry>,
+    /// Those that are compared with the text of a filter, which come first, and then the patterns.
+    subscribe: Vec<AccessEntry>,
+    allows_wildcards: bool,
+}
+
+impl DynamicSecurity {
+    /// The entries of a client in their order, and whether the action is allowed if none of them matches.
+    pub(super) fn entries(&self, client: &PluginClient, action: PluginAction) -> (Vec<&AccessEntry>, bool) {
+        let mut entries = Vec::new();
+        // Filters with wildcards that are refused as they are written. Their topics can be asked for in other ways.
+        let (mut refused, mut allows_wildcards) = (HashSet::new(), true);
+        for role in client.roles.iter().filter_map(|name| self.roles.get(name)) {
+            allows_wildcards &= role.allows_wildcards;
+            match action {
+                PluginAction::Send => entries.extend(&role.send),
+                PluginAction::Receive => entries.extend(&role.receive),
+                PluginAction::Subscribe => {
+                    for entry in &role.subscribe {
+                        let is_wide =
+                            entry.placeholders == Placeholders::Literal && has_wildcard(&entry.topic);
+                        if is_wide && !entry.is_allow {
+                            refused.insert(&entry.topic);
+                        } else if !is_wide || (allows_wildcards && !refused.contains(&entry.topic)) {
+                            entries.push(entry);
+                        }
+                    }
+                }
+            }
+        }
+        (entries, self.defaults.contains(&action))
+    }
+}
+
+/// Reads the file; `None` if it is none of the plugin.
+pub(super) fn read(
+    text: &str,
+    location: &FileLine,
+    mistakes: &mut ImportMistakes,
+) -> Option<DynamicSecurity> {
     let root = match lenient::parse(text).map(|nodes| nodes.into_iter().next()) {
-        Ok(Some(root)) if root.has_any(&["clients"]) => root,
+        Ok(Some(root)) if member(&root, "clients").is_some() => root,
         Ok(_) => {
-            return mistakes.add(location, "has no `clients`: give the file of `plugin_opt_config_file`");
+            mistakes.add(location, "has no `clients`: give the file of `plugin_opt_config_file`");
+            return None;
         }
-        Err(error) => return mistakes.add(&location.at(error.line), error.message),
+        Err(error) => {
+            mistakes.add(&location.at(error.line), error.message);
+            return None;
+        }
     };
-    users.has_access_list = true;
-    let roles: BTreeMap<&str, &Node> =
-        root.list("roles").iter().map(|role| (role.text("rolename"), role)).collect();
-    let mut roles_of: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for group in root.list("groups") {
-        for client in group.list("clients") {
-            let names = group.list("roles").iter().map(|role| role.text("rolename"));
-            roles_of.entry(client.text("username")).or_default().extend(names);
+    let [clients, groups, roles] = [("clients", "username"), ("groups", "groupname"), ("roles", "rolename")]
+        .map(|(list, key)| by_name(items(&root, list), key, location, mistakes));
+    // Only Mosquitto 2.1 and later write these.
+    let is_recent = member(&root, "changeIndex").is_some()
+        || clients.values().any(|client| member(client, "encoded_password").is_some())
+        || roles.values().any(|role| member(role, "allowwildcardsubs").is_some());
+    let placeholders = if is_recent { Placeholders::Replaced } else { Placeholders::Unknown };
+    let mut groups_of: BTreeMap<&str, BTreeMap<&str, i64>> = BTreeMap::new();
+    for (name, group) in &groups {
+        for client in items(group, "clients") {
+            let of_client = groups_of.entry(word(client, "username")).or_default();
+            of_client.entry(name).or_insert(priority(client, NO_PRIORITY));
         }
     }
-    for client in root.list("clients") {
-        let name = client.text("username");
-        if name.is_empty() {
-            mistakes.add(&location.at(client.line()), "the client has no username");
-            continue;
+    let clients = clients.into_iter().map(|(name, node)| {
+        let own_groups = ordered(groups_of.remove(name).unwrap_or_default()).map(|group| groups[group]);
+        let roles = std::iter::once(node).chain(own_groups).flat_map(roles_of).map(str::to_owned).collect();
+        (name.to_owned(), client(node, roles))
+    });
+    let defaults = [
+        (PluginAction::Send, "publishClientSend"),
+        (PluginAction::Receive, "publishClientReceive"),
+        (PluginAction::Subscribe, "subscribe"),
+    ];
+    let is_default = |key| member(&root, "defaultACLAccess").is_some_and(|it| flag(it, key) == Some(true));
+    Some(DynamicSecurity {
+        clients: clients.collect(),
+        anonymous_group: word(&root, "anonymousGroup").to_owned(),
+        roles: roles.into_iter().map(|(name, node)| (name.to_owned(), role(node, placeholders))).collect(),
+        defaults: defaults.into_iter().filter(|(_, key)| is_default(key)).map(|(action, _)| action).collect(),
+    })
+}
+
+/// Of two objects with one name, each release of the plugin takes another.
+fn by_name<'a>(
+    nodes: &'a [Node],
+    key: &str,
+    location: &FileLine,
+    mistakes: &mut ImportMistakes,
+) -> BTreeMap<&'a str, &'a Node> {
+    let mut found = BTreeMap::new();
+    for node in nodes {
+        match word(node, key) {
+            "" => mistakes.add(&location.at(node.line()), format!("the object has no {key}")),
+            name => {
+                if let Some(first) = found.insert(name, node) {
+                    let rule = format!("the object of line {} has the {key} {name:?}, too", first.line());
+                    mistakes.add(&location.at(node.line()), rule);
+                }
+            }
         }
-        if client.is_true("disabled") {
-            users.disabled.insert(name.to_owned());
-            continue;
-        }
-        let title = [client.text("textname"), client.text("textdescription")]
-            .into_iter()
-            .find(|text| !text.is_empty());
-        let user = users.user(name);
-        user.description = title.unwrap_or_default().chars().take(DESCRIPTION_CHARACTERS_MAX).collect();
-        user.hash = hash(client);
-        let mut names = roles_of.remove(name).unwrap_or_default();
-        names.extend(client.list("roles").iter().map(|role| role.text("rolename")));
-        let entries = names.into_iter().filter_map(|role| roles.get(role)).flat_map(|role| role.list("acls"));
-        add_rights(users, name, &entries.collect::<Vec<_>>(), &root);
+    }
+    found
+}
+
+fn client(node: &Node, roles: Vec<String>) -> PluginClient {
+    let title =
+        ["textname", "textdescription"].into_iter().map(|key| word(node, key)).find(|it| !it.is_empty());
+    // In the form of the password file. Since 2.1 the plugin writes that itself.
+    let hash = match (word(node, "encoded_password"), word(node, "password")) {
+        ("", "") => None,
+        ("", password) => Some(format!("$7${}${}${password}", word(node, "iterations"), word(node, "salt"))),
+        (encoded, _) => Some(encoded.to_owned()),
+    };
+    PluginClient {
+        description: title.unwrap_or_default().chars().take(DESCRIPTION_CHARACTERS_MAX).collect(),
+        hash: hash.map(Zeroizing::new),
+        client_id: Some(word(node, "clientid")).filter(|id| !id.is_empty()).map(str::to_owned),
+        is_disabled: flag(node, "disabled") == Some(true),
+        roles,
     }
 }
 
-/// In the form of the password file. Since 2.1 the plugin writes that itself.
-fn hash(client: &Node) -> Option<Zeroizing<String>> {
-    let (password, salt) = (client.text("password"), client.text("salt"));
-    match client.text("encoded_password") {
-        "" if password.is_empty() => None,
-        "" => Some(Zeroizing::new(format!("$7${}${salt}${password}", client.text("iterations")))),
-        encoded => Some(Zeroizing::new(encoded.to_owned())),
+fn role(node: &Node, placeholders: Placeholders) -> PluginRole {
+    let of_kind = |kind: &'static str| {
+        let is_meant =
+            move |it: &&Node| word(it, "acltype").eq_ignore_ascii_case(kind) && !word(it, "topic").is_empty();
+        items(node, "acls").iter().filter(is_meant)
+    };
+    let entry = |node: &Node, placeholders| AccessEntry {
+        topic: word(node, "topic").to_owned(),
+        is_allow: flag(node, "allow") == Some(true),
+        placeholders,
+    };
+    let patterns = |kind| {
+        let mut nodes: Vec<&Node> = of_kind(kind).collect();
+        nodes.sort_by_key(|node| Reverse(priority(node, 0)));
+        nodes.into_iter().map(|node| entry(node, placeholders)).collect::<Vec<_>>()
+    };
+    // These are looked up by their text, so they have no order, and a later one hides an earlier one.
+    let literals: BTreeMap<&str, &Node> =
+        of_kind("subscribeLiteral").map(|it| (word(it, "topic"), it)).collect();
+    let mut subscribe: Vec<AccessEntry> =
+        literals.into_values().map(|it| entry(it, Placeholders::Literal)).collect();
+    subscribe.extend(patterns("subscribePattern"));
+    PluginRole {
+        send: patterns("publishClientSend"),
+        receive: patterns("publishClientReceive"),
+        subscribe,
+        allows_wildcards: flag(node, "allowwildcardsubs") != Some(false),
     }
 }
 
-/// What a client reads must be allowed twice: to subscribe to, and to be sent.
-fn add_rights(users: &mut Users, name: &str, entries: &[&Node], root: &Node) {
-    let topics = |kinds: &[&str], is_allowed: bool| -> BTreeSet<String> {
-        let entries = entries.iter().filter(|entry| kinds.contains(&entry.text("acltype")));
-        entries
-            .filter(|entry| entry.is_true("allow") == is_allowed)
-            .map(|entry| entry.text("topic").to_owned())
-            .collect()
-    };
-    let allowed = |kinds: &[&str], usual: &str| {
-        let is_usual = root.get("defaultACLAccess").is_some_and(|access| access.is_true(usual));
-        let mut topics = topics(kinds, true);
-        topics.extend(is_usual.then(|| "#".to_owned()));
-        topics
-    };
-    let (subscribe, receive) = (allowed(&SUBSCRIBE, "subscribe"), allowed(&[RECEIVE], RECEIVE));
-    for topic in allowed(&[SEND], SEND) {
-        users.allow(Some(name), Topic::Pattern(&topic), true, false);
+/// The names of the roles of a client or group, in the order in which they are asked.
+fn roles_of(node: &Node) -> impl Iterator<Item = &str> {
+    let mut priorities = BTreeMap::new();
+    for role in items(node, "roles") {
+        priorities.entry(word(role, "rolename")).or_insert(priority(role, NO_PRIORITY));
     }
-    let read = subscribe.iter().flat_map(|one| receive.iter().filter_map(|other| intersect(one, other)));
-    for topic in read.collect::<BTreeSet<_>>() {
-        users.allow(Some(name), Topic::Pattern(&topic), false, true);
-    }
-    for (kinds, publish) in [(&[SEND][..], true), (&[RECEIVE], false), (&SUBSCRIBE, false)] {
-        for topic in topics(kinds, false) {
-            users.deny(Some(name), Topic::Pattern(&topic), publish, !publish);
-        }
-    }
+    ordered(priorities)
+}
+
+fn ordered(priorities: BTreeMap<&str, i64>) -> impl Iterator<Item = &str> {
+    let mut names: Vec<(&str, i64)> = priorities.into_iter().collect();
+    names.sort_by_key(|(_, priority)| Reverse(*priority));
+    names.into_iter().map(|(name, _)| name)
+}
+
+/// The plugin finds keys in any case.
+fn member<'a>(node: &'a Node, key: &str) -> Option<&'a Node> {
+    node.fields().iter().find(|(name, _)| name.text.eq_ignore_ascii_case(key)).map(|(_, value)| value)
+}
+
+fn word<'a>(node: &'a Node, key: &str) -> &'a str {
+    member(node, key).and_then(Node::as_text).unwrap_or_default()
+}
+
+fn items<'a>(node: &'a Node, key: &str) -> &'a [Node] {
+    member(node, key).map_or(&[], Node::items)
+}
+
+/// A number or boolean. In quotation marks it is none to the plugin.
+fn bare<T: std::str::FromStr>(node: &Node, key: &str) -> Option<T> {
+    member(node, key).filter(|value| matches!(value.content, Content::Word(_)))?.as_text()?.parse().ok()
+}
+
+fn flag(node: &Node, key: &str) -> Option<bool> {
+    bare(node, key)
+}
+
+fn priority(node: &Node, usual: i64) -> i64 {
+    bare(node, "priority").unwrap_or(usual)
 }

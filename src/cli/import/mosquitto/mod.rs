@@ -1,10 +1,13 @@
 //! `rookery import mosquitto`: each user becomes a device whose id is the user name, with the password that it has.
 //!
-//! [`passwords`] and [`access_list`] read the files of the broker itself, [`dynamic`] that of its plugin for dynamic
-//! security. All of them fill [`Users`].
+//! [`configuration`] finds the files. [`passwords`] and [`access_list`] read those of the broker itself, [`dynamic`]
+//! that of its plugin for dynamic security. Both kinds of lists give a user a row of [`entry`] items, which decide its
+//! rights.
 
 mod access_list;
+mod configuration;
 mod dynamic;
+mod entry;
 mod passwords;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,57 +17,29 @@ use rookery_engine::input::document::{self, TextEncoding};
 use rookery_engine::verify::stored::StoredHash;
 use zeroize::Zeroizing;
 
+use self::access_list::AccessList;
+use self::configuration::SecurityFiles;
+use self::dynamic::{DynamicSecurity, PluginAction, PluginClient};
+use self::entry::{MosquittoLogin, first_match};
 use super::files::FILE_BYTES_MAX;
 use super::fleet::{ImportedDevice, ImportedFleet, ImportedPassword, ImportedRegistry};
 use super::mistakes::{FileLine, ImportMistakes};
 use super::names::NameMapper;
-use super::registry_of;
-use super::report::{ImportReport, code};
-use super::rights::{self, ImportedRights, Refused};
+use super::report::{ImportReport, code, codes};
+use super::rights::topics::TopicSet;
+use super::rights::{self, SourceRights};
+use super::{registry_of, source_of};
 use crate::arguments::import::MosquittoArguments;
 use crate::error::CliError;
+use crate::source::SourcePart;
 
-/// What stands for the user name in a pattern.
-const USER: &str = "%u";
-
-/// What stands for the client identifier.
-const CLIENT: &str = "%c";
-
-/// A topic filter as Mosquitto reads it.
-#[derive(Clone, Copy)]
-enum Topic<'a> {
-    Literal(&'a str),
-    /// With [`USER`] and [`CLIENT`] in it.
-    Pattern(&'a str),
-}
-
-/// All named users by user name, and the settings that apply to all.
+/// What all files of a broker say.
 #[derive(Default)]
-struct Users {
-    by_name: BTreeMap<String, User>,
-    /// What every user may do.
-    everybody: Permissions,
-    /// Whether there is any access list; without one, every user may do everything.
-    has_access_list: bool,
-    /// Users that the plugin has switched off.
-    disabled: BTreeSet<String>,
-    /// Topics of clients without a login.
-    anonymous: BTreeSet<String>,
-    refused: Refused,
-}
-
-#[derive(Default)]
-struct User {
-    description: String,
-    hash: Option<Zeroizing<String>>,
-    access: Permissions,
-}
-
-/// What is allowed and what is denied.
-#[derive(Default)]
-struct Permissions {
-    allowed: ImportedRights,
-    denied: ImportedRights,
+struct MosquittoUsers {
+    /// The hashes of each user, one from each password file that has it.
+    hashes: BTreeMap<String, Vec<Zeroizing<String>>>,
+    access_list: Option<AccessList>,
+    plugin: Option<DynamicSecurity>,
 }
 
 /// The fleet of a broker, and the report on it.
@@ -72,143 +47,170 @@ struct Permissions {
 /// # Errors
 /// [`CliError`] with all mistakes of all files.
 pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportReport), CliError> {
-    let (mut mistakes, mut users) = (ImportMistakes::default(), Users::default());
-    let mut report = ImportReport::new("Mosquitto");
-    let encoding = arguments.text.encoding;
-    if let Some((location, text)) = read(arguments.dynsec.as_deref(), encoding, &mut mistakes) {
-        dynamic::read(&text, &location, &mut users, &mut mistakes);
-    }
-    if let Some((location, text)) = read(arguments.passwords.as_deref(), encoding, &mut mistakes) {
-        passwords::read(&text, &location, &mut users, &mut mistakes);
-    }
-    if let Some((location, text)) = read(arguments.acl.as_deref(), encoding, &mut mistakes) {
-        access_list::read(&text, &location, &mut users, &mut mistakes);
-    }
     let mut registry = registry_of(&arguments.registry)?;
+    registry.source = source_of(&arguments.source, &[SourcePart::Devices, SourcePart::Passwords])?;
+    registry.drops_refused = true;
+    let (mut mistakes, mut report) = (ImportMistakes::default(), ImportReport::new("Mosquitto"));
+    let MosquittoArguments { passwords, acl, dynsec, .. } = arguments.clone();
+    let mut not_taken = Vec::new();
+    let files = match &arguments.conf {
+        Some(path) => configuration::read(path, arguments.text.encoding, &mut not_taken, &mut mistakes),
+        None => SecurityFiles { passwords, acl, dynsec },
+    };
+    let users = MosquittoUsers::read(&files, arguments.text.encoding, &mut mistakes, &mut report);
     mistakes.check()?;
+    if arguments.conf.is_some() {
+        for path in files.passwords.iter().chain(&files.acl).chain(&files.dynsec) {
+            report.took(format!("the file {}", code(&path.display().to_string())));
+        }
+    }
+    report.missing(
+        "Options that are not taken",
+        "Every client needs a password or certificate of its own here, and a bridge is set up on its other side.",
+        not_taken,
+    );
     users.add_to(&mut registry, &mut report);
+    users.report(&mut report);
     Ok((ImportedFleet { registries: vec![registry], brokers: Vec::new() }, report))
 }
 
 fn read(
-    path: Option<&Path>,
+    path: &Path,
     encoding: Option<TextEncoding>,
     mistakes: &mut ImportMistakes,
-) -> Option<(FileLine, Zeroizing<String>)> {
-    let path = path?;
+) -> Option<(Zeroizing<String>, FileLine)> {
     let location = FileLine::file(path.display().to_string());
-    match document::read(path, FILE_BYTES_MAX, encoding) {
-        Ok(text) => Some((location, text)),
-        Err(error) => {
-            mistakes.add(&location, error);
-            None
-        }
-    }
+    let text = document::read(path, FILE_BYTES_MAX, encoding).map_err(|error| mistakes.add(&location, error));
+    Some((text.ok()?, location))
 }
 
-impl Users {
-    fn user(&mut self, name: &str) -> &mut User {
-        self.by_name.entry(name.to_owned()).or_default()
-    }
-
-    /// Records what one user, or every user, may do: publish, read or both. In a pattern `%u` is the user name.
-    fn allow(&mut self, user: Option<&str>, topic: Topic<'_>, publish: bool, subscribe: bool) {
-        let text = match topic {
-            Topic::Literal(text) => text.to_owned(),
-            Topic::Pattern(text) => text.replace(USER, "{id}"),
-        };
-        let (Topic::Literal(written) | Topic::Pattern(written)) = topic;
-        let reason = match topic {
-            _ if written.contains(['{', '}']) => Some("curly brackets stand for values of the device here"),
-            Topic::Pattern(_) if written.contains(CLIENT) => Some(
-                "`%c` is the client identifier, which anybody may choose: let devices use their id instead",
-            ),
-            _ => rights::refusal(&text),
-        };
-        match reason {
-            Some(reason) => {
-                let who = self.refused.entry((reason, written.to_owned())).or_default();
-                who.insert(user.unwrap_or_default().to_owned());
-            }
-            None => self.access(user).allowed.add(&text, publish, subscribe),
-        }
-    }
-
-    /// Records what one user, or every user, must not do. A level with the client identifier is denied for every value.
-    fn deny(&mut self, user: Option<&str>, topic: Topic<'_>, publish: bool, subscribe: bool) {
-        let text = match topic {
-            Topic::Literal(text) => text.to_owned(),
-            Topic::Pattern(text) => {
-                let levels = text.split('/').map(|level| if level.contains(CLIENT) { "+" } else { level });
-                levels.collect::<Vec<_>>().join("/").replace(USER, "{id}")
-            }
-        };
-        // Nothing below `$` is allowed by any pattern.
-        if !text.starts_with('$') {
-            self.access(user).denied.add(&text, publish, subscribe);
-        }
-    }
-
-    fn access(&mut self, user: Option<&str>) -> &mut Permissions {
-        match user {
-            Some(name) => &mut self.user(name).access,
-            None => &mut self.everybody,
-        }
-    }
-
-    fn add_to(mut self, registry: &mut ImportedRegistry, report: &mut ImportReport) {
-        for name in &self.disabled {
-            self.by_name.remove(name);
-        }
-        if !self.has_access_list {
-            let all = BTreeSet::from(["#".to_owned()]);
-            self.everybody.allowed = ImportedRights { publish: all.clone(), subscribe: all };
-            report.took("no access list, so every device may use all topics, as before".to_owned());
-        }
-        let mut names = NameMapper::among(self.by_name.keys().map(String::as_str));
-        let (mut devices, mut allowed, mut unusable) = (Vec::new(), Vec::new(), Vec::new());
-        for (name, user) in self.by_name {
-            let id = names.form(&name);
-            let mut device = ImportedDevice {
-                name: id.clone(),
-                id,
-                description: user.description,
-                ..ImportedDevice::default()
-            };
-            if let Some(hash) = user.hash {
-                match StoredHash::parse(&hash) {
-                    Ok(_) => device.passwords.push(ImportedPassword::Hash(hash.to_string())),
-                    Err(error) => unusable.push(format!("{}: {error}", code(&name))),
+impl MosquittoUsers {
+    fn read(
+        files: &SecurityFiles,
+        encoding: Option<TextEncoding>,
+        mistakes: &mut ImportMistakes,
+        report: &mut ImportReport,
+    ) -> Self {
+        let (mut users, mut replaced) = (Self::default(), Vec::new());
+        for path in &files.passwords {
+            let Some((text, location)) = read(path, encoding, mistakes) else { continue };
+            for (name, hash) in passwords::read(&text, &location, &mut replaced, mistakes) {
+                let known = users.hashes.entry(name).or_default();
+                if !known.contains(&hash) {
+                    known.push(hash);
                 }
             }
-            // A user's own entries take precedence over those for all users.
-            let mut own = user.access.allowed;
-            let mut common = self.everybody.allowed.clone();
-            common.deny(&device, &self.everybody.denied, &mut self.refused);
-            own.extend(&common);
-            own.deny(&device, &user.access.denied, &mut self.refused);
-            allowed.push(own);
-            devices.push(device);
         }
-        registry.rules = rights::rules(&mut devices, allowed, self.everybody.allowed, report);
-        registry.devices = devices;
+        if let Some((text, location)) = files.acl.as_ref().and_then(|path| read(path, encoding, mistakes)) {
+            users.access_list = Some(access_list::read(&text, &location, mistakes));
+        }
+        if let Some((text, location)) = files.dynsec.as_ref().and_then(|path| read(path, encoding, mistakes))
+        {
+            users.plugin = dynamic::read(&text, &location, mistakes);
+        }
+        report.missing(
+            "Users that are twice in a password file",
+            "The last line counts, as in Mosquitto.",
+            replaced,
+        );
+        users
+    }
+
+    fn clients(&self) -> impl Iterator<Item = (&str, &PluginClient)> {
+        self.plugin.iter().flat_map(|plugin| &plugin.clients).map(|(name, client)| (name.as_str(), client))
+    }
+
+    fn client(&self, name: &str) -> Option<&PluginClient> {
+        self.plugin.as_ref()?.clients.get(name)
+    }
+
+    fn add_to(&self, registry: &mut ImportedRegistry, report: &mut ImportReport) {
+        let listed = self.access_list.iter().flat_map(|list| list.users.keys());
+        let users =
+            self.hashes.keys().chain(listed).map(String::as_str).chain(self.clients().map(|(name, _)| name));
+        let users: BTreeSet<&str> =
+            users.filter(|name| !self.client(name).is_some_and(|it| it.is_disabled)).collect();
+        let mut names = NameMapper::among(users.iter().copied());
+        let (mut rights, mut unusable) = (Vec::with_capacity(users.len()), Vec::new());
+        for name in users {
+            let (id, client) = (names.form(name), self.client(name));
+            let client_id = client.and_then(|client| client.client_id.as_deref());
+            rights.push(self.rights(MosquittoLogin { name, is_id: id == name, client_id }));
+            let description = client.map(|client| client.description.clone()).unwrap_or_default();
+            let mut device =
+                ImportedDevice { name: id.clone(), id, description, ..ImportedDevice::default() };
+            // The plugin is asked first, and a password that it finds wrong is wrong.
+            let of_plugin = client.and_then(|client| client.hash.as_ref()).map(std::slice::from_ref);
+            for hash in of_plugin.or(self.hashes.get(name).map(Vec::as_slice)).unwrap_or_default() {
+                match StoredHash::parse(hash) {
+                    Ok(_) => device.passwords.push(ImportedPassword::Hash(hash.to_string())),
+                    Err(error) => unusable.push(format!("{}: {error}", code(name))),
+                }
+            }
+            registry.devices.push(device);
+        }
         report.missing("Passwords that cannot be kept", "These devices need new ones.", unusable);
         report.missing(
             "User names that had to change",
-            "Ids have letters, digits and characters of `._:@-`, at most 50. These devices must log in with the second name.",
+            "Ids have letters, digits and characters of `._:@-`, at most 50. These devices must log in with the second \
+             name. Their topics keep the first.",
             names.changed.iter().map(|(name, id)| format!("{} is {}", code(name), code(id))).collect(),
         );
+        rights::grant(registry, rights, report);
+    }
+
+    /// A message arrives if a subscription for it is allowed, and receiving it is.
+    fn rights(&self, login: MosquittoLogin<'_>) -> SourceRights {
+        let [publish, received, subscribed] =
+            [PluginAction::Send, PluginAction::Receive, PluginAction::Subscribe]
+                .map(|it| self.topics(login, it));
+        SourceRights { publish, subscribe: received.intersect(&subscribed) }
+    }
+
+    /// The plugin is asked first. What it neither allows nor denies is left to the access list, which lets everybody
+    /// subscribe to everything.
+    fn topics(&self, login: MosquittoLogin<'_>, action: PluginAction) -> TopicSet {
+        let of_plugin = self.plugin.as_ref().zip(self.client(login.name));
+        let (mut entries, mut is_allowed) =
+            of_plugin.map(|(plugin, client)| plugin.entries(client, action)).unwrap_or_default();
+        match &self.access_list {
+            None => is_allowed |= self.plugin.is_none(),
+            Some(_) if is_allowed || action == PluginAction::Subscribe => is_allowed = true,
+            Some(list) => entries.extend(list.entries(login.name, action == PluginAction::Send)),
+        }
+        first_match(entries, is_allowed, login)
+    }
+
+    fn report(&self, report: &mut ImportReport) {
+        if self.access_list.is_none() && self.plugin.is_none() {
+            report.took(
+                "no access list, so every device may use all topics but those that are named below"
+                    .to_owned(),
+            );
+        }
         report.missing(
             "Users that were switched off",
             "They are left out.",
-            self.disabled.iter().map(|name| code(name)).collect(),
+            self.clients().filter(|(_, client)| client.is_disabled).map(|(name, _)| code(name)).collect(),
         );
+        let active = self.clients().filter(|(_, client)| !client.is_disabled);
+        report.missing(
+            "Users that were bound to a client identifier",
+            "Here their password is accepted with any client identifier. User and `clientid`:",
+            active.filter_map(|(name, client)| Some(codes([name, client.client_id.as_deref()?]))).collect(),
+        );
+        let topics = self.access_list.iter().flat_map(|list| &list.anonymous).map(|topic| code(topic));
+        let groups =
+            self.plugin.iter().map(|plugin| &plugin.anonymous_group).filter(|group| !group.is_empty());
         report.missing(
             "Topics of clients without a login",
             "Every client has a login here. Give these clients one, and a rule for the topics.",
-            self.anonymous.iter().map(|topic| code(topic)).collect(),
+            topics.chain(groups.map(|group| format!("those of the group {}", code(group)))).collect(),
         );
-        rights::report_refused(self.refused, report);
+        report.unrestricted(
+            "A device has its built-in topics, such as `devices/ID/events` and \
+             `devices/ID/commands`, which it shares with the registry's login only.",
+        );
     }
 }
 

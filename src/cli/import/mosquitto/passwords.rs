@@ -1,17 +1,28 @@
 //! The password file: `USER:HASH` on each line.
 
+use std::collections::BTreeMap;
+
 use zeroize::Zeroizing;
 
-use super::Users;
 use crate::import::mistakes::{FileLine, ImportMistakes};
+use crate::import::report::code;
 
-/// Adds the users of the file. No mistake repeats a line, because a password may be in it.
-pub(super) fn read(text: &str, location: &FileLine, users: &mut Users, mistakes: &mut ImportMistakes) {
+/// The hash of each user. Of several lines for one the last counts; the others are added to `replaced`.
+///
+/// No mistake repeats a line, because a password may be in it.
+pub(super) fn read(
+    text: &str,
+    location: &FileLine,
+    replaced: &mut Vec<String>,
+    mistakes: &mut ImportMistakes,
+) -> BTreeMap<String, Zeroizing<String>> {
+    let mut hashes = BTreeMap::new();
     for (number, line) in (1..).zip(text.lines()) {
         if line.trim().is_empty() || line.starts_with('#') {
             continue;
         }
-        let Some((name, hash)) = line.trim_end().split_once(':').filter(|(name, _)| !name.is_empty()) else {
+        let parts = line.split_once(':').map(|(name, hash)| (name.trim_ascii(), hash.trim_ascii()));
+        let Some((name, hash)) = parts.filter(|(name, _)| !name.is_empty()) else {
             mistakes.add(&location.at(number), "must be USER:HASH");
             continue;
         };
@@ -22,11 +33,9 @@ pub(super) fn read(text: &str, location: &FileLine, users: &mut Users, mistakes:
             );
             continue;
         }
-        let user = users.user(name);
-        match user.hash {
-            // The plugin is asked first.
-            Some(_) => {}
-            None => user.hash = Some(Zeroizing::new(hash.to_owned())),
+        if hashes.insert(name.to_owned(), Zeroizing::new(hash.to_owned())).is_some() {
+            replaced.push(format!("{}: {}", code(name), code(&location.at(number).to_string())));
         }
     }
+    hashes
 }

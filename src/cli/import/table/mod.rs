@@ -6,25 +6,29 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::thread;
 
-use rookery_engine::domain::credential::PASSWORD_BYTES_MAX;
 use rookery_engine::domain::name::check_description;
 use rookery_engine::input::{document, file};
 use rookery_engine::verify::certificate::parse_pem;
-use rookery_engine::verify::hash::{HashCost, Hasher};
+use rookery_engine::verify::hash::{HashCost, Hasher, matches};
 use rookery_engine::verify::stored::{StoredHash, StoredHashError};
 use zeroize::Zeroizing;
 
 use self::columns::Mapping;
 use super::files::FILE_BYTES_MAX;
 use super::fleet::{ImportedCertificate, ImportedDevice, ImportedFleet, ImportedPassword};
+use super::folder;
 use super::labels::{self, Changed};
 use super::mistakes::{FileLine, ImportMistakes};
 use super::names::NameMapper;
 use super::registry_of;
 use super::report::{ImportReport, code, codes};
+use super::values::is_time;
 use crate::arguments::import::CsvArguments;
 use crate::error::CliError;
 use crate::table::{DeviceTable, Field};
+
+/// Longest password that MQTT can carry. The limit for new ones does not hold for those that devices have already.
+const PASSWORD_BYTES_MAX: usize = u16::MAX as usize;
 
 /// The devices of a table, and the report on them.
 ///
@@ -62,7 +66,9 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
     reader.report(&table, &mut report);
     let passwords = reader.passwords;
     mistakes.check()?;
-    for (device, hash) in hashed(&passwords)? {
+    let earlier = folder::earlier_hashes(&arguments.destination);
+    let earlier: Vec<_> = registry.devices.iter().map(|device| earlier.get(device.word())).collect();
+    for (device, hash) in hashed(&passwords, &earlier)? {
         registry.devices[device].passwords.push(ImportedPassword::Hash(hash));
     }
     Ok((ImportedFleet { registries: vec![registry], brokers: Vec::new() }, report))
@@ -237,12 +243,6 @@ impl RowReader<'_> {
     }
 }
 
-/// Whether `rookery apply` takes a text as the time of creation.
-fn is_time(text: &str) -> bool {
-    const SECONDS_MAX: i64 = (u64::MAX / 1_000_000_000).cast_signed();
-    text.parse::<prost_types::Timestamp>().is_ok_and(|time| (0..SECONDS_MAX).contains(&time.seconds))
-}
-
 fn check_unique(
     devices: &[ImportedDevice],
     table: &DeviceTable<'_>,
@@ -265,14 +265,22 @@ fn check_unique(
     }
 }
 
-/// Hashes passwords on all cores: each takes some 20 ms, on purpose.
-fn hashed(passwords: &[(usize, Zeroizing<String>)]) -> Result<Vec<(usize, String)>, CliError> {
+/// Hashes passwords on all cores: each takes some 20 ms, on purpose. An `earlier` hash of the device stays if it is of
+/// the same password; a new salt would make `rookery apply` replace the password, which ends its sessions.
+fn hashed(
+    passwords: &[(usize, Zeroizing<String>)],
+    earlier: &[Option<&Vec<String>>],
+) -> Result<Vec<(usize, String)>, CliError> {
     let failed = || CliError::NotDone("a password cannot be hashed on this machine".to_owned());
     let hasher = Hasher::new(HashCost::default()).map_err(|_| failed())?;
     let threads = thread::available_parallelism().map_or(1, usize::from);
     let parts = passwords.chunks(passwords.len().div_ceil(threads).max(1));
     let hash = |part: &[(usize, Zeroizing<String>)]| -> Option<Vec<(usize, String)>> {
-        part.iter().map(|(device, password)| Some((*device, hasher.hash(password.as_bytes())?))).collect()
+        let hashes = part.iter().map(|(device, password)| {
+            let same = earlier[*device].into_iter().flatten().find(|hash| matches(password.as_bytes(), hash));
+            Some((*device, same.cloned().or_else(|| hasher.hash(password.as_bytes()))?))
+        });
+        hashes.collect()
     };
     let hashed: Option<Vec<Vec<_>>> = thread::scope(|scope| {
         let threads: Vec<_> = parts.map(|part| scope.spawn(move || hash(part))).collect();

@@ -22,10 +22,10 @@ fn a_table_is_the_same_however_it_was_saved() {
     let plain = "Serial,Plant,colour,alias.O\np1,Riga Nord,red,$devices/{id}/events\n\"p \"\"2\"\"\",,,\n";
     let map = ["name=serial", "label.site=Plant"];
     let (expected, report) = import_bytes(plain.as_bytes(), &map).unwrap();
-    assert_eq!((expected[0].name.as_str(), expected[0].labels["site"].as_str()), ("p1", "riga-nord"));
+    assert_eq!((expected[0].name.as_str(), &expected[0].labels["site"][..10]), ("p1", "riga-nord-"));
     assert_eq!(expected[0].topic_aliases["O"], "$devices/{id}/events");
     assert!(expected[1].name.starts_with("p--2-"), "{expected:?}");
-    for part in ["Columns that were not taken: 1", "- `colour`", "`p \"2\"` is", "`Riga Nord` is `riga-nord`"]
+    for part in ["Columns that were not taken: 1", "- `colour`", "`p \"2\"` is", "`Riga Nord` is `riga-nord-"]
     {
         assert!(report.contains(part), "{part}: {report}");
     }

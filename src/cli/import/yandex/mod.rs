@@ -248,8 +248,8 @@ fn fleet(export: YandexExport, spaces: ImportedSpaces) -> ImportedFleet {
     }
     let registries = spaces.registries.into_iter().map(|(id, space)| ImportedRegistry {
         space,
-        rules: Vec::new(),
         devices: devices.remove(&id).unwrap_or_default(),
+        ..ImportedRegistry::default()
     });
     ImportedFleet { registries: registries.collect(), brokers: spaces.brokers.into_values().collect() }
 }

@@ -168,6 +168,12 @@ impl ObjectReader<'_> {
             Content::Word(text) | Content::Text(text) if around.key.contains("certificate") => {
                 self.certificate(node.line(), around.owner, text, "");
             }
+            // A list of bare ids or names, as `jq` leaves it, or a text where objects were expected.
+            Content::Word(_) | Content::Text(_)
+                if ["", "devices", "registries", "brokers"].contains(&around.key) =>
+            {
+                self.export.unknown.push(self.location.at(node.line()));
+            }
             _ => {}
         }
     }

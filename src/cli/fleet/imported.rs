@@ -1,0 +1,345 @@
+//! Registries with a `source`: the file describes one source of a registry that may have others, and an earlier state
+//! of the same one.
+//!
+//! Before anything is applied, the objects are compared with what the server has, and completed with what belongs to
+//! others. What is left of an earlier import and not in the file is a mistake, unless `--prune` removes it. A changed
+//! password is no removal, and replaces the earlier one.
+
+use std::collections::{HashMap, HashSet};
+
+use futures::stream;
+use pb::apply_response::Change;
+use pb::certificate::Certificate;
+use pb::fleet_object::Object as Message;
+use rookery_engine::domain::labels::Labels;
+use rookery_engine::domain::rule::{Rule, Traits};
+use rookery_engine::verify::certificate::parse_pem;
+use rookery_proto::rookery::fleet::v1 as pb;
+
+use super::answers::{ApplyResults, ObjectResult};
+use super::read::{FleetFile, Mistakes, Object, Path};
+use crate::client::Client;
+use crate::error::CliError;
+use crate::output::{counted, note};
+use crate::source::{ImportSource, PASSWORD_NAME, RIGHTS_LABEL, RULE_NOTE, SOURCE_LABEL, SourcePart};
+
+/// Most devices that a mistake names.
+const NAMED_MAX: usize = 10;
+
+/// Passwords that go when their successors are stored.
+#[derive(Default)]
+pub(super) struct ReplacedPasswords {
+    /// The position of each device among the objects, the names of the passwords, and the device with all that stays.
+    devices: Vec<(usize, Vec<String>, pb::Device)>,
+}
+
+/// One registry of the file beside what the server has of it.
+struct SourceComparison<'a> {
+    source: &'a ImportSource,
+    is_prune: bool,
+    mistakes: &'a mut Mistakes,
+    replaced: &'a mut ReplacedPasswords,
+}
+
+/// Completes the objects of all registries with a source, and adds the mistakes that only the server can show.
+///
+/// # Errors
+/// [`CliError`] if the server cannot be asked.
+pub(super) async fn compare(
+    client: &mut Client,
+    fleet: &mut FleetFile,
+    is_prune: bool,
+) -> Result<ReplacedPasswords, CliError> {
+    let mut replaced = ReplacedPasswords::default();
+    let mut folders: HashMap<String, Vec<(pb::Registry, Vec<pb::Device>)>> = HashMap::new();
+    let mut spared = Vec::new();
+    for (position, source) in std::mem::take(&mut fleet.sources) {
+        let Some(Message::Registry(wanted)) = &fleet.objects[position].message.object else { continue };
+        let folder =
+            if wanted.folder_id.is_empty() { client.folder_id() } else { &wanted.folder_id }.to_owned();
+        if !folders.contains_key(&folder) {
+            folders.insert(folder.clone(), registries(client, &folder).await?);
+        }
+        let is_meant = |held: &pb::Registry| {
+            if wanted.id.is_empty() { held.name == wanted.name } else { held.id == wanted.id }
+        };
+        let Some((registry, devices)) = folders[&folder].iter().find(|(held, _)| is_meant(held)) else {
+            continue;
+        };
+        let objects = &mut fleet.objects[position..];
+        let count = objects[1..]
+            .iter()
+            .take_while(|it| matches!(it.message.object, Some(Message::Device(_))))
+            .count();
+        let mut comparison = SourceComparison {
+            source: &source,
+            is_prune,
+            mistakes: &mut fleet.mistakes,
+            replaced: &mut replaced,
+        };
+        let others = comparison.registry(&mut objects[..=count], position, registry, devices);
+        // `--prune` removes the devices that it is not sent.
+        spared.extend(others.into_iter().filter(|_| is_prune).map(|device| {
+            let device = pb::Device { registry_id: registry.id.clone(), ..device.clone() };
+            Object::unlisted(
+                objects[0].location,
+                format!("device {}", word(&device)),
+                Message::Device(device),
+            )
+        }));
+    }
+    fleet.objects.extend(spared);
+    Ok(replaced)
+}
+
+/// The registries of a folder with their devices.
+async fn registries(
+    client: &mut Client,
+    folder: &str,
+) -> Result<Vec<(pb::Registry, Vec<pb::Device>)>, CliError> {
+    let mut objects =
+        client.export(pb::ExportRequest { folder_id: folder.to_owned(), without_passwords: false }).await?;
+    let mut registries: Vec<(pb::Registry, Vec<pb::Device>)> = Vec::new();
+    while let Some(object) = objects.message().await.map_err(|status| client.failed(status))? {
+        match (object.object, registries.last_mut()) {
+            (Some(Message::Registry(registry)), _) => registries.push((registry, Vec::new())),
+            (Some(Message::Device(device)), Some((_, devices))) => devices.push(device),
+            _ => {}
+        }
+    }
+    Ok(registries)
+}
+
+impl SourceComparison<'_> {
+    /// Takes the registry at `position` and its devices. Returns the devices that stay though the file lacks them.
+    fn registry<'h>(
+        &mut self,
+        objects: &mut [Object],
+        position: usize,
+        held: &pb::Registry,
+        devices: &'h [pb::Device],
+    ) -> Vec<&'h pb::Device> {
+        let by_id: HashMap<&str, &pb::Device> = devices.iter().map(|it| (it.id.as_str(), it)).collect();
+        let by_name: HashMap<&str, &pb::Device> = devices.iter().map(|it| (it.name.as_str(), it)).collect();
+        let Some((registry, listed)) = objects.split_first_mut() else { return Vec::new() };
+        let mut known = HashSet::new();
+        for (position, object) in (position + 1..).zip(listed.iter_mut()) {
+            let Some(Message::Device(wanted)) = &object.message.object else { continue };
+            let found = if wanted.id.is_empty() {
+                by_name.get(wanted.name.as_str())
+            } else {
+                by_id.get(wanted.id.as_str())
+            };
+            if let Some(device) = found {
+                known.insert(device.id.as_str());
+                self.device(object, position, device, &held.id);
+            }
+        }
+        let has_all = self.source.has_all(SourcePart::Devices);
+        let unlisted = devices.iter().filter(|device| !known.contains(device.id.as_str()));
+        let (gone, mut others): (Vec<_>, Vec<_>) =
+            unlisted.partition(|device| has_all && source_of(device) == Some(&self.source.name));
+        if self.is_prune {
+            others.retain(|device| source_of(device).is_some());
+        } else if !gone.is_empty() {
+            let names: Vec<&str> = gone.iter().take(NAMED_MAX).map(|device| word(device)).collect();
+            let rule = format!(
+                "the file lacks {} of an earlier import from {:?} ({}{}): --prune removes what it does not have; \
+                 if this is another source, import it with --source NAME",
+                counted(gone.len() as u64, "device"),
+                self.source.name,
+                names.join(", "),
+                if gone.len() > NAMED_MAX { ", …" } else { "" },
+            );
+            self.mistakes.add(registry.location, &Path::Key(&Path::Root, "source"), rule);
+        }
+        self.rules(registry, listed, held, &others);
+        others
+    }
+
+    fn device(&mut self, object: &mut Object, position: usize, held: &pb::Device, registry_id: &str) {
+        let (location, source) = (object.location, self.source);
+        let Some(Message::Device(wanted)) = &mut object.message.object else { return };
+        let has_all = source.has_all(SourcePart::Devices);
+        if let Some(other) = source_of(held).filter(|other| has_all && **other != source.name) {
+            let rule = format!("{} was imported from {other:?}: a device has one source", word(held));
+            return self.mistakes.add(location, &Path::Root, rule);
+        }
+        // The labels that imported rules select by belong to the source of the device, others to a source of labels.
+        let is_stated = |key: &str| match key {
+            SOURCE_LABEL | RIGHTS_LABEL => has_all,
+            _ => source.has_all(SourcePart::Labels),
+        };
+        let labels = &mut wanted.labels.get_or_insert_default().pairs;
+        for (key, value) in
+            held.labels.iter().flat_map(|labels| &labels.pairs).filter(|(key, _)| !is_stated(key))
+        {
+            labels.entry(key.clone()).or_insert_with(|| value.clone());
+        }
+        if source.has_all(SourcePart::TopicAliases) {
+            wanted.topic_aliases.get_or_insert_default();
+        }
+        if self.is_prune {
+            return;
+        }
+        let mut lacks = |key: &str, what: &str| {
+            let rule = format!(
+                "{} has {what} that the source does not have: --prune removes it; to keep it, take `{key}` out of \
+                 source.complete",
+                word(held)
+            );
+            self.mistakes.add(location, &Path::Key(&Path::Root, key), rule);
+        };
+        let is_wanted = |held: &pb::Certificate| wanted.certificates.iter().any(|it| is_same(it, held));
+        if source.has_all(SourcePart::Certificates) && !held.certificates.iter().all(is_wanted) {
+            lacks("certificates", "a certificate");
+        }
+        let has_successor = wanted.passwords.iter().any(|password| source.has_named(&password.id));
+        // Generated passwords, and those that release 0.2 has imported, do not name their source.
+        let is_own = |name: &str| source.has_named(name) || (has_successor && name == PASSWORD_NAME);
+        let (earlier, mut passwords): (Vec<_>, Vec<_>) =
+            held.passwords.iter().cloned().partition(|it| is_own(&it.id));
+        let is_gone = |name: &String| wanted.passwords.iter().all(|password| password.id != *name);
+        let earlier: Vec<String> = earlier.into_iter().map(|password| password.id).filter(is_gone).collect();
+        if has_successor && !earlier.is_empty() {
+            passwords.extend(wanted.passwords.iter().cloned());
+            let certificates = held.certificates.iter().chain(&wanted.certificates).cloned().collect();
+            let (id, registry_id) = (held.id.clone(), registry_id.to_owned());
+            let device = pb::Device { id, registry_id, certificates, passwords, ..pb::Device::default() };
+            self.replaced.devices.push((position, earlier, device));
+        } else if source.has_all(SourcePart::Passwords) && !earlier.is_empty() {
+            lacks("passwords", "a password");
+        }
+    }
+
+    /// Keeps the rules that other devices need, unless they would give the devices of the file more than it says.
+    fn rules(
+        &mut self,
+        registry: &mut Object,
+        listed: &[Object],
+        held: &pb::Registry,
+        others: &[&pb::Device],
+    ) {
+        let Some(Message::Registry(pb::Registry { rules: Some(wanted), .. })) = &mut registry.message.object
+        else {
+            return;
+        };
+        let listed = with_labels(listed.iter().filter_map(|object| match &object.message.object {
+            Some(Message::Device(device)) => Some(device),
+            _ => None,
+        }));
+        let others = with_labels(others.iter().copied());
+        let stated = wanted.rules.len();
+        for (number, message) in (1..).zip(held.rules.iter().flat_map(|list| &list.rules)) {
+            if wanted.rules[..stated].contains(message) {
+                continue;
+            }
+            let rule = selection(message);
+            let first = |devices: &[(&pb::Device, Labels)]| {
+                let mut traits =
+                    devices.iter().map(|(it, labels)| Traits { id: &it.id, name: &it.name, labels });
+                traits.position(|device| rule.concerns(&device))
+            };
+            match (first(&listed), first(&others)) {
+                (_, None) if message.note == RULE_NOTE => {}
+                (None, _) => wanted.rules.push(message.clone()),
+                (Some(_), None) if self.is_prune => {
+                    note(&format!("rule {number} is not in the file, and is removed"))
+                }
+                (Some(device), _) => {
+                    let rule = format!(
+                        "rule {number} of the registry gives {} rights that the file does not: add it to the file, or \
+                         remove it with `rookery registry rule remove {number}`",
+                        word(listed[device].0)
+                    );
+                    self.mistakes.add(registry.location, &Path::Key(&Path::Root, "rules"), rule);
+                }
+            }
+        }
+    }
+}
+
+impl ReplacedPasswords {
+    /// Adds them to what a call has changed.
+    pub(super) fn add_to(&self, results: &mut ApplyResults) {
+        let known: HashMap<Option<usize>, usize> =
+            results.changes.iter().map(|it| it.object).zip(0..).collect();
+        for (object, names, device) in &self.devices {
+            let details = names.iter().map(|name| format!("password {name} removed"));
+            match known.get(&Some(*object)) {
+                Some(position) => results.changes[*position].details.extend(details),
+                None => {
+                    results.unchanged = results.unchanged.saturating_sub(1);
+                    results.changes.push(ObjectResult {
+                        object: Some(*object),
+                        change: Change::Update,
+                        details: details.collect(),
+                        id: device.id.clone(),
+                        name: String::new(),
+                        new_passwords: Vec::new(),
+                    });
+                }
+            }
+        }
+    }
+
+    /// Removes them. A call that prunes and has no registry among its objects removes credentials only.
+    ///
+    /// # Errors
+    /// [`CliError`]; applying the file again goes on.
+    pub(super) async fn remove(&self, client: &mut Client) -> Result<(), CliError> {
+        if self.devices.is_empty() {
+            return Ok(());
+        }
+        let count: usize = self.devices.iter().map(|(_, names, _)| names.len()).sum();
+        let (deletions_max, folder_id) =
+            (u32::try_from(count).unwrap_or(u32::MAX), client.folder_id().to_owned());
+        let options = pb::ApplyOptions { dry_run: false, prune: true, deletions_max, folder_id };
+        let mut requests = vec![pb::ApplyRequest { options: Some(options), ..pb::ApplyRequest::default() }];
+        requests.extend(self.devices.iter().map(|(_, _, device)| pb::ApplyRequest {
+            object: Some(pb::FleetObject { object: Some(Message::Device(device.clone())) }),
+            ..pb::ApplyRequest::default()
+        }));
+        let mut answers = client.apply(stream::iter(requests)).await?;
+        while let Some(answer) = answers.message().await.map_err(|status| client.failed(status))? {
+            if let Some(error) = answer.error {
+                let text =
+                    format!("a replaced password is still valid ({}); apply the file again", error.message);
+                return Err(CliError::NotDone(text));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn word(device: &pb::Device) -> &str {
+    if device.name.is_empty() { &device.id } else { &device.name }
+}
+
+fn source_of(device: &pb::Device) -> Option<&String> {
+    device.labels.as_ref()?.pairs.get(SOURCE_LABEL)
+}
+
+fn with_labels<'a>(devices: impl Iterator<Item = &'a pb::Device>) -> Vec<(&'a pb::Device, Labels)> {
+    let labels = |device: &pb::Device| {
+        let pairs = device.labels.iter().flat_map(|labels| &labels.pairs);
+        Labels::from_checked(pairs.map(|(key, value)| (key.into(), value.into())))
+    };
+    devices.map(|device| (device, labels(device))).collect()
+}
+
+/// A rule, as far as it selects devices.
+fn selection(rule: &pb::Rule) -> Rule {
+    Rule {
+        devices: rule.devices.iter().map(|(key, value)| (key.into(), value.into())).collect(),
+        ..Rule::default()
+    }
+}
+
+fn is_same(one: &pb::Certificate, other: &pb::Certificate) -> bool {
+    let digest = |certificate: &pb::Certificate| match certificate.certificate.as_ref()? {
+        Certificate::Pem(pem) => Some(parse_pem(pem).ok()?.0.sha256.to_vec()),
+        Certificate::Sha256(digest) => Some(digest.to_vec()),
+    };
+    one.certificate == other.certificate || digest(one) == digest(other)
+}

@@ -1,0 +1,148 @@
+//! `mosquitto.conf`: which files decide about logins and rights.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use rookery_engine::input::document::{self, TextEncoding};
+use rookery_engine::input::file;
+
+use crate::import::files::FILE_BYTES_MAX;
+use crate::import::mistakes::{FileLine, ImportMistakes};
+use crate::import::report::code;
+
+/// What to do about a configuration of which no one fleet can be made.
+const BY_HAND: &str =
+    "name the files with --passwords, --acl and --dynsec, in an import of its own for each listener";
+
+/// Options that change who gets in or which topics are used, and that have no equal in a fleet file.
+const NOT_TAKEN: [&str; 7] = [
+    "allow_anonymous",
+    "psk_file",
+    "use_identity_as_username",
+    "use_subject_as_username",
+    "use_username_as_clientid",
+    "clientid_prefixes",
+    "connection",
+];
+
+/// The files that decide together.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) struct SecurityFiles {
+    pub(super) passwords: Vec<PathBuf>,
+    pub(super) acl: Option<PathBuf>,
+    pub(super) dynsec: Option<PathBuf>,
+}
+
+struct ConfigurationReader<'a> {
+    /// Where the main file is.
+    folder: &'a Path,
+    encoding: Option<TextEncoding>,
+    is_per_listener: bool,
+    /// Those of each listener, or one for all.
+    listeners: Vec<SecurityFiles>,
+    not_taken: &'a mut Vec<String>,
+    mistakes: &'a mut ImportMistakes,
+}
+
+/// Reads the file and those that it includes. Lines that matter and are not imported are added to `not_taken`.
+pub(super) fn read(
+    path: &Path,
+    encoding: Option<TextEncoding>,
+    not_taken: &mut Vec<String>,
+    mistakes: &mut ImportMistakes,
+) -> SecurityFiles {
+    let path = file::expand(path);
+    let (folder, listeners) = (path.parent().unwrap_or(Path::new("")), vec![SecurityFiles::default()]);
+    let mut reader =
+        ConfigurationReader { folder, encoding, is_per_listener: false, listeners, not_taken, mistakes };
+    let is_read = reader.file(&path, true);
+    let location = FileLine::file(path.display().to_string());
+    let mut listeners = reader.listeners.into_iter().filter(|files| *files != SecurityFiles::default());
+    let Some(mut files) = listeners.next() else {
+        if is_read {
+            mistakes.add(
+                &location,
+                "has no password_file, acl_file or plugin_opt_config_file: there are no users",
+            );
+        }
+        return SecurityFiles::default();
+    };
+    for other in listeners {
+        if (&other.acl, &other.dynsec) != (&files.acl, &files.dynsec) {
+            mistakes.add(&location, format!("its listeners give different rights: {BY_HAND}"));
+        }
+        files.passwords.extend(other.passwords);
+    }
+    files.passwords.sort();
+    files.passwords.dedup();
+    files
+}
+
+impl ConfigurationReader<'_> {
+    /// Whether it could be read. Only the main file may include others.
+    fn file(&mut self, path: &Path, is_main: bool) -> bool {
+        let location = FileLine::file(path.display().to_string());
+        let Ok(text) = document::read(path, FILE_BYTES_MAX, self.encoding)
+            .map_err(|error| self.mistakes.add(&location, error))
+        else {
+            return false;
+        };
+        for (number, line) in (1..).zip(text.lines()) {
+            let (option, value) = line.trim().split_once([' ', '\t']).unwrap_or((line.trim(), ""));
+            match option {
+                "include_dir" if is_main => self.include(value.trim(), &location.at(number)),
+                _ => self.option(option, value.trim(), &location.at(number)),
+            }
+        }
+        true
+    }
+
+    fn option(&mut self, option: &str, value: &str, location: &FileLine) {
+        let folder = self.folder;
+        let path = || found(folder, value);
+        let files = self.listeners.last_mut().expect("there is one from the start");
+        match option {
+            "per_listener_settings" => self.is_per_listener = value == "true",
+            "listener" if self.is_per_listener => self.listeners.push(SecurityFiles::default()),
+            "password_file" => files.passwords = vec![path()],
+            "acl_file" => files.acl = Some(path()),
+            "plugin_opt_config_file" | "auth_opt_config_file" => files.dynsec = Some(path()),
+            "plugin" | "auth_plugin" if value.contains("dynamic_security") => {}
+            "global_plugin" if value.contains("dynamic_security") && !self.is_per_listener => {}
+            "plugin" | "auth_plugin" | "global_plugin" | "plugin_load" => {
+                self.mistakes.add(location, format!("this plugin may deny what the files allow: {BY_HAND}"));
+            }
+            "mount_point" => {
+                self.mistakes.add(location, format!("mount_point keeps listeners apart: {BY_HAND}"))
+            }
+            _ if NOT_TAKEN.contains(&option) && value != "false" => {
+                self.not_taken.push(format!("{}: {}", code(&location.to_string()), code(option)));
+            }
+            _ => {}
+        }
+    }
+
+    fn include(&mut self, folder: &str, location: &FileLine) {
+        let folder = found(self.folder, folder);
+        let entries =
+            fs::read_dir(&folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+        let mut paths: Vec<PathBuf> = entries.unwrap_or_else(|error| {
+            self.mistakes.add(location, format!("cannot read {}: {error}", folder.display()));
+            Vec::new()
+        });
+        paths.retain(|path| path.extension().is_some_and(|extension| extension == "conf"));
+        paths.sort_by_cached_key(|path| (path.to_string_lossy().to_lowercase(), path.clone()));
+        for path in paths {
+            self.file(&path, false);
+        }
+    }
+}
+
+/// Where a file is that the configuration names. One that was copied from a container or another machine has the paths
+/// of there, so if there is nothing at that path, the longest end of it that exists beside the configuration is meant.
+fn found(folder: &Path, written: &str) -> PathBuf {
+    let path = folder.join(written);
+    let parts: Vec<_> = Path::new(written).iter().collect();
+    let ends = (1..parts.len()).map(|skipped| folder.join(parts[skipped..].iter().collect::<PathBuf>()));
+    std::iter::once(path.clone()).chain(ends).find(|path| path.exists()).unwrap_or(path)
+}

@@ -1,0 +1,148 @@
+//! Decides which filters of a device can be patterns of rules, and reports all the rest with device and topic.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use rookery_engine::domain::kind::Kind;
+use rookery_engine::domain::rule::{Rule, check_rules};
+
+use super::topics::{DeniedTopics as _, LostTopics, SourceFilter, TopicSet};
+use crate::import::fleet::{ImportedDevice, ImportedRegistry};
+use crate::import::report::{ImportReport, code, codes};
+
+/// Up to this many devices are named even if they are all.
+const NAMED_MAX: usize = 20;
+
+const OF_THE_SERVER: &str = "topics that begin with `$` are those of the server, where a device has its built-in \
+                             rights only; `$SYS`, `$CONTROL` and `$aws` do not exist";
+const BUILT_IN: &str =
+    "these are names of built-in topics, on which a device talks to the registry's login only";
+const BRACKETS: &str = "curly brackets stand for values of the device in a rule";
+const NO_PATTERN: &str = "no rule can have this pattern";
+
+/// Template, the source's own words, reason, and whether it is about publishing.
+type LossKey = (String, String, &'static str, bool);
+
+/// What the devices of one registry lose.
+pub(super) struct Losses {
+    registry_id: String,
+    ids: HashSet<String>,
+    /// The built-in topics under their names without `$`.
+    taken: Vec<SourceFilter>,
+    /// Whether the server takes a pattern; most devices ask for the same few.
+    patterns: HashMap<String, bool>,
+    /// The devices, by their position.
+    found: BTreeMap<LossKey, Vec<usize>>,
+}
+
+impl Losses {
+    pub(super) fn new(registry: &ImportedRegistry) -> Self {
+        let ids = registry.devices.iter().map(|device| device.id.clone());
+        let ids: HashSet<String> = ids.filter(|id| !id.is_empty()).collect();
+        // An id that the server chooses is in no topic of the source.
+        let kinds = Kind::ALL.iter().filter(|_| !ids.is_empty()).map(|kind| format!("devices/+/{kind}/#"));
+        let taken =
+            kinds.chain(["registries/#".to_owned()]).map(|text| SourceFilter::literal(&text)).collect();
+        Self {
+            registry_id: registry.space.id.clone(),
+            ids,
+            taken,
+            patterns: HashMap::new(),
+            found: BTreeMap::new(),
+        }
+    }
+
+    /// The patterns for one action of a device. What they do not give it is recorded.
+    pub(super) fn patterns(
+        &mut self,
+        (position, device): (usize, &ImportedDevice),
+        mut topics: TopicSet,
+        is_publish: bool,
+    ) -> Vec<String> {
+        topics.simplify();
+        let TopicSet { sure, mut lost } = topics;
+        let mut patterns = Vec::with_capacity(sure.len());
+        for filter in sure {
+            let mut lose = |filter, reason| lost.push(LostTopics { filter, written: String::new(), reason });
+            if filter.text.contains(['{', '}']) {
+                lose(filter, BRACKETS);
+            } else if self.is_pattern(&filter.template) {
+                self.built_in_parts(&filter).for_each(|part| lose(part, BUILT_IN));
+                patterns.push(filter.template);
+            } else {
+                let reason =
+                    if self.built_in_parts(&filter).next().is_some() { BUILT_IN } else { NO_PATTERN };
+                lose(filter, reason);
+            }
+        }
+        for LostTopics { filter, written, reason } in lost {
+            let reason = match filter.text.starts_with('$') {
+                true if self.needs_no_rule(device, &filter, is_publish) => continue,
+                true => OF_THE_SERVER,
+                false => reason,
+            };
+            let devices = self.found.entry((filter.template, written, reason, is_publish)).or_default();
+            if devices.last() != Some(&position) {
+                devices.push(position);
+            }
+        }
+        patterns
+    }
+
+    /// Whether the server takes this in a rule.
+    pub(super) fn is_pattern(&mut self, pattern: &str) -> bool {
+        if let Some(known) = self.patterns.get(pattern) {
+            return *known;
+        }
+        let is_taken = check_rules(&[Rule { publish: vec![pattern.into()], ..Rule::default() }]).is_empty();
+        self.patterns.insert(pattern.to_owned(), is_taken);
+        is_taken
+    }
+
+    fn built_in_parts(&self, filter: &SourceFilter) -> impl Iterator<Item = SourceFilter> {
+        let is_built_in = |part: &SourceFilter| match part.text.strip_prefix("devices/") {
+            Some(rest) => rest.split('/').next().is_some_and(|id| id == "+" || self.ids.contains(id)),
+            None => true,
+        };
+        self.taken.iter().filter_map(move |taken| filter.intersect(taken)).filter(is_built_in)
+    }
+
+    /// Whether every device has this right on its own built-in topics or those of its registry.
+    fn needs_no_rule(&self, device: &ImportedDevice, filter: &SourceFilter, is_publish: bool) -> bool {
+        let owners = [("$devices", device.id.as_str()), ("$registries", self.registry_id.as_str())];
+        let owners = owners.into_iter().chain([("$me", "device"), ("$me", "registry")]);
+        owners.filter(|(family, id)| !id.is_empty() && filter.text.starts_with(family)).any(|(family, id)| {
+            let mut kinds = Kind::ALL.iter().filter(|kind| kind.is_from_device() == is_publish);
+            kinds.any(|kind| SourceFilter::literal(&format!("{family}/{id}/{kind}/#")).covers(filter))
+        })
+    }
+
+    pub(super) fn report(self, devices: &[ImportedDevice], report: &mut ImportReport) {
+        let mut entries = Vec::new();
+        let mut found = self.found.into_iter().peekable();
+        while let Some(((pattern, written, reason, is_publish), losers)) = found.next() {
+            let same = found.next_if(|(key, others)| {
+                (&key.0, &key.1, key.2, others) == (&pattern, &written, reason, &losers)
+            });
+            let action = match (same, is_publish) {
+                (Some(_), _) => "publish and subscribe",
+                (None, true) => "publish",
+                (None, false) => "subscribe",
+            };
+            let whose = match losers.len() == devices.len() && losers.len() > NAMED_MAX {
+                true => "every device".to_owned(),
+                false => codes(losers.iter().map(|position| devices[*position].word())),
+            };
+            let written = match written.is_empty() || written == pattern {
+                true => String::new(),
+                false => format!(" (from {})", code(&written)),
+            };
+            entries.push(format!("{action} {}{written} of {whose}: {reason}", code(&pattern)));
+        }
+        report.missing(
+            "Topics that no rule allows",
+            "The source allows all or some of these topics. Devices that need them are refused, and the log names the \
+             topic. Add rules for them to `fleet.yaml`.",
+            entries,
+        );
+    }
+}

@@ -1,0 +1,227 @@
+//! Converts the rights of each login of another broker into a few topic rules that each cover many devices.
+//!
+//! An importer works out for each device what the source allows it, as sets of [`topics`]. [`losses`] reports what no
+//! rule can say. Here devices with equal rights are given one rule. No rule is for all devices of the registry, which
+//! may have others: a rule names its device, or a label that only an import sets.
+
+mod losses;
+pub mod topics;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use rookery_engine::domain::rule::{GENERAL_RULES_MAX, PATTERNS_PER_RULE_MAX, Rule, check_rules};
+
+use self::losses::Losses;
+use self::topics::TopicSet;
+use super::fleet::{ImportedDevice, ImportedRegistry, ImportedRule};
+use super::names::digest;
+use super::report::ImportReport;
+use crate::source::{RIGHTS_LABEL, SOURCE_LABEL};
+
+/// Digits of the label that stands for a set of rights.
+const RIGHTS_DIGITS: usize = 16;
+
+/// What the source allows one device.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceRights {
+    /// Where to publish.
+    pub publish: TopicSet,
+    /// Which messages it can get, by any subscription.
+    pub subscribe: TopicSet,
+}
+
+/// Patterns of rules, each with whether it is for reading.
+type RulePatterns = BTreeSet<(bool, String)>;
+
+impl SourceRights {
+    /// Adds others.
+    pub fn add(&mut self, other: Self) {
+        self.publish.add(other.publish);
+        self.subscribe.add(other.subscribe);
+    }
+
+    /// The same rights, of which none is certain.
+    pub fn doubted(self, reason: &'static str) -> Self {
+        Self { publish: self.publish.doubted(reason), subscribe: self.subscribe.doubted(reason) }
+    }
+}
+
+/// Gives a registry the rules for the rights of its devices, which come in the order of these.
+pub fn grant(registry: &mut ImportedRegistry, rights: Vec<SourceRights>, report: &mut ImportReport) {
+    let mut losses = Losses::new(registry);
+    let mut patterns: Vec<RulePatterns> = Vec::with_capacity(rights.len());
+    for (device, own) in registry.devices.iter().enumerate().zip(rights) {
+        let publish = losses.patterns(device, own.publish, true).into_iter().map(|it| (false, it));
+        let subscribe = losses.patterns(device, own.subscribe, false).into_iter().map(|it| (true, it));
+        patterns.push(publish.chain(subscribe).collect());
+    }
+    generalize(&registry.devices, &mut patterns, &mut losses);
+    losses.report(&registry.devices, report);
+    for device in &mut registry.devices {
+        device.labels.insert(SOURCE_LABEL.to_owned(), registry.source.name.clone());
+    }
+    let rules = rules(&mut registry.devices, patterns, &registry.source.name);
+    let mistakes = check_rules(&rules.iter().map(as_on_server).collect::<Vec<_>>());
+    report.missing(
+        "Too many topic rules",
+        "`rookery apply` refuses them. Give devices with equal rights topics that differ only in their id, or split the \
+         registry.",
+        mistakes.iter().map(|mistake| mistake.error.to_string()).collect(),
+    );
+    registry.rules = Some(rules);
+}
+
+/// One rule for what all devices have; of the rest, devices with equal rights share a rule and get a label for it.
+fn rules(devices: &mut [ImportedDevice], patterns: Vec<RulePatterns>, source: &str) -> Vec<ImportedRule> {
+    let mut common = patterns.first().cloned().unwrap_or_default();
+    common.retain(|pattern| patterns.iter().all(|own| own.contains(pattern)));
+    let mut groups: HashMap<RulePatterns, Vec<usize>> = HashMap::new();
+    for (position, mut own) in patterns.into_iter().enumerate() {
+        own.retain(|pattern| !common.contains(pattern));
+        groups.entry(own).or_default().push(position);
+    }
+    let mut groups: Vec<_> = groups.into_iter().filter(|(own, _)| !own.is_empty()).collect();
+    // Few rules may select by label, and the largest groups need them most.
+    groups.sort_by_key(|(_, members)| (std::cmp::Reverse(members.len()), members[0]));
+    let mut rules = Vec::new();
+    add(&mut rules, &format!("label.{SOURCE_LABEL}"), source, &common);
+    let mut general_count = rules.len();
+    for (own, members) in groups {
+        let count = own.len().div_ceil(PATTERNS_PER_RULE_MAX);
+        if members.len() > 1 && general_count + count <= GENERAL_RULES_MAX {
+            general_count += count;
+            // The label is made of the rights, so it means the same in every import.
+            let text: String = own.iter().map(|(reads, pattern)| format!("{reads}\0{pattern}\0")).collect();
+            let value = digest(&text, RIGHTS_DIGITS);
+            for member in members {
+                devices[member].labels.insert(RIGHTS_LABEL.to_owned(), value.clone());
+            }
+            add(&mut rules, &format!("label.{RIGHTS_LABEL}"), &value, &own);
+            continue;
+        }
+        for member in members {
+            let device = &devices[member];
+            add(&mut rules, if device.id.is_empty() { "name" } else { "id" }, device.word(), &own);
+        }
+    }
+    rules
+}
+
+/// Puts a placeholder where devices have their own id or name in a pattern that is the same otherwise.
+fn generalize(devices: &[ImportedDevice], patterns: &mut [RulePatterns], losses: &mut Losses) {
+    let template = |device: &ImportedDevice, pattern: &str| {
+        let word = device.word();
+        let placeholder = if device.id.is_empty() { "{name}" } else { "{id}" };
+        pattern.contains(word).then(|| {
+            let levels = pattern.split('/').map(|level| if level == word { placeholder } else { level });
+            levels.collect::<Vec<_>>().join("/")
+        })
+    };
+    // The first device that has a template, and whether another has it too.
+    let mut users: HashMap<String, (usize, bool)> = HashMap::new();
+    for (position, (device, own)) in devices.iter().zip(patterns.iter()).enumerate() {
+        for template in own.iter().filter_map(|(_, pattern)| template(device, pattern)) {
+            let (first, is_shared) = users.entry(template).or_insert((position, false));
+            *is_shared |= *first != position;
+        }
+    }
+    users.retain(|template, (_, is_shared)| *is_shared && losses.is_pattern(template));
+    if users.is_empty() {
+        return;
+    }
+    for (device, own) in devices.iter().zip(patterns) {
+        let shared = |(reads, pattern): (bool, String)| {
+            (reads, template(device, &pattern).filter(|it| users.contains_key(it)).unwrap_or(pattern))
+        };
+        *own = std::mem::take(own).into_iter().map(shared).collect();
+    }
+}
+
+fn add(rules: &mut Vec<ImportedRule>, key: &str, value: &str, patterns: &RulePatterns) {
+    for patterns in Vec::from_iter(patterns).chunks(PATTERNS_PER_RULE_MAX) {
+        let those = |wanted: bool| {
+            patterns
+                .iter()
+                .filter(|(reads, _)| *reads == wanted)
+                .map(|(_, pattern)| pattern.clone())
+                .collect()
+        };
+        let devices = BTreeMap::from([(key.to_owned(), value.to_owned())]);
+        rules.push(ImportedRule { devices, publish: those(false), subscribe: those(true) });
+    }
+}
+
+fn as_on_server(rule: &ImportedRule) -> Rule {
+    let texts = |texts: &[String]| texts.iter().map(Into::into).collect();
+    Rule {
+        devices: rule.devices.iter().map(|(key, value)| (key.into(), value.into())).collect(),
+        publish: texts(&rule.publish),
+        subscribe: texts(&rule.subscribe),
+        note: crate::source::RULE_NOTE.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::topics::SourceFilter;
+    use super::*;
+
+    /// The rules for devices that may publish to these filters, and the report.
+    fn granted(devices: &[(&str, &[&str])]) -> (Vec<String>, String) {
+        let mut registry = ImportedRegistry::default();
+        registry.source.name = "s".to_owned();
+        let mut rights = Vec::new();
+        for (id, filters) in devices {
+            registry.devices.push(ImportedDevice { id: (*id).to_owned(), ..ImportedDevice::default() });
+            let sure = filters.iter().map(|text| SourceFilter::literal(text)).collect();
+            rights.push(SourceRights {
+                publish: TopicSet { sure, lost: Vec::new() },
+                ..SourceRights::default()
+            });
+        }
+        let mut report = ImportReport::default();
+        grant(&mut registry, rights, &mut report);
+        let rules = registry.rules.unwrap();
+        assert_eq!(check_rules(&rules.iter().map(as_on_server).collect::<Vec<_>>()), []);
+        let text = |rule: &ImportedRule| {
+            format!("{} {}", rule.devices.keys().next().unwrap(), rule.publish.join(" "))
+        };
+        (rules.iter().map(text).collect(), report.to_markdown())
+    }
+
+    #[test]
+    fn equal_rights_are_one_rule() {
+        let (rules, _) =
+            granted(&[("a", &["all", "x/a/up"]), ("b", &["all", "x/b/up"]), ("c", &["all", "y"])]);
+        assert_eq!(rules, ["label.import-source all", "label.import-rights x/{id}/up", "id y"]);
+    }
+
+    #[test]
+    fn long_lists_are_split() {
+        let topics: Vec<String> = (10..60).map(|number| format!("t/{number}")).collect();
+        let (rules, _) =
+            granted(&[("a", &topics.iter().map(String::as_str).collect::<Vec<_>>()), ("b", &[])]);
+        assert!(rules.len() == 2 && rules.iter().all(|rule| rule.starts_with("id ")), "{rules:?}");
+    }
+
+    #[test]
+    fn topics_with_a_meaning_here_are_reported_unless_the_device_has_them_anyway() {
+        let filters = [
+            "$SYS/#",
+            "x/{id}",
+            "registries/a",
+            "devices/+/state",
+            "$devices/a/events/#",
+            "$devices/b/events",
+        ];
+        let (rules, report) = granted(&[("a", &filters)]);
+        assert!(
+            rules.iter().all(|rule| !rule.contains(['$', '{']) && !rule.contains("registries")),
+            "{rules:?}"
+        );
+        for filter in filters {
+            let is_named = report.contains(&format!("publish `{filter}` of `a`"));
+            assert_eq!(is_named, filter != "$devices/a/events/#", "{filter}: {report}");
+        }
+    }
+}
