@@ -151,9 +151,8 @@ impl CliError {
                 "is the server running (rookery serve), and is this its --api address? Set it with --endpoint or \
                  ROOKERY_ENDPOINT",
             ),
-            Self::Refused { reason, .. } if reason == "TOPIC_NOT_ALLOWED" => Some(
-                "a registry sends commands and config, a device its events and state; topics name a device by its id",
-            ),
+            // No token changes which topics may be used.
+            Self::Refused { reason, .. } if reason == "TOPIC_NOT_ALLOWED" => None,
             Self::Refused { reason, .. } if reason == "NO_CLUSTER" => Some(
                 "start the other nodes of --join with the same join secret, and check that they reach each other's \
                  --peer address",
@@ -322,8 +321,7 @@ mod tests {
             CliError::Refused { code: Code::PermissionDenied, message, fields: Vec::new(), reason }.hint()
         };
         assert!(refused("not for this token", "").is_some_and(|hint| hint.contains("higher role")));
-        let of_topic = refused("topic: may not publish to role/1", "TOPIC_NOT_ALLOWED");
-        assert!(of_topic.is_some_and(|hint| !hint.contains("role")));
+        assert_eq!(refused("topic: may not publish to role/1", "TOPIC_NOT_ALLOWED"), None);
     }
 
     #[test]

@@ -106,7 +106,7 @@ fn what_is_not_delivered_or_not_retained_is_said() {
 
         let topic = format!("$devices/{device}/commands");
         let error = failed(&call(node(), &["message", "publish", device, "-t", &topic, "-m", "x"]));
-        assert!(error.contains("a registry sends commands") && !error.contains("role"), "{error}");
+        assert!(error.contains("not allowed") && !error.contains("role"), "{error}");
     });
 }
 
