@@ -101,6 +101,14 @@ pub struct TableColumn {
     pub first_line: Option<usize>,
 }
 
+impl TableColumn {
+    /// Whether it gives nothing but ids, names and labels, in which no character may differ.
+    pub(super) fn is_identifying(&self) -> bool {
+        let identifies = |field: &Field| matches!(field, Field::Id | Field::Name | Field::Label(_));
+        !self.fields.is_empty() && self.fields.iter().all(identifies)
+    }
+}
+
 /// Why no line is the header.
 #[derive(Debug, PartialEq, Eq)]
 pub enum NoHeader {

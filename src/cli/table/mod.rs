@@ -66,6 +66,7 @@ pub fn read<'a>(text: &'a str, options: &TableOptions<'_>) -> Result<DeviceTable
         }
     }
     table.note_whole_numbers();
+    table.note_capital_aliases();
     Ok(table)
 }
 
@@ -120,13 +121,31 @@ impl<'a> DeviceTable<'a> {
         for (column, _) in texts() {
             self.columns[column].first_line.get_or_insert(line);
         }
-        let row = DeviceRow { line, cells };
+        let mut row = DeviceRow { line, cells };
+        for (_, cell) in row.cells.iter_mut().filter(|(column, _)| self.columns[*column].is_identifying()) {
+            if let Some(digits) = spreadsheet::without_exponent(cell.trim()) {
+                *cell = Cow::Owned(digits);
+            }
+        }
         let damages = self.cells(&row).filter_map(|(field, cell)| spreadsheet::damage(field, cell));
         let damages: Vec<LineMessage> = damages.map(|rule| (line, rule)).collect();
         if damages.is_empty() {
             self.rows.push(row);
         }
         self.mistakes.extend(damages);
+    }
+
+    /// A header that was put into capitals has changed its aliases, which are topics.
+    fn note_capital_aliases(&mut self) {
+        for column in &self.columns {
+            if let [Field::Alias(alias)] = &column.fields[..]
+                && !column.name.starts_with("alias.")
+                && alias.contains(char::is_uppercase)
+            {
+                let remark = format!("the alias {alias:?} keeps its capitals; devices must write it so");
+                self.notes.push((self.header_line, remark));
+            }
+        }
     }
 
     /// Programs that take a column for numbers write `12` as `12.0`, which is another login or label.
@@ -136,9 +155,7 @@ impl<'a> DeviceTable<'a> {
             has_others[*column] |= !spreadsheet::is_whole_with_point(cell.trim());
         }
         for (column, _) in self.columns.iter().zip(has_others).filter(|(_, has_others)| !has_others) {
-            let is_compared =
-                column.fields.iter().any(|it| matches!(it, Field::Id | Field::Name | Field::Label(_)));
-            if let Some(line) = column.first_line.filter(|_| is_compared) {
+            if let Some(line) = column.first_line.filter(|_| column.is_identifying()) {
                 let remark = format!(
                     "all numbers of {:?} end in .0 and are taken so; if a program has added that, save the column as text",
                     column.name

@@ -68,6 +68,17 @@ pub(super) fn damage(field: &Field, cell: &str) -> Option<String> {
     })
 }
 
+/// The whole number of a cell like `1.200E+03`, if it has all its digits.
+pub(super) fn without_exponent(cell: &str) -> Option<String> {
+    let (number, exponent) = cell.split_once("E+").or_else(|| cell.split_once("e+"))?;
+    let (whole, fraction) = number.split_once(['.', ',']).unwrap_or((number, ""));
+    let (more, rest) = fraction.split_at_checked(exponent.parse().ok()?)?;
+    let digits = format!("{whole}{more}");
+    let is_exact =
+        digits.bytes().all(|digit| digit.is_ascii_digit()) && rest.bytes().all(|digit| digit == b'0');
+    (whole.len() == 1 && is_exact).then_some(digits)
+}
+
 /// The text of `="0012"`, by which exports keep spreadsheets from dropping zeros.
 pub(super) fn without_formula(cell: &str) -> &str {
     let text = cell.strip_prefix("=\"").and_then(|rest| rest.strip_suffix('"'));

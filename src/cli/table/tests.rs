@@ -104,6 +104,26 @@ fn what_a_spreadsheet_has_destroyed_is_named_and_no_password_is_repeated() {
 }
 
 #[test]
+fn an_exponent_is_written_out_only_if_no_digit_is_lost() {
+    let text =
+        "id;label.n;description\n4,90154E+05;1.200E+03;1.2E+01\na;3e+00;\nb;1.25E+01;\n4.90154E+06;;\n";
+    let table = read(text, &ALL).unwrap();
+    let expected = [
+        "Id=490154|Label(\"n\")=1200|Description=1.2E+01",
+        "Id=a|Label(\"n\")=3",
+        "Id=b|Label(\"n\")=1.25E+01",
+    ];
+    assert_eq!(devices(&table), expected);
+    assert_eq!(lines(&table.mistakes), [5]);
+}
+
+#[test]
+fn an_alias_in_a_header_of_capitals_is_noted() {
+    assert!(read("NAME,ALIAS.ORDERS\n", &ALL).unwrap().notes[0].1.contains("\"ORDERS\" keeps its capitals"));
+    assert_eq!(read("NAME,alias.ORDERS,Alias.up\n", &ALL).unwrap().notes, []);
+}
+
+#[test]
 fn a_table_may_be_wide_up_to_a_limit() {
     let header: String = (0..50_000).map(|number| format!(",alias.a{number}")).collect();
     let text = format!("name{header}\np{}\n", ",x".repeat(50_000));

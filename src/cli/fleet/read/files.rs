@@ -79,6 +79,12 @@ fn is_json(text: &str) -> bool {
     is_comment(text) || inside.is_some_and(|inside| inside.starts_with(['"', '}']) || is_comment(inside))
 }
 
+/// Whether JSON has a device in each line. Programs save that as `.json` too, and a list as `.jsonl`.
+fn is_json_lines(text: &str, path: &FilePath) -> bool {
+    let first = text.trim_start().lines().next().unwrap_or_default().trim_end();
+    !first.starts_with('[') && (first.ends_with('}') || extension(path) != "json")
+}
+
 /// The devices of a file of their own: a table, one per line in JSON, or a list.
 pub(super) fn devices(
     path: &FilePath,
@@ -89,8 +95,8 @@ pub(super) fn devices(
     let (file, known) = (mistakes.open(path.display().to_string()), mistakes.count());
     let devices = match extension(path).as_str() {
         "csv" | "tsv" | "txt" => table::read(&text, file, mistakes),
-        "jsonl" | "ndjson" => json::read_lines(&text, file, mistakes),
-        "json" => json::read(&text, file, mistakes)
+        "jsonl" | "ndjson" | "json" if is_json_lines(&text, path) => json::read_lines(&text, file, mistakes),
+        "jsonl" | "ndjson" | "json" => json::read(&text, file, mistakes)
             .map(|node| node.into_list(&Path::Root, mistakes))
             .unwrap_or_default(),
         "yaml" | "yml" => {

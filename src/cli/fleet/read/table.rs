@@ -52,7 +52,7 @@ pub(super) fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> 
 
 /// A table may have columns for people, but a misspelt one must not cost devices their labels or credentials.
 fn unknown_column(number: usize, column: &TableColumn, header: Location, mistakes: &mut Mistakes) {
-    let (name, path) = (column.name.to_lowercase(), Path::Key(&Path::Root, &column.name));
+    let (written, name) = (&column.name, column.name.to_lowercase());
     if name.is_empty() {
         let Some(line) = column.first_line else { return };
         let location = Location::new(header.file, line, 0);
@@ -67,17 +67,13 @@ fn unknown_column(number: usize, column: &TableColumn, header: Location, mistake
     let is_misspelt = known.iter().any(|word| strsim::osa_distance(word, &name) <= word.len() / 4);
     let has_key = name.split_once('.').is_some_and(|(_, key)| key.starts_with(char::is_alphabetic));
     if is_misspelt || has_key || MEANT.iter().any(|beginning| name.starts_with(beginning)) {
-        mistakes.add(
-            header,
-            &path,
-            format!("unknown column; known are {}, label.KEY, alias.ALIAS", known.join(", ")),
-        );
+        let rule =
+            format!("{written}: unknown column; known are {}, label.KEY, alias.ALIAS", known.join(", "));
+        mistakes.add(header, &Path::Root, rule);
     } else {
-        mistakes.note(
-            header,
-            &path,
-            "unknown column, which is not read; a label's column is called label.KEY",
-        );
+        let remark =
+            format!("{written}: unknown column, which is not read; a label's column is called label.KEY");
+        mistakes.note(header, &Path::Root, remark);
     }
 }
 

@@ -140,6 +140,19 @@ fn columns_for_people_are_noted_and_misspelt_ones_refused() {
 }
 
 #[test]
+fn devices_in_json_are_a_list_or_lines_whatever_their_file_is_called() {
+    for name in ["d.json", "d.jsonl"] {
+        for text in
+            ["[\n{\"name\": \"a\"},\n{\"name\": \"b\"}\n]", "{\"name\": \"a\"}\r\n{\"name\": \"b\"}\r\n"]
+        {
+            let file = format!("registries: [{{name: r, devices_from: [{name}]}}]");
+            let fleet = fleet(&[("f.yaml", &file), (name, text)]);
+            assert_eq!((mistakes(&fleet), fleet.objects.len()), (vec![], 3), "{name}: {text}");
+        }
+    }
+}
+
+#[test]
 fn every_file_of_a_folder_is_read_whatever_is_wrong_with_another() {
     let folder = tempfile::tempdir().unwrap();
     let files: [(&str, &[u8]); 3] =
