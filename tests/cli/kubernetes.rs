@@ -13,8 +13,8 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use crate::{BINARY, bare, text};
 
-/// Runs the hook of the pod `rookery-0` against an API that answers with each of these statuses once; with 0 it hangs up.
-/// Returns what the hook has said.
+/// Runs the hook of the pod `rookery-0` against an API that answers with each of these statuses once; with 0 it hangs
+/// up. Returns what the hook has said.
 fn pod_ends(node: &Node, statuses: &'static [u16]) -> String {
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
     let account = janitor::new_directory("account-");

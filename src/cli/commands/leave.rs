@@ -23,7 +23,8 @@ const NODE: &str = "rookery.admin.v1.NodeService";
 /// Time between two attempts to be removed.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Longest time in which Kubernetes is asked. It is also at most a quarter of the command's time: the rest is for draining.
+/// Longest time in which Kubernetes is asked. It is also at most a quarter of the command's time: the rest is for
+/// draining.
 const ASKING_MAX: Duration = Duration::from_secs(60);
 
 /// How a node leaves.

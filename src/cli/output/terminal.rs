@@ -46,8 +46,8 @@ pub fn fitted(text: &str) -> String {
     }
 }
 
-/// A text in lines of at most `width` columns, broken at spaces where there are any. Never empty. Chinese characters and
-/// emoji take two columns, accents none.
+/// A text in lines of at most `width` columns, broken at spaces where there are any. Never empty. Chinese characters
+/// and emoji take two columns, accents none.
 pub fn broken(text: &str, width: usize) -> Vec<String> {
     if text.width() <= width {
         return vec![text.to_owned()];

@@ -17,7 +17,8 @@ pub fn to_yaml(value: &Value) -> String {
         Value::Object(fields) if !fields.is_empty() => write_fields(&mut out, fields, 0),
         Value::List(values) if !values.is_empty() => write_items(&mut out, values, 0),
         scalar => {
-            write_scalar(&mut out, scalar, 0);
+            // Without an indent, a line `---` of a text would begin another document.
+            write_scalar(&mut out, scalar, 2);
             out.push('\n');
         }
     }
@@ -171,6 +172,7 @@ mod tests {
 
     #[test]
     fn texts_of_several_lines_are_blocks() {
+        assert_eq!(yaml(r#""---\na""#), "|-\n  ---\n  a\n");
         assert_eq!(yaml(r#"{"pem":"-----A\nb\n","next":"x"}"#), "pem: |\n  -----A\n  b\nnext: x\n");
         assert_eq!(yaml(r#"{"pem":"-----A\nb"}"#), "pem: |-\n  -----A\n  b\n");
         assert_eq!(yaml(r#"{"pem":"A\nb\n\n"}"#), "pem: |+\n  A\n  b\n\n");

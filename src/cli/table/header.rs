@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::records::{Cells, RecordError, Records};
+use super::records::{BrokenLine, Cells, Records};
 
 /// Cell delimiters, the likeliest first.
 const DELIMITERS: [char; 4] = [',', ';', '\t', '|'];
@@ -51,7 +51,8 @@ const FIELDS: [(&str, Field); 13] = [
 ];
 
 impl Field {
-    /// The field of a column with this name: `created_at`, `Created At`, `label.site`. Only an alias keeps its capitals.
+    /// The field of a column with this name: `created_at`, `Created At`, `label.site`. Only an alias keeps its
+    /// capitals.
     pub fn parse(name: &str) -> Option<Self> {
         match name.split_once('.') {
             Some((_, "")) => None,
@@ -115,7 +116,7 @@ pub enum NoHeader {
     /// There is no line.
     Empty,
     /// The line with this number, the first, cannot be read.
-    Broken(usize, RecordError),
+    Broken(usize, BrokenLine),
     /// The line with this number, the first, begins with these cells.
     Unknown(usize, Vec<String>),
 }

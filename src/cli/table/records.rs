@@ -1,8 +1,8 @@
 //! A text as lines of cells (RFC 4180), with any delimiter and any line ends.
 //!
-//! The `csv` crate is made to read every text: it takes a quotation mark that is never closed for one long cell, without
-//! an error. Here that must be a mistake with its true line, after which the next line is read. The tests compare both on
-//! tables that are well formed.
+//! The `csv` crate is made to read every text: it takes a quotation mark that is never closed for one long cell,
+//! without an error. Here that must be a mistake with its true line, after which the next line is read. The tests
+//! compare both on tables that are well formed.
 
 use std::borrow::Cow;
 
@@ -15,7 +15,7 @@ const LINE_ENDS: [char; 2] = ['\r', '\n'];
 
 /// Why a line has no cells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum RecordError {
+pub enum BrokenLine {
     #[error("a quotation mark here is never closed")]
     OpenQuote,
     #[error("a cell goes on behind its closing quotation mark; within quotation marks, write each one twice")]
@@ -38,7 +38,7 @@ pub(super) struct Records<'a> {
 }
 
 impl<'a> Iterator for Records<'a> {
-    type Item = (usize, Result<Cells<'a>, RecordError>);
+    type Item = (usize, Result<Cells<'a>, BrokenLine>);
 
     fn next(&mut self) -> Option<Self::Item> {
         while !self.rest.is_empty() {
@@ -63,7 +63,7 @@ impl<'a> Records<'a> {
         Self { rest: text.trim_end_matches('\u{1a}'), line: 1, delimiter, is_spaced: false }
     }
 
-    fn cells(&mut self) -> Result<Cells<'a>, RecordError> {
+    fn cells(&mut self) -> Result<Cells<'a>, BrokenLine> {
         // Files that were joined have the byte-order mark of each.
         self.rest = self.rest.trim_start_matches('\u{feff}');
         let mut cells = Vec::new();
@@ -72,10 +72,10 @@ impl<'a> Records<'a> {
             let Some(rest) = self.rest.strip_prefix(self.delimiter) else { return Ok(cells) };
             self.rest = rest.strip_prefix(' ').filter(|_| self.is_spaced).unwrap_or(rest);
         }
-        Err(RecordError::TooManyCells)
+        Err(BrokenLine::TooManyCells)
     }
 
-    fn cell(&mut self) -> Result<Cow<'a, str>, RecordError> {
+    fn cell(&mut self) -> Result<Cow<'a, str>, BrokenLine> {
         if let Some(inside) = self.rest.trim_start_matches(' ').strip_prefix('"') {
             let quoted = self.quoted(inside);
             // Behind a space, a quotation mark may also be one of the text.
@@ -90,10 +90,10 @@ impl<'a> Records<'a> {
     }
 
     /// The cell whose opening quotation mark is before `inside`. After an error nothing is read.
-    fn quoted(&mut self, inside: &'a str) -> Result<Cow<'a, str>, RecordError> {
-        let mut end = inside.find('"').ok_or(RecordError::OpenQuote)?;
+    fn quoted(&mut self, inside: &'a str) -> Result<Cow<'a, str>, BrokenLine> {
+        let mut end = inside.find('"').ok_or(BrokenLine::OpenQuote)?;
         while let Some(behind) = inside[end..].strip_prefix("\"\"") {
-            end += 2 + behind.find('"').ok_or(RecordError::OpenQuote)?;
+            end += 2 + behind.find('"').ok_or(BrokenLine::OpenQuote)?;
         }
         let cell = &inside[..end];
         let rest =
@@ -101,7 +101,7 @@ impl<'a> Records<'a> {
         if !rest.is_empty() && !rest.starts_with([self.delimiter, '\r', '\n']) {
             // In another line, what looks like the closing mark is the opening one of another cell.
             let is_one_line = !cell.contains(LINE_ENDS);
-            return Err(if is_one_line { RecordError::TextBehindQuote } else { RecordError::OpenQuote });
+            return Err(if is_one_line { BrokenLine::TextBehindQuote } else { BrokenLine::OpenQuote });
         }
         self.line += cell.matches(LINE_ENDS).count() - cell.matches("\r\n").count();
         self.rest = rest;

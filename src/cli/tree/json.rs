@@ -18,8 +18,8 @@ pub fn read_lines(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
     lines.filter_map(|(text, line)| read_from(text, file, line, mistakes)).collect()
 }
 
-/// `serde_json` decides what is JSON and decodes its texts, but tells the positions of errors only. So a [`Cursor`] then
-/// goes through the text once more.
+/// `serde_json` decides what is JSON and decodes its texts, but tells the positions of errors only. So a [`Cursor`]
+/// then goes through the text once more.
 fn read_from(text: &str, file: u32, line: usize, mistakes: &mut Mistakes) -> Option<Node> {
     let mut cursor = Cursor { rest: text, file, line, column: 1 };
     let node = match serde_json::from_str::<IgnoredAny>(text) {

@@ -1,5 +1,5 @@
-//! What the references of a YAML text (`*name`) stand for. A few lines of them can stand for more than any memory holds,
-//! so they are added up before any value is copied.
+//! What the references of a YAML text (`*name`) stand for. A few lines of them can stand for more than any memory
+//! holds, so they are added up before any value is copied.
 
 use std::collections::{HashMap, HashSet};
 

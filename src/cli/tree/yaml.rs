@@ -30,6 +30,8 @@ struct Open {
 
 struct Builder<'a> {
     file: u32,
+    /// The parser puts an absent value at the end of the text behind this line.
+    last_line: usize,
     open: Vec<Open>,
     /// Only the values of these anchors are kept.
     anchors_in_use: HashSet<usize>,
@@ -42,6 +44,7 @@ struct Builder<'a> {
 pub fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> {
     let mut builder = Builder {
         file,
+        last_line: text.split(['\r', '\n']).count() - text.matches("\r\n").count(),
         open: Vec::new(),
         anchors_in_use: HashSet::new(),
         anchors: HashMap::new(),
@@ -90,7 +93,7 @@ impl Builder<'_> {
     }
 
     fn location(&self, marker: Marker) -> Location {
-        Location::new(self.file, marker.line(), marker.col() + 1)
+        Location::new(self.file, marker.line().min(self.last_line), marker.col() + 1)
     }
 
     fn take(&mut self, event: Event<'_>, location: Location) -> Result<(), Fatal> {
@@ -258,6 +261,12 @@ mod tests {
         assert!(mistakes_of("publish:\n  - {name}/up\n")[0].contains("needs quotes"));
         // All below a NUL was left out without a word.
         assert!(mistakes_of("- a\n\0\n- b\n")[0].starts_with("f.yaml:2: is no YAML: it has a NUL"));
+    }
+
+    #[test]
+    fn nothing_is_behind_the_last_line() {
+        let documents = read("a: 1\n? ", 0, &mut Mistakes::default());
+        assert_eq!(documents[0].fields()[1].0.location.line, 2);
     }
 
     #[test]

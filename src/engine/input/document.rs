@@ -75,8 +75,8 @@ pub enum NoDocument {
     Compressed,
 }
 
-/// The text of a file. `encoding` is that of a file which is not UTF-8 and has no byte-order mark, so one fleet may have
-/// files of an editor beside those of a spreadsheet.
+/// The text of a file. `encoding` is that of a file which is not UTF-8 and has no byte-order mark, so one fleet may
+/// have files of an editor beside those of a spreadsheet.
 ///
 /// # Errors
 /// Those of the system; `InvalidData` for a [`NoDocument`], and for more than `bytes_max`, of which nothing is read.

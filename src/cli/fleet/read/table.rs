@@ -62,6 +62,10 @@ fn unknown_column(number: usize, column: &TableColumn, header: Location, mistake
             _ => mistakes.add(location, &Path::Root, format!("cell {number} has no name in the header")),
         };
     }
+    // The second column of a field was reported by the reader.
+    if Field::parse(written).and_then(OPTIONS.accept).is_some() {
+        return;
+    }
     let known = OPTIONS.names();
     // One slip in a short word makes another word: `ip` is no misspelt `id`.
     let is_misspelt = known.iter().any(|word| strsim::osa_distance(word, &name) <= word.len() / 4);
