@@ -79,8 +79,11 @@ fn properties_reach_every_node_the_storage_and_the_api_byte_for_byte() {
                     subscribers.push(subscriber_5(&site, node, entity, filter).await);
                 }
             }
-            let follow =
-                pb::FollowRequest { space_id: site.registry.id().to_owned(), filter: events.clone() };
+            let follow = pb::FollowRequest {
+                space_id: site.registry.id().to_owned(),
+                filter: events.clone(),
+                more_filters: Vec::new(),
+            };
             let mut view = messages(&cluster.api(1)).follow(follow).await.expect("it begins").into_inner();
 
             for (entity, topic) in [(&site.device, &events), (&site.device, &state), (&site.broker, &kept)] {
