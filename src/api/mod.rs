@@ -1,6 +1,15 @@
 //! The management API: gRPC services over the catalog, REST as another form of the same calls, the access check in
 //! front of both, and the one table from domain errors to status codes.
 //!
+//! Reading order, as a call travels: [`server`] accepts it from a [`peer`], [`rest`] turns a REST request into one,
+//! [`body`] reads a request whole, [`iam`] finds the token's bearer, [`access`] checks the role, [`consistency`] says
+//! how recent the state must be, [`validate`] checks the fields, and a handler in [`grpc`] answers. [`error`] maps
+//! failures to status codes; [`audit`] and `tracing` record the call under its [`request_id`], which [`headers`] adds
+//! to the answer.
+//!
+//! Handlers use [`convert`], [`credential`], [`update_mask`] and [`packed`] between wire and domain, [`publish`] and
+//! [`follow`] to reach the message path, and [`operators`] to reach the node and its cluster.
+//!
 //! Invariants: this module knows no socket and no TLS; `net` hands it byte streams. Wire types stop here: below this
 //! module only domain types are seen. Without a token a caller learns the node's health and how to get one, and nothing
 //! else.

@@ -3,6 +3,16 @@
 //! Threads: one arbiter per connection thread (each a shard); a runtime for Raft, storage, the API and operations; a
 //! runtime for accepts and TLS handshakes, so that a storm of handshakes starves neither; the threads that verify
 //! passwords.
+//!
+//! Reading order, as a node lives:
+//! * it starts: [`release`] says what it is, [`first_start`] fills an empty data directory, [`threads`] makes runtimes,
+//!   [`descriptors`] shares out file descriptors, [`peers`] connects to the other nodes, [`trust`] gets their CA and
+//!   token, [`parts`] bundles what was built, [`listeners`] opens the ports;
+//! * it serves the API: [`publisher`] and [`api_sessions`] lead into the message path, [`operators`] to the cluster;
+//!   [`answers`] replies to other nodes, from [`connection_log`], [`audit_log`] and [`device_history`];
+//! * it watches itself: [`serving`] (whether it serves, and why not), [`health`], [`samples`] (metrics), [`disk`],
+//!   [`astray`] (being in the wrong cluster), [`certificates`] (renewed files), [`renewal`] (SIGHUP);
+//! * it ends: [`drain`], then [`stop`].
 
 mod answers;
 mod api_sessions;

@@ -6,6 +6,9 @@
 //!
 //! `settings` declares the keys. `file` and `environment` say what is given, `value` gives each its type, `raw` puts
 //! them together, and `validate` and `listen` apply the rules.
+//!
+//! Reading order: [`settings`] declares every key, [`raw`] reads the sources, with the variables of [`environment`],
+//! [`validate`] and [`listen`] check the rules.
 
 mod environment;
 mod file;

@@ -3,6 +3,9 @@
 //!
 //! Everything goes through the public listeners: the API with the administrator's token, and MQTT over TLS with a
 //! certificate and with passwords. Nothing here touches the inside of the node.
+//!
+//! Reading order: [`fleet`] creates the first devices, [`story`] exchanges their messages, [`life`] keeps a larger
+//! fleet busy.
 
 mod fleet;
 mod life;

@@ -1,6 +1,9 @@
 //! Why a device is online or offline: from what is known of it to one finding, and from that to sentences.
 //!
 //! A finding has values, never texts, so each language says it in its own way ([`language`]).
+//!
+//! [`message`] covers a message that was refused while its device stayed connected. [`words`] is what the languages
+//! share; [`english`] and [`russian`] have the sentences.
 
 mod english;
 pub mod language;

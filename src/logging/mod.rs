@@ -1,4 +1,6 @@
 //! Setting up the log: lines on standard error, as text or JSON; and changing at run time what is logged.
+//!
+//! [`output`] writes the lines, also when their reader has stopped reading.
 
 pub mod output;
 

@@ -8,6 +8,9 @@
 //! A term alone does not name a leader: the Raft library lets a node with a higher identifier win in the term of
 //! another. So a node asks only the node that its stored vote names, and a leader counts an answer only for its own
 //! term.
+//!
+//! The leader keeps a [`known_node`] for each node and works with the lease lengths of [`terms`]; [`former`] tells a
+//! new leader when the leases of earlier ones have expired.
 
 mod cliques;
 mod decisions;

@@ -3,6 +3,9 @@
 //! The founder makes the authority; every member holds its key, so that any of them can certify a new one. A node's
 //! certificate names the cluster and the node, see [`name`]. Certificates do not expire: a node is shut out by its
 //! removal, which the replicated table of nodes remembers forever.
+//!
+//! Reading order: [`authority`] certifies keys, [`credentials`] is what a member holds, [`tls`] configures the peer
+//! listener and its clients with them.
 
 pub(crate) mod authority;
 pub(crate) mod credentials;

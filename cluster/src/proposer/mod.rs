@@ -9,6 +9,9 @@
 //! A batch leaves the window when it was applied on this node, so a change of the leader, a lost stream and a leader
 //! that steps down all mean the same: send the window again, to the current leader. The replicated dedup table ensures
 //! that nothing takes effect twice, and that nothing is skipped over ([`crate::machine::dedup`]).
+//!
+//! [`commands`] is a node's entry to all this, [`system`] proposes changes of the table of nodes, and [`pause`] holds
+//! commands back while leadership is handed over.
 
 pub(crate) mod commands;
 pub(crate) mod driver;

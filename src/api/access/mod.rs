@@ -8,6 +8,8 @@
 //! A call also waits here until the state is recent enough for it ([`Consistency`]). That includes tokens: one that
 //! another node has just created is accepted, one that was just revoked is not. The outcome of each call is recorded
 //! here for the audit log.
+//!
+//! [`message`] reads a request before its handler does.
 
 pub mod decision;
 #[cfg(test)]

@@ -1,5 +1,13 @@
 //! The services, one file each. A handler accepts the call, reads or changes the catalog, and answers; what they
 //! all do is in [`call`].
+//!
+//! Reading order, after that:
+//! * the published API: [`registry`], [`device`] and [`broker`], with what they share in [`owned`]; [`registry_data`],
+//!   [`device_data`] and [`broker_data`] publish; [`operation`] and [`operation_filter`]; [`endpoint`] and
+//!   [`iam_token`], which official clients call first;
+//! * our additions for fleets: [`rule`], [`settings`], [`retained`], [`fleet`], [`message`], [`status`];
+//! * for operators: [`cluster`], [`node`], [`session`], [`space`], [`connection_log`], [`backup`], [`token`],
+//!   [`access`], [`audit`], [`health`].
 
 pub mod access;
 pub mod audit;

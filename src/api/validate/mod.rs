@@ -3,6 +3,8 @@
 //! The rules are options in the published `.proto` files, so they are read from the embedded descriptors rather
 //! than written down a second time. A handler calls [`check`] before it looks at a request.
 //! Rules that are not annotated there (password groups, aliases, certificates) belong to the domain.
+//!
+//! [`rules`] compiles the annotations of every message once; [`alphabet`] has the characters of names and labels.
 
 mod alphabet;
 mod rules;

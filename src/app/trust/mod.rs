@@ -7,6 +7,8 @@
 //! of an older release answers that it does not know the question; then each node keeps its own CA, as in that release.
 //!
 //! What the operator supplies (`security.tls_cert`, `security.admin_token_file`) is neither requested nor shared.
+//!
+//! [`decision`] is the pure choice between a node's own CA and its cluster's.
 
 mod decision;
 

@@ -2,6 +2,11 @@
 //!
 //! The words are those of `yc iot`, the original's program, with `rookery` in its place. Nothing is done here.
 //! Doc comments of fields are help texts.
+//!
+//! Reading order: [`server`] has `serve` and `demo`. [`target`] and [`credential`] are what [`registry`], [`device`]
+//! and [`broker`] share; [`rule`], [`logs`] and [`presence`] add commands to those, and [`text`] says how files are
+//! read. Then one file per group: [`fleet`], [`import`], [`message`], [`mqtt`], [`cluster`], [`backup`], [`admin`]
+//! (operations and tokens), [`audit`].
 
 #![allow(missing_docs, reason = "groups of flags are documented at their types")]
 

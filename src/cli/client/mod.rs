@@ -3,6 +3,9 @@
 //! Calls are made by the names of the published definitions: a service, a method, and the request as
 //! JSON. The descriptors compiled into the program check names and types. So one function serves every
 //! command, and answers can be printed whatever their type ([`super::output`]).
+//!
+//! Reading order: [`trust`] says how the server is verified, [`tls`] connects, [`codec`] encodes messages by their
+//! descriptors, [`operation`] waits for the result of a change, [`fleet`] streams fleets through the generated client.
 
 pub mod codec;
 mod fleet;

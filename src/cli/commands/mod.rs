@@ -1,4 +1,12 @@
 //! What each command does: requests to the API, and its answers printed.
+//!
+//! Reading order: [`list`] and [`change`] are the two shapes of most commands. Then, by subject:
+//! * the fleet: [`registry`] and [`broker`], which share [`space`], [`device`], their [`credential`]s, [`rule`],
+//!   [`export`] (data streams), [`message`];
+//! * its clients: [`presence`] (who is online, and why not), [`logs`], [`session`];
+//! * the cluster: [`health`] judges it for [`status`], [`top`] and [`cluster`]; [`members`], [`leave`] and
+//!   [`rebalance`] change it;
+//! * administration: [`backup`] with its [`series`] of files, [`admin`] (operations and tokens), [`audit`].
 
 pub mod admin;
 mod audit;

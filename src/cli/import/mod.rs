@@ -5,6 +5,8 @@
 //! labels and permissions the form that they have here, and [`values`] does so for times and levels.
 //!
 //! Everything in an export is untrusted text: it goes into the files as data and onto the terminal with escapes.
+//!
+//! The importers are [`yandex`], [`mosquitto`], [`aws`] and [`table`] (CSV).
 
 mod aws;
 mod files;

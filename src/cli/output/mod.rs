@@ -4,6 +4,9 @@
 //! Much of what is printed was chosen by devices. [`rookery_engine::domain::plain_text`] says which characters must not
 //! reach a terminal; here they become escapes that read back as the same text in JSON and YAML, and that people see
 //! elsewhere.
+//!
+//! Reading order: [`value`] is an answer as a tree; [`table`], [`yaml`] and [`json`] print it; [`terminal`] knows how
+//! wide.
 
 pub mod json;
 pub mod table;

@@ -8,6 +8,9 @@
 //! Beside it: [`session`] decides on a CONNECT and keeps sessions in the log, [`space_actor`] opens sessions and changes
 //! subscriptions of one topic [`space`], and [`observer`] follows the catalog. [`environment`] puts all of it together.
 //!
+//! [`publisher`] is the API's way into the same path, [`refusal`] says what a refused message means for its publisher,
+//! and [`close`] names why connections end.
+//!
 //! Invariants: no lock is held across an await; nothing here knows listeners, TLS or the public API; mailboxes carry
 //! control only, and through [`address::post`]; a module imports only modules that are declared above it.
 

@@ -1,5 +1,16 @@
 //! The rules of the product, as pure values: ids, principals, topics, permissions, credentials, the catalog.
 //!
+//! Reading order:
+//! * who and when: [`id`], [`principal`], [`timestamp`];
+//! * topics: [`kind`] and [`address`] are the canonical form, [`resolve`] finds it with the help of [`names`] and
+//!   [`alias`], [`permission`] decides, with the [`rights`] that each [`rule`] gives; [`refused_publish`] says what a
+//!   refusal leads to;
+//! * subscribing: a [`session`]'s [`subscription`] is cut down by [`narrow`] to an [`interest`], which enters the
+//!   [`index`]; [`window`] tracks what is in flight, [`rate`] how often something may happen;
+//! * resources: [`name`], [`labels`], [`credential`], [`log_options`], [`token`], [`quota`], and the [`catalog`] that
+//!   holds them;
+//! * what people are told: [`monitoring`], [`connection_event`], [`missing_rule`], [`plain_text`].
+//!
 //! Invariants: this module knows no `async`, no actor, no socket, no disk, no wire format and no log. Time, ids and
 //! randomness come in as arguments, so that every node of a cluster computes the same result from the same input.
 

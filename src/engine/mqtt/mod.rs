@@ -11,6 +11,10 @@
 //!
 //! A connection reads like this: [`frame::next_frame`] cuts one complete packet out of the received bytes,
 //! [`packet::connect::decode_first`] accepts the first one, [`packet::decode_client_packet`] all others.
+//!
+//! Reading order: the vocabulary ([`version`], [`packet_type`], [`qos`], [`reason`], [`property_identifier`]) and the
+//! errors ([`violation`], [`encode_error`]); then [`frame`], [`field`], [`characters`], [`properties`], [`packet`] and
+//! [`topic`]. [`client_side`] is the other half of the protocol, for our own clients.
 
 pub mod characters;
 pub mod packet_type;

@@ -1,5 +1,9 @@
 //! What the node says about itself and its clients: records, metrics, health.
 //!
+//! Reading order: [`health`]; [`metrics`] with [`histogram`]; [`record_log`], on which [`connection_log`] and
+//! [`audit_log`] are built; [`refusals`] logs and [`refused_clients`] remembers who did not get in; [`traces`] makes
+//! spans and `otlp` exports them.
+//!
 //! Invariant: this module knows no other. Whatever has something to report registers a source.
 
 pub mod audit_log;

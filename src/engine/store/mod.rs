@@ -3,6 +3,11 @@
 //! [`open`] starts the replication node over a data directory. From then on the state is read through a
 //! [`CatalogHandle`], and changed by proposing commands through it; a change is visible when the call returns.
 //!
+//! Reading order: [`replica`] is the catalog as a replicated machine, [`catalog`] the handle to it, with [`sessions`],
+//! [`fleet`] and [`cluster`] as further parts, and [`error`]; [`formats`] says which commands need a newer format.
+//! [`duty`] makes the changes due after a start, such as [`limits`] and [`certificates`]. [`backup`] reads backups.
+//! [`departure`] and [`rejoin`] mark a data directory for its next start; [`astray`] notices one of another cluster.
+//!
 //! Invariants: the storage's wire types stay in [`wire`]; nothing of Raft is visible above this module; it knows
 //! no actor and no socket. Lock order: the catalog's lock before any lock of an [`replica::ApplyObserver`].
 

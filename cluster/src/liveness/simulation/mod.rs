@@ -2,6 +2,8 @@
 //!
 //! The log is modelled as Raft guarantees it: one committed order; a leader commits only while a majority holds its
 //! vote; a new leader takes over what is committed and, at random, some of what was not.
+//!
+//! Reading order: [`process`] is one simulated node, [`attacks`] states what must hold.
 
 mod attacks;
 mod process;

@@ -8,6 +8,8 @@
 //! log that ends before the snapshot is moved up to it when it is opened ([`follow`]).
 //!
 //! After [`LogStore::close`] the database files are closed even if handles still exist; those return errors.
+//!
+//! [`raft_storage`] presents the log to the Raft library; [`offline`] opens that of a stopped node, for recovery.
 
 mod database;
 mod follow;

@@ -1,4 +1,7 @@
 //! `rookery.fleet.v1.FleetService`.
+//!
+//! Reading order: [`apply`] writes the objects of a fleet file, [`author`] decides which of them the caller may change,
+//! [`export`] streams the whole fleet.
 
 mod apply;
 mod author;

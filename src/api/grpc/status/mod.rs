@@ -1,4 +1,6 @@
 //! `rookery.fleet.v1.StatusService`: who is online, and why not.
+//!
+//! [`device`] gathers what all nodes know of one device.
 
 mod device;
 

@@ -3,6 +3,8 @@
 //! [`files`] and [`table`] make a tree whose nodes know their positions; here the tree becomes [`Object`]s. What can be
 //! known without the server is checked here, by the rules of the domain. An object goes on without its wrong values, so
 //! that the server's dry run finds the other mistakes in the same run.
+//!
+//! [`credentials`] reads certificates and passwords, [`rules`] topic rules.
 
 mod credentials;
 mod files;

@@ -4,6 +4,11 @@
 //! without waiting. What has to wait (authentication, the actor of its topic space, the disk) pauses the stream or
 //! leaves an acknowledgement pending, and comes back as a message.
 //!
+//! Reading order, as a connection lives: [`accept`] begins it, [`stream`] reads, [`connect`] opens its [`session`].
+//! [`publish`] handles messages, with [`topic_aliases`], [`incoming`] (QoS 2) and [`order`] (retained before others);
+//! [`refuse`] answers those that are not taken. [`subscribe`] handles filters, [`retained`] sends what they find
+//! stored, and [`close`] ends it all.
+//!
 //! Invariants: the actor writes to sockets through its shard only; its topic space is fixed when CONNECT is accepted.
 
 mod accept;

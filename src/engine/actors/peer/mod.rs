@@ -1,5 +1,7 @@
 //! What this node does for its peers: it receives their messages for its sessions, and records which of its own
 //! messages they have acknowledged.
+//!
+//! [`incoming`] turns another node's chunks into what the shards of this node get.
 
 mod incoming;
 

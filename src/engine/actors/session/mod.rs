@@ -3,6 +3,8 @@
 //! The [`authenticator`] says who a client is, and the [`gate`] whether this node lets anybody in. [`lease`] opens and
 //! closes sessions in the log, as often as [`takeovers`] allows, and the connection hears of it by a [`reply`]. The
 //! [`fence`] drops the clients of a node that has lost its cluster. [`event_log`] writes all of it down.
+//!
+//! [`repeats`] keeps a client that repeats a mistake from filling the logs.
 
 pub mod authenticator;
 pub mod event_log;

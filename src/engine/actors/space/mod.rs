@@ -2,6 +2,8 @@
 //! cached routes are known to be current.
 //!
 //! [`table`] has the spaces in use, [`traffic`] the load of each, and [`reindex`] follows a change of topic rules.
+//!
+//! [`namesakes`] tracks sessions of a registry or broker that have the same client identifier.
 
 pub mod namesakes;
 pub mod reindex;

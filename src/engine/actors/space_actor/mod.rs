@@ -6,6 +6,8 @@
 //!
 //! [`messages`] is what it is sent, `sessions` answers CONNECT, `subscriptions` SUBSCRIBE and UNSUBSCRIBE, `monitoring`
 //! notes when devices were last seen, `running` tracks which of these actors exist.
+//!
+//! [`activity`] gathers what devices have done for the monitoring messages.
 
 pub mod activity;
 pub mod messages;

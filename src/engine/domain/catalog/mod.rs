@@ -4,6 +4,16 @@
 //! identifiers and hashes of secrets come in the command. So any two nodes that apply the same commands in the same
 //! order hold the same state. The machine reads no clock, draws no random number and iterates over no map whose order
 //! may differ between nodes. Cloning it is cheap (the tables are persistent maps), which gives snapshots.
+//!
+//! Reading order:
+//! * the machine: [`entity`] and [`state`] are what it holds, [`command`] goes in, [`apply`] dispatches, an [`event`]
+//!   or a [`rejection`] comes out; [`record`] is the state as snapshots hold it;
+//! * its changes: [`registries`], [`devices`] and [`brokers`], with [`attributes`], [`entries`], [`aliases`],
+//!   [`credentials`] and [`rules`]; [`tokens`]; [`put`] for fleet files; [`parts`] for commands that exceed one entry;
+//!   [`operation`] and [`history`] record them;
+//! * clients: [`admission`], [`sessions`] in their [`session_table`], [`monitoring`], and stored [`messages`], with
+//!   [`retained`] for new subscribers;
+//! * questions: [`query`], [`listing`] by [`page`], [`device_search`], [`session_query`], [`stored_query`].
 
 pub mod command;
 pub mod entity;

@@ -2,6 +2,9 @@
 //!
 //! Decoding borrows from the frame and never allocates. Encoding appends to a buffer; when it fails, nothing
 //! was appended.
+//!
+//! Reading order: [`connect`], [`publish`] with [`burst`], [`acknowledge`], [`subscribe`], [`unsubscribe`],
+//! [`control`].
 
 use crate::mqtt::frame::Frame;
 use crate::mqtt::packet_type::PacketType;

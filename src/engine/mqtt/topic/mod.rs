@@ -6,6 +6,8 @@
 //! Limits, beyond them a name or filter is refused:
 //! * [`TOPIC_BYTES_MAX`], fixed by the standard;
 //! * [`TOPIC_LEVELS_MAX`], ours, because trees that are built from topics must stay shallow.
+//!
+//! Reading order: [`name`], [`filter`], then [`intersect`], the common part of two filters.
 
 pub mod filter;
 pub mod intersect;

@@ -3,6 +3,9 @@
 //!
 //! Encoding is total and deterministic: equal values have equal bytes. Decoding refuses what it does not know instead
 //! of skipping it, because a node that skips what its peers apply would silently differ from them.
+//!
+//! Reading order: [`resource`] and [`rules`] are values; [`command`] is the envelope of [`change`], [`put`] and
+//! [`session`]; [`operation`] is a change's record; [`snapshot`] holds the whole state.
 
 mod change;
 mod command;
