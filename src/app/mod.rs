@@ -10,8 +10,9 @@
 //!   token, [`parts`] bundles what was built, [`listeners`] opens the ports;
 //! * it serves the API: [`publisher`] and [`api_sessions`] lead into the message path, [`operators`] to the cluster;
 //!   [`answers`] replies to other nodes, from [`connection_log`], [`audit_log`] and [`device_history`];
-//! * it watches itself: [`serving`] (whether it serves, and why not), [`health`], [`samples`] (metrics), [`disk`],
-//!   [`astray`] (being in the wrong cluster), [`certificates`] (renewed files), [`renewal`] (SIGHUP);
+//! * it watches itself: [`serving`] (whether it serves, and why not), [`health`], [`balancers`] (closing ports
+//!   meanwhile), [`samples`] (metrics), [`disk`], [`astray`] (being in the wrong cluster), [`certificates`] (renewed
+//!   files), [`renewal`] (SIGHUP);
 //! * it ends: [`drain`], then [`stop`].
 
 mod answers;

@@ -4,7 +4,7 @@
 //! known without the server is checked here, by the rules of the domain. An object goes on without its wrong values, so
 //! that the server's dry run finds the other mistakes in the same run.
 //!
-//! [`credentials`] reads certificates and passwords, [`rules`] topic rules.
+//! [`credentials`] reads certificates and passwords, [`source`] what an import has left, [`rules`] topic rules.
 
 mod credentials;
 mod files;

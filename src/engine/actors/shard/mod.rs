@@ -5,10 +5,10 @@
 //! per shard writes each connection at most once per turn, after the reads that were ready.
 //!
 //! Reading order: [`state`] is what a thread keeps, above all an [`outbox`] per connection, which holds [`frame`]s in a
-//! [`buffer`] and writes them through a [`link`]. [`delivery`] fills outboxes, [`flusher`] empties them,
-//! [`acknowledgement`] follows QoS 1 and 2. [`transfer`] and [`inbox`] lead to other shards, [`forwarding`] to other
-//! nodes. [`deadline`] has the timeouts, on a [`wheel`]; [`wills`] and [`fence`] deal with ended connections and a lost
-//! lease. [`counters`], [`sampler`] and [`backlog`] measure.
+//! [`buffer`] and writes them through a [`link`]. [`delivery`] (with [`held`] for new subscriptions) fills outboxes,
+//! [`flusher`] empties them, [`acknowledgement`] follows QoS 1 and 2. [`transfer`] and [`inbox`] lead to other shards,
+//! [`forwarding`] to other nodes. [`deadline`] has the timeouts, on a [`wheel`]; [`wills`] and [`fence`] deal with
+//! ended connections and a lost lease. [`counters`], [`sampler`] and [`backlog`] measure.
 //!
 //! Invariants: a shard never waits for a client; it knows no topic, no device and no catalog; nothing here locks on the
 //! path from a PUBLISH to an outbox of the same thread.
