@@ -211,6 +211,10 @@ impl LiveSession {
         };
         let (dispatcher, publisher) = (&environment.dispatcher, &self.identity.principal);
         let handle = Arc::clone(&environment.shards[usize::from(slot.shard)]);
+        if route.topic.is_free() {
+            // The log may be faster than the end of this turn, and earlier messages without RETAIN wait for that.
+            shard.hand_over_early();
+        }
         // All messages of a permanent topic take this path, so only those of free topics can overtake.
         let on_its_way = route.topic.is_free().then(|| self.logged.add(&route.topic, &handle, slot));
         let out = Arc::clone(dispatcher);

@@ -51,6 +51,14 @@ impl ShardState {
         self.congested
     }
 
+    /// Hands over what was collected so far, ahead of a message that takes another way to the same subscribers.
+    pub fn hand_over_early(&mut self) {
+        // Only the flusher ends a congestion: it wakes the connections then.
+        if !self.congested {
+            self.hand_over();
+        }
+    }
+
     pub(super) fn hand_over(&mut self) {
         self.congested = false;
         for (number, batch) in self.outgoing.iter_mut().enumerate() {
