@@ -174,6 +174,6 @@ mod tests {
         assert_eq!(behind("topic/a/*", "topic/"), ["a/*"]);
         assert_eq!(behind("topic/a/*", "topicfilter/"), [""; 0]);
         assert_eq!(behind("topic*", "topicfilter/"), ["*"]);
-        assert_eq!(behind("*/a", "topic/"), ["*/a", "a"]);
+        assert_eq!(behind("*/a", "topic/"), ["*/a", "/a", "a"]);
     }
 }

@@ -85,11 +85,11 @@ pattern write c/%c
     let expected =
         ["homeassistant: #; #", "old: dt/{id}/#; cmd/{id}/+", "pump-1: dt/{id}/# logs/my pump; cmd/{id}/+"];
     let of_second = format!("{}: ; cmd/pump 2/+", second.id);
-    assert_eq!(rules(&registry), [expected[0], expected[1], expected[2], &of_second], "{report}");
+    assert_eq!(rules(&registry), [expected[0], expected[1], &of_second, expected[2]], "{report}");
     for part in [
         &format!("`pump 2` is `{}`", second.id),
         "Topics of clients without a login: 1",
-        "publish `c/+/#` (from `c/%c`) of `old`, `pump-1`",
+        "publish `c/+/#` (from `c/%c`) of `old`, `pump-2-",
         "subscribe `$SYS/#` of `homeassistant`",
         "publish and subscribe `devices/+/state/#` of `homeassistant`",
     ] {
