@@ -10,7 +10,7 @@ mod server;
 mod services;
 pub mod transport;
 
-#[allow(missing_docs, clippy::all, clippy::wildcard_imports, clippy::too_many_lines, clippy::large_futures)]
+#[allow(clippy::all, clippy::wildcard_imports, clippy::too_many_lines, clippy::large_futures)]
 mod packages {
     include!("generated/packages.rs");
 }

@@ -87,7 +87,6 @@ Everything can be tried out at once with: rookery demo";
 
 /// The commands.
 #[derive(Subcommand, Debug)]
-#[allow(missing_docs, reason = "each line of help stands at the type")]
 pub enum CliCommand {
     Serve(Box<ServeArguments>),
     Demo(DemoArguments),

@@ -8,8 +8,6 @@
 //! read. Then one file per group: [`fleet`], [`import`], [`message`], [`mqtt`], [`cluster`], [`backup`], [`admin`]
 //! (operations and tokens), [`audit`].
 
-#![allow(missing_docs, reason = "groups of flags are documented at their types")]
-
 pub mod admin;
 pub mod audit;
 pub mod backup;

@@ -134,7 +134,6 @@ pub struct LogArguments {
 
 /// Severities of log records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-#[allow(missing_docs, reason = "the words say it")]
 pub enum LogLevelArgument {
     Trace,
     Debug,

@@ -27,10 +27,6 @@ pub struct Operation {
 
 /// What an operation did, to which resource.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[allow(
-    missing_docs,
-    reason = "each variant is named after its API method, and its fields after its metadata"
-)]
 pub enum OperationMetadata {
     CreateRegistry { id: RegistryId },
     UpdateRegistry { id: RegistryId },
