@@ -5,8 +5,9 @@
 //! and sends it, [`shard`] carries it to the outboxes of this node and [`forward`] to other nodes, whose own messages
 //! [`peer`] receives.
 //!
-//! Beside it: [`session`] decides on a CONNECT and keeps sessions in the log, [`space_actor`] opens sessions and changes
-//! subscriptions of one topic [`space`], and [`observer`] follows the catalog. [`environment`] puts all of it together.
+//! Beside it: [`session`] decides on a CONNECT and keeps sessions in the log, [`space_actor`] opens sessions and
+//! changes subscriptions of one topic [`space`], and [`observer`] follows the catalog. [`environment`] puts all of it
+//! together.
 //!
 //! [`publisher`] is the API's way into the same path, [`refusal`] says what a refused message means for its publisher,
 //! and [`close`] names why connections end.

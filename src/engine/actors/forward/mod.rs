@@ -1,7 +1,8 @@
 //! Messages for the sessions of other nodes: collected per node, sent in chunks, acknowledged on arrival.
 //!
 //! [`outgoing`] is a shard's side of sending, [`wire`] the bytes of a chunk. Here is what all threads of the node
-//! share: the links, the limit, and waiting outside of shards. What other nodes send is received by [`crate::actors::peer`].
+//! share: the links, the limit, and waiting outside of shards. What other nodes send is received by
+//! [`crate::actors::peer`].
 //!
 //! Invariants: a message crosses to a node once, however many of its sessions get it, and never leaves that node again;
 //! messages of one publisher keep their order; a PUBACK waits for every node that was sent the message, or for the end

@@ -12,7 +12,8 @@ use crate::mqtt::packet::publish::put_subscription_identifier;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
 
-/// The path of all messages to one topic. [`crate::actors::routing::lookup`] finds it, [`crate::actors::routing::fan_out`] sends messages along it.
+/// The path of all messages to one topic. [`crate::actors::routing::lookup`] finds it,
+/// [`crate::actors::routing::fan_out`] sends messages along it.
 #[derive(Debug)]
 pub struct Route {
     /// The topic as the publisher wrote it.
