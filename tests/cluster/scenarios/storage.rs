@@ -93,3 +93,26 @@ fn p1_a_retained_message_is_seen_by_the_next_subscriber_on_another_node() {
         });
     });
 }
+
+/// A retained message goes through the log and any other over a link. Either can be the faster one.
+#[test]
+fn messages_with_and_without_retain_keep_their_order_between_nodes() {
+    on_three_nodes(|cluster| {
+        run(async {
+            let site = Site::create(cluster).await;
+            let mut subscriber = site.subscriber(1, &site.broker, "mixed").await;
+            let mut publisher = site.connect(0, &site.broker).await;
+            for round in 0..5 {
+                let numbers = round * 200..(round + 1) * 200;
+                let encode = |number: usize| {
+                    let message = Message::new("mixed", format!("{number:2000}").as_bytes(), 0);
+                    Message { retain: number % 100 == 99, ..message }.encode()
+                };
+                publisher.send(&numbers.clone().flat_map(encode).collect::<Vec<u8>>()).await;
+                for number in numbers {
+                    assert_eq!(subscriber.receive().await.text().trim(), number.to_string());
+                }
+            }
+        });
+    });
+}

@@ -3,14 +3,19 @@
 //! A retained message goes through the log, any other straight to its subscribers, which is faster. MQTT wants the
 //! messages of a client to one topic in their order (MQTT-4.6.0-6). So one that follows a retained message of the same
 //! topic is handled when that has reached every node. Few clients change the flag on one topic, and only they wait.
+//!
+//! The log can be the faster way too, on a busy machine. So a retained message that follows others is handled when
+//! those have reached the other threads and nodes.
 
+use std::cell::Cell;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
-use crate::actors::shard::Control;
+use crate::actors::forward::Forwarding;
 use crate::actors::shard::inbox::ShardHandle;
+use crate::actors::shard::{Control, ShardState};
 use crate::domain::address::CanonicalTopic;
 
 /// Maximum number of topics tracked individually; a client with more at once waits for all its retained messages.
@@ -22,6 +27,12 @@ pub struct Logged {
     /// Their topics, and perhaps some earlier ones.
     topics: HashSet<Arc<str>>,
     count: Arc<Count>,
+    /// Whether a message has gone straight to its subscribers since the last retained one.
+    has_passed: Cell<bool>,
+    /// Set while a retained message waits for other nodes; becomes true when they have the earlier messages.
+    are_taken: Option<Arc<AtomicBool>>,
+    /// Whether the client is gone, and cannot wait.
+    is_forgotten: bool,
 }
 
 #[derive(Debug, Default)]
@@ -76,8 +87,37 @@ impl Logged {
         self.is_empty() || self.has_arrived(topic)
     }
 
+    /// A message goes straight to its subscribers.
+    #[inline]
+    pub fn note_passed(&self) {
+        self.has_passed.set(true);
+    }
+
+    /// Whether a retained message may go to the log. If not, the connection is resumed when it may.
+    pub fn lets_store(
+        &mut self,
+        shard: &mut ShardState,
+        forwarding: &Arc<Forwarding>,
+        slot: OutboxSlot,
+    ) -> bool {
+        if self.has_passed.get() && !self.is_forgotten {
+            let Some(tickets) = shard.send_ahead(slot) else { return false };
+            self.has_passed.set(false);
+            if !tickets.is_empty() {
+                let are_taken = Arc::clone(self.are_taken.insert(Arc::default()));
+                let handle = Arc::clone(&shard.shards()[usize::from(slot.shard)]);
+                forwarding.when_taken(tickets, move || {
+                    are_taken.store(true, Ordering::SeqCst);
+                    handle.control(Control::GoOn(slot.into()));
+                });
+            }
+        }
+        self.are_taken.take_if(|are_taken| are_taken.load(Ordering::SeqCst));
+        self.are_taken.is_none() || self.is_forgotten
+    }
+
     fn has_arrived(&mut self, topic: &str) -> bool {
-        if self.count.messages.load(Ordering::SeqCst) == 0 {
+        if self.is_forgotten || self.count.messages.load(Ordering::SeqCst) == 0 {
             self.topics.clear();
             return true;
         }
@@ -92,6 +132,6 @@ impl Logged {
 
     /// From now on nothing waits.
     pub fn forget(&mut self) {
-        self.topics.clear();
+        self.is_forgotten = true;
     }
 }

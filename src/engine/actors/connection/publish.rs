@@ -124,6 +124,9 @@ impl LiveSession {
                 shard.wait_for_node(slot, node_id);
                 return Flow::Later;
             }
+            self.logged.note_passed();
+        } else if route.topic.is_free() && !self.logged.lets_store(shard, &environment.forwarding, slot) {
+            return Flow::Later;
         }
         if !self.is_within_rate(settings) {
             return over_rate(shard, slot, packet.qos);
@@ -174,6 +177,7 @@ impl LiveSession {
         )?;
         shard.handle().counters.messages_received.add(u64::from(burst.count));
         self.note(shard, Activity::Publish);
+        self.logged.note_passed();
         shard.begin_sample(burst.count);
         fan_out::deliver_burst(shard, targets, burst);
         shard.end_sample();
@@ -211,10 +215,6 @@ impl LiveSession {
         };
         let (dispatcher, publisher) = (&environment.dispatcher, &self.identity.principal);
         let handle = Arc::clone(&environment.shards[usize::from(slot.shard)]);
-        if route.topic.is_free() {
-            // The log may be faster than the end of this turn, and earlier messages without RETAIN wait for that.
-            shard.hand_over_early();
-        }
         // All messages of a permanent topic take this path, so only those of free topics can overtake.
         let on_its_way = route.topic.is_free().then(|| self.logged.add(&route.topic, &handle, slot));
         let out = Arc::clone(dispatcher);

@@ -175,6 +175,11 @@ impl Forwarding {
         }
     }
 
+    /// Whether [`Self::wait_for`] would not wait for this ticket.
+    fn is_settled(&self, ticket: &Ticket) -> bool {
+        *self.settled(ticket.node_id).borrow() >= ticket.sequence
+    }
+
     /// Calls `done` when [`Self::wait_for`] would return; at once if there is nothing to wait for, or no runtime to
     /// wait on.
     pub fn when_taken(self: &Arc<Self>, tickets: Vec<Ticket>, done: impl FnOnce() + Send + 'static) {

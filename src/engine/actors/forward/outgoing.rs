@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::Forwarding;
 use super::wire::{CHUNK_BYTES, ChunkWriter};
+use super::{Forwarding, Ticket};
 use crate::actors::address::slot::{LocalSlot, PendingSlot};
 use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::{NumberedTopic, Remote, Route};
@@ -48,6 +48,8 @@ struct NodeOutgoing {
     is_awaited: bool,
     /// Chunks that are waited for, with their sequences; `None` if the node had no sessions any more.
     shipped: VecDeque<(u64, Option<u64>)>,
+    /// The sequence of the last chunk that was shipped.
+    last_sequence: u64,
     /// Up to this sequence the node has acknowledged everything, or never will.
     settled: u64,
     /// A chunk that is waited for and whose time is measured, by its serial, and when it was shipped.
@@ -122,6 +124,14 @@ impl Outgoing {
         }
     }
 
+    /// For each node that has not acknowledged all that was shipped, what to wait for. A node that cannot be reached is
+    /// left out: messages with QoS 0 must not wait for it.
+    pub fn in_flight(&self) -> Vec<Ticket> {
+        let connected = self.nodes.iter().filter(|node| node.load.is_connected);
+        let tickets = connected.map(|node| Ticket { node_id: node.node_id, sequence: node.last_sequence });
+        tickets.filter(|ticket| !self.shared.is_settled(ticket)).collect()
+    }
+
     /// The node has acknowledged everything up to `sequence`, or never will because its epoch has ended.
     pub fn settle(&mut self, node_id: u64, sequence: u64) {
         if let Some(node) = self.nodes.iter_mut().find(|node| node.node_id == node_id) {
@@ -174,6 +184,7 @@ impl NodeOutgoing {
             serial,
             is_awaited: false,
             shipped: VecDeque::new(),
+            last_sequence: 0,
             settled: 0,
             followed: None,
             awaiting: VecDeque::new(),
@@ -201,6 +212,7 @@ impl NodeOutgoing {
             return;
         }
         let sequence = shared.send(self.node_id, self.chunk.take());
+        self.last_sequence = sequence.unwrap_or(self.last_sequence);
         if std::mem::take(&mut self.is_awaited) {
             self.shipped.push_back((self.serial, sequence));
             if self.followed.is_none() && sequence.is_some() {

@@ -52,8 +52,8 @@ pub struct ShardState {
     /// What the other nodes are still to get.
     pub(super) nodes: Outgoing,
     pub(super) congested: bool,
-    /// Connections that exceed their rate; they are read again from the next tick on.
-    slowed: Vec<LocalSlot>,
+    /// Connections that exceed their rate, or wait for another shard; they are read again from the next tick on.
+    pub(super) slowed: Vec<LocalSlot>,
     /// Whether this node may serve; none before the first connection.
     pub(super) lease: Option<Lease>,
     /// Whether the lease had expired at the last check.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use super::frame::{AcknowledgedFrame, SharedPayload};
 use super::inbox::{Control, Delivery, ShardBatch};
 use super::state::ShardState;
-use crate::actors::address::slot::LocalSlot;
+use crate::actors::address::slot::{LocalSlot, OutboxSlot};
+use crate::actors::forward::Ticket;
 use crate::mqtt::packet::burst::Burst;
 
 impl ShardState {
@@ -51,12 +52,20 @@ impl ShardState {
         self.congested
     }
 
-    /// Hands over what was collected so far, ahead of a message that takes another way to the same subscribers.
-    pub fn hand_over_early(&mut self) {
+    /// Hands over and ships what was collected so far, ahead of a message that takes another way to the same
+    /// subscribers. Returns what other nodes have yet to take; `None` if another shard has no room, and the connection
+    /// is then resumed at the next tick.
+    pub fn send_ahead(&mut self, slot: OutboxSlot) -> Option<Vec<Ticket>> {
         // Only the flusher ends a congestion: it wakes the connections then.
         if !self.congested {
             self.hand_over();
         }
+        if self.congested {
+            self.slowed.push(LocalSlot::from(slot));
+            return None;
+        }
+        self.nodes.ship();
+        Some(self.nodes.in_flight())
     }
 
     pub(super) fn hand_over(&mut self) {
