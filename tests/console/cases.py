@@ -382,7 +382,8 @@ def viewer():
         assert "Devices" in offered and "Access" not in offered and "Live messages" not in offered, offered
         for place in ("devices", f"devices/{device['id']}", f"registries/{registry['id']}"):
             browser.open(place)
-            offered = {each.text for each in browser.visible("main button")}
+            # In a list, which is never empty: a page that is drawn anew meanwhile is read again.
+            [offered] = browser.wait(lambda: [{each.text for each in browser.visible("main button")}], "buttons")
             assert not offered & {"New device", "Edit", "Delete"}, offered
         assert not browser.complaints()
 

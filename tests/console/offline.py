@@ -38,6 +38,10 @@ SETTINGS = {
 LEFT_OUT = {
     "ended": "only in logs of older releases",
     "refused": "only in logs of older releases",
+    "message-not-allowed": "is about a message, and says nothing of the connection",
+    "message-bad-topic": "is about a message, and says nothing of the connection",
+    "message-bad-property": "is about a message, and says nothing of the connection",
+    "message-over-quota": "is about a message, and says nothing of the connection",
     "server-failed": "needs a bug",
     "taken-over": "the session of the other client is newer",
     "refused-credential-removed": "needs a removal in the middle of a login",

@@ -37,7 +37,7 @@ fn order_is_kept_between_nodes_and_nothing_comes_twice() {
 
 /// Protocols between nodes that are made of lines can be spoken to by a topic with a line break.
 #[test]
-fn a38_control_characters_in_topics_cross_nodes_as_data() {
+fn a38_control_characters_in_topics_reach_no_other_node() {
     on_three_nodes(|cluster| {
         run(async {
             let site = Site::create(cluster).await;
@@ -53,12 +53,11 @@ fn a38_control_characters_in_topics_cross_nodes_as_data() {
             let mut victim = site.subscriber(2, &site.broker, "secret").await;
             for name in names {
                 let mut subscriber = site.connect(1, &site.broker).await;
-                let code = subscriber.subscribe_one(name).await;
+                subscriber.subscribe_one(name).await;
                 let mut publisher = site.connect(0, &site.broker).await;
-                // A topic may be refused, but both ends must agree.
                 let outcome = publisher.try_publish(name, b"payload\r\nPUB secret 0\r\n").await;
                 let is_accepted = outcome == rookery_harness::client::Outcome::Acknowledged;
-                assert_eq!(code == 1, is_accepted, "{name:?}");
+                assert_eq!(is_accepted, !name.contains(char::is_control), "{name:?}");
                 if is_accepted {
                     let message = subscriber.receive().await;
                     assert_eq!(
