@@ -2,6 +2,7 @@
 
 import json
 import os
+import subprocess
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -29,6 +30,12 @@ NICENESS = 5
 THREADS = 4
 # One for each place of its pool of clusters, and two for the tests that wait until they have all places.
 CLUSTER_THREADS = CORES + 3
+# A browser does not wait: it takes a core.
+THREADS_OF = {"cluster": CLUSTER_THREADS, "console": CORES}
+
+# Chromium aborts its requests whenever a network interface of the machine comes or goes, and as root other suites make
+# many. So the browser's suite gets a network of its own, where that is permitted.
+OWN_NETWORK = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
 
 GUARD = "instructions"
 # As tests/instructions/tests/instructions.rs builds it, which then finds nothing to do.
@@ -56,8 +63,10 @@ def built(log: str, arguments: Sequence[str]) -> list[Job]:
             continue
         kind, name = message["target"]["kind"][0], message["target"]["name"]
         name = name if kind == "test" else f"{name}-{kind}"
-        threads = os.environ.get("RUST_TEST_THREADS", str(CLUSTER_THREADS if name == "cluster" else THREADS))
+        threads = os.environ.get("RUST_TEST_THREADS", str(THREADS_OF.get(name, THREADS)))
         command, package = [message["executable"], *arguments], Path(message["manifest_path"]).parent
+        if name == "console" and subprocess.run([*OWN_NETWORK, "true"], capture_output=True, check=False).returncode == 0:
+            command = [*OWN_NETWORK, *command]
         suites.append(Job(name, [command], package, {"RUST_TEST_THREADS": threads}, 0 if name in WITH_LEASES else NICENESS))
     places = {name: place for place, name in enumerate(LONGEST_FIRST)}
     return sorted(suites, key=lambda suite: (places.get(suite.name, len(places)), suite.name))
