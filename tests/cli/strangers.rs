@@ -37,7 +37,7 @@ fn a_client_identifier_is_shown_with_escapes_that_read_back() {
         &["session", "show", &session],
         &["device", "logs", &device],
         &["device", "logs", &device, "--format", "yaml"],
-        &["space", "routes", "$me/device/events/\u{9b}2J", "--as", &device],
+        &["space", "routes", "$me/device/events/\u{202e}2J", "--as", &device],
     ];
     for command in commands {
         let printed = run(&node, command);
@@ -46,6 +46,11 @@ fn a_client_identifier_is_shown_with_escapes_that_read_back() {
     }
     let table = run(&node, &["session", "list"]);
     assert!(table.contains(r"| pump\u{9b}2J\u{202e}\u{e0041}\u{feff}1 |"), "{table}");
-    let unknown = ["session", "show", "\u{9b}2J\u{202e}"];
-    has_nothing_hidden(&unknown, &text(&call(&node, &unknown).stderr));
+    let refused: [&[&str]; 2] = [
+        &["session", "show", "\u{9b}2J\u{202e}"],
+        &["space", "routes", "$me/device/events/\u{9b}2J", "--as", &device],
+    ];
+    for command in refused {
+        has_nothing_hidden(command, &text(&call(&node, command).stderr));
+    }
 }

@@ -230,6 +230,8 @@ fn expired_messages_fill_no_queue() {
             assert_eq!(camera.try_publish_message(picture).await, Outcome::Acknowledged);
         }
         camera.publish("camera", b"lasts").await;
+        // The viewer's thread must have them while the window is still full.
+        viewer.fence().await;
         go_on(&mut viewer, &open).await;
         assert_eq!(viewer.receive_exactly(1).await[0].text(), "lasts");
         let expired = ops::metric(fixture.node, "rookery_messages_dropped_expired_total");

@@ -19,7 +19,7 @@ LOAD = ["--manifest-path", "tests/load/Cargo.toml"]
 ONLY_IN_ALL = {"operations": "the operations pages", "deploy": "packages and Kubernetes", "sdks": "Go and Java clients"}
 
 # Suites start in this order, so that no long one begins when the others are done. The rest follows by name.
-LONGEST_FIRST = ("cluster", "operations", "deploy", "mqtt", "console", "rookery_cluster-lib", "replication", "cli", "api")
+LONGEST_FIRST = ("cluster", "operations", "deploy", "console", "rookery_cluster-lib", "mqtt", "fleet", "api", "cli")
 
 # Suites whose nodes lose their leases when they are starved. All other work gives way to them, but only a little: on a
 # busy machine a job that is nicer still would never end.

@@ -39,9 +39,8 @@ fn complaint(cluster: &Cluster, arguments: &[&str]) -> String {
 
 #[test]
 fn the_largest_messages_reach_every_node_and_outlive_a_restart() {
-    on_own_nodes(options(3, &[]), |cluster| {
-        // A busy machine may stop a node for longer than the default.
-        cluster.run(0, &["cluster", "set-lease", "10000"]);
+    // A busy machine may stop a node for longer than the default lease.
+    on_own_nodes(options(3, &[("ROOKERY_CLUSTER__LEASE_MS", "10000")]), |cluster| {
         cluster.wait_until("format 3", || {
             (0..3).all(|node| cluster.status(node).is_ok_and(|it| it.format >= 3))
         });

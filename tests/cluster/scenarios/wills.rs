@@ -19,10 +19,9 @@ const RETURNS: usize = 180;
 /// Messages of two nodes came to a third one over two links, and the older one could be the last.
 #[test]
 fn a_will_is_out_before_its_client_says_anything_new() {
-    // Not on a shared cluster, which would keep the long lease.
-    on_own_nodes(Options::three(Way::of_choice()), |cluster| {
-        // Watchers lose their sessions where a busy machine stops a node for longer than its lease.
-        cluster.run(0, &["cluster", "set-lease", "10000"]);
+    // Watchers lose their sessions where a busy machine stops a node for longer than its lease.
+    let environment = vec![("ROOKERY_CLUSTER__LEASE_MS".to_owned(), "10000".to_owned())];
+    on_own_nodes(Options { environment, ..Options::three(Way::of_choice()) }, |cluster| {
         run(async {
             let (site, nodes) = (Site::create(cluster).await, cluster.size());
             // One topic is delivered at once, the other by the log.

@@ -114,6 +114,11 @@ impl Cluster {
             cluster.add(&["--join", &founders, "--expect-voters", &expected]);
         }
         cluster.wait_until_all_ready();
+        // They serve as learners first. A test that kills one of two voters would stop the cluster.
+        cluster.wait_until("all founders vote", || {
+            let votes = |status: Status| status.nodes.iter().filter(|node| node.role == "voter").count();
+            (0..voters).all(|node| cluster.status(node).is_ok_and(|status| votes(status) == voters))
+        });
         for _ in 0..learners {
             let node = cluster.add(&["--join", &founders]);
             cluster.wait_until_ready(node);
