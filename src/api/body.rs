@@ -2,17 +2,26 @@
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use hyper::body::Body as _;
 use tonic::Status;
 use tonic::body::Body;
+
+/// A body of up to this many times the limit is read to its end before it is refused. Many clients of HTTP/1 read the
+/// answer only after they have sent everything, and would see a broken connection instead of the reason.
+const DISCARDED_FACTOR_MAX: u64 = 4;
 
 /// Reads a body to its end.
 ///
 /// # Errors
 /// OUT_OF_RANGE if it has more than `bytes_max` bytes; otherwise the error that the body ends with.
-pub async fn collect(body: Body, bytes_max: usize) -> Result<Bytes, Status> {
-    match Limited::new(body, bytes_max).collect().await {
+pub async fn collect(mut body: Body, bytes_max: usize) -> Result<Bytes, Status> {
+    let declared = body.size_hint().exact();
+    match Limited::new(&mut body, bytes_max).collect().await {
         Ok(body) => Ok(body.to_bytes()),
         Err(error) if error.is::<LengthLimitError>() => {
+            if declared.is_some_and(|bytes| bytes <= bytes_max as u64 * DISCARDED_FACTOR_MAX) {
+                while let Some(Ok(_discarded)) = body.frame().await {}
+            }
             Err(Status::out_of_range(format!("the body of a request may have {bytes_max} bytes")))
         }
         Err(error) => Err(Status::from_error(error)),
