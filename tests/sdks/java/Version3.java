@@ -1,7 +1,10 @@
 import java.util.concurrent.LinkedBlockingQueue;
+import org.eclipse.paho.client.mqttv3.IMqttDeliveryToken;
+import org.eclipse.paho.client.mqttv3.MqttCallback;
 import org.eclipse.paho.client.mqttv3.MqttClient;
 import org.eclipse.paho.client.mqttv3.MqttConnectOptions;
 import org.eclipse.paho.client.mqttv3.MqttException;
+import org.eclipse.paho.client.mqttv3.MqttMessage;
 import org.eclipse.paho.client.mqttv3.persist.MemoryPersistence;
 
 /** MQTT 3.1.1 at each address among the arguments: a retained message, each QoS, a large message. */
@@ -32,8 +35,20 @@ public class Version3 {
 
         var reader = connect(plan, address, topic + "-reader");
         var received = new LinkedBlockingQueue<String>();
-        reader.subscribe(topic, 2, (name, message) -> received.add(
-            name + " " + message.getQos() + " " + message.isRetained() + " " + message.getPayload().length));
+        // Not a listener of the subscription: Paho sets that after the SUBACK, and may miss the retained message.
+        reader.setCallback(new MqttCallback() {
+            public void messageArrived(String name, MqttMessage message) {
+                int bytes = message.getPayload().length;
+                received.add(name + " " + message.getQos() + " " + message.isRetained() + " " + bytes);
+            }
+
+            public void connectionLost(Throwable cause) {
+                received.add("lost: " + cause);
+            }
+
+            public void deliveryComplete(IMqttDeliveryToken token) {}
+        });
+        reader.subscribe(topic, 2);
         Plan.expect(received, topic + " 1 true 7");
         for (int qos = 0; qos <= 2; qos++) {
             for (int bytes : new int[] {1, Plan.LARGE_BYTES}) {
