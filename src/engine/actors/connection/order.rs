@@ -130,7 +130,7 @@ impl Logged {
         is_over && self.count.is_awaited.swap(false, Ordering::SeqCst)
     }
 
-    /// From now on nothing waits.
+    /// The client is gone: from now on nothing waits.
     pub fn forget(&mut self) {
         self.is_forgotten = true;
     }
