@@ -1,6 +1,6 @@
 //! Compares the instructions per message of each workload with those that are written down in `counts.json`.
 //!
-//! Instructions, because they are the same on a busy machine and on an idle one. A count that rises by more than
+//! Instructions, because they hardly differ between a busy machine and an idle one. A count that rises by more than
 //! [`TOLERANCE_PERCENT`] fails the test: either the change that did it is worth it, or it is a mistake. One that falls
 //! by more fails it too, so that what was gained is not lost again unseen. `UPDATE_COUNTS=1` writes the file anew.
 
@@ -11,6 +11,9 @@ use std::process::Command;
 /// Beyond this a count has changed. Runs of one build differ by less than 1 %, compilers by some more.
 const TOLERANCE_PERCENT: u64 = 8;
 
+/// How often a workload is counted at most.
+const RUNS_MAX: u32 = 3;
+
 /// Instructions per message by workload, by architecture.
 type Counts = BTreeMap<String, BTreeMap<String, u64>>;
 
@@ -20,10 +23,12 @@ fn the_hot_path_takes_as_many_instructions_as_before() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("counts.json");
     let text = std::fs::read_to_string(&path).expect("counts.json can be read");
     let mut counts: Counts = serde_json::from_str(&text).expect("counts.json is as this test writes it");
-    let measured: BTreeMap<String, u64> = workloads(&program)
-        .into_iter()
-        .map(|(name, messages)| (name.clone(), count(&program, &name, messages)))
-        .collect();
+    let measure = |(name, messages): (String, u64)| {
+        let before = counts.get(std::env::consts::ARCH).and_then(|counts| counts.get(&name)).copied();
+        let least = least_count(&program, &name, messages, before);
+        (name, least)
+    };
+    let measured: BTreeMap<String, u64> = workloads(&program).into_iter().map(measure).collect();
     if std::env::var_os("UPDATE_COUNTS").is_some() {
         counts.insert(std::env::consts::ARCH.to_owned(), measured);
         let text = serde_json::to_string_pretty(&counts).expect("counts are text and numbers") + "\n";
@@ -95,6 +100,18 @@ fn workloads(program: &Path) -> Vec<(String, u64)> {
         (name.to_owned(), messages.parse().expect("a number"))
     };
     text.lines().map(line).collect()
+}
+
+/// On a busy machine a run takes longer, and work that is due by the clock is counted with it. That only ever adds, so
+/// a count above the tolerance is taken again, and the least one is true.
+fn least_count(program: &Path, workload: &str, messages: u64, before: Option<u64>) -> u64 {
+    let mut least = count(program, workload, messages);
+    for _ in 1..RUNS_MAX {
+        if before.is_some_and(|before| least * 100 > before * (100 + TOLERANCE_PERCENT)) {
+            least = least.min(count(program, workload, messages));
+        }
+    }
+    least
 }
 
 /// Instructions per message of one workload.
