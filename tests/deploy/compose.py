@@ -71,8 +71,12 @@ def main(binary, directory):
         for name in services:
             ready = made.execute(name, "until curl -fs http://127.0.0.1:8080/readyz; do kill -0 $(pidof rookery); sleep 0.2; done")
             assert ready.returncode == 0, f"{name}: {ready.stdout}"
-        shown = made.execute("n2", inside(services["n2"], ["cluster", "status", "--format", "json"]))
-        roles = re.findall(r'"role": "(\w+)"', shown.stdout)
+        # Nodes serve as learners before they become voters.
+        for _ in range(200):
+            shown = made.execute("n2", inside(services["n2"], ["cluster", "status", "--format", "json"]))
+            roles = re.findall(r'"role": "(\w+)"', shown.stdout)
+            if shown.returncode == 0 and roles == ["voter"] * len(services):
+                break
         assert shown.returncode == 0 and roles == ["voter"] * len(services), shown.stdout
         print(f"{len(roles)} voters")
     finally:
