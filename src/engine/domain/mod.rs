@@ -1,12 +1,13 @@
 //! The rules of the product, as pure values: ids, principals, topics, permissions, credentials, the catalog.
 //!
 //! Reading order:
-//! * who and when: [`id`], [`principal`], [`timestamp`];
+//! * who and when: [`id`], [`principal`], [`timestamp`], [`stamp`];
 //! * topics: [`kind`] and [`address`] are the canonical form, [`resolve`] finds it with the help of [`names`] and
 //!   [`alias`], [`permission`] decides, with the [`rights`] that each [`rule`] gives; [`refused_publish`] says what a
 //!   refusal leads to;
 //! * subscribing: a [`session`]'s [`subscription`] is cut down by [`narrow`] to an [`interest`], which enters the
 //!   [`index`]; [`window`] tracks what is in flight, [`rate`] how often something may happen;
+//! * remembering: the [`queue`] of a persistent session;
 //! * resources: [`name`], [`labels`], [`credential`], [`log_options`], [`token`], [`quota`], and the [`catalog`] that
 //!   holds them;
 //! * what people are told: [`monitoring`], [`connection_event`], [`missing_rule`], [`plain_text`].
@@ -16,6 +17,7 @@
 
 pub mod id;
 pub mod principal;
+pub mod stamp;
 pub mod timestamp;
 
 pub mod address;
@@ -32,6 +34,7 @@ pub mod names;
 mod narrow;
 pub mod permission;
 pub mod plain_text;
+pub mod queue;
 pub mod resolve;
 pub mod rights;
 pub mod rule;

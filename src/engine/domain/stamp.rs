@@ -1,0 +1,20 @@
+//! The order of what the catalog has done, in a form that partitions can compare.
+
+/// A point in the catalog's history. The term comes first, so stamps keep rising even if a cluster is restarted from
+/// old copies of its volumes: its next term is the time of day.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
+pub struct Stamp {
+    /// The term of an entry of the catalog's log.
+    pub term: u64,
+    /// Its index.
+    pub index: u64,
+    /// Counts the stamps that were given out while the entry was applied.
+    pub serial: u32,
+}
+
+impl Stamp {
+    /// The entry alone, as one number of the same order.
+    pub fn entry(self) -> u128 {
+        u128::from(self.term) << 64 | u128::from(self.index)
+    }
+}
