@@ -36,6 +36,9 @@ pub struct Client {
     next_identifier: u16,
     ended: bool,
     speaks_5: bool,
+    /// Whether the CONNECT had clean session 0.
+    asks_to_resume: bool,
+    session_present: bool,
     /// The reason of a DISCONNECT, which MQTT 5 has.
     end_reason: Option<u8>,
     /// Messages of QoS 2 that were received, and that the server may repeat until it has released them.
@@ -89,6 +92,8 @@ impl Client {
             next_identifier: 1,
             ended: false,
             speaks_5: false,
+            asks_to_resume: false,
+            session_present: false,
             end_reason: None,
             unreleased: HashSet::new(),
             acknowledges: true,
@@ -103,6 +108,7 @@ impl Client {
     /// Sends CONNECT and returns the CONNACK's return code. A refusal must be followed by a close.
     pub async fn connect(&mut self, connect: &Connect) -> u8 {
         self.speaks_5 = connect.has_properties;
+        self.asks_to_resume = !connect.clean_session;
         if self.speaks_5 {
             self.wire.expect_version_5();
         }
@@ -114,15 +120,21 @@ impl Client {
         code
     }
 
-    /// Waits for a CONNACK and returns its code; the session present flag must be 0 (no persistent sessions).
+    /// Waits for a CONNACK and returns its code; a session may be present only for who asked to resume one.
     pub async fn connack(&mut self) -> u8 {
         match self.next().await {
             Some(Packet::ConnAck { session_present, code }) => {
-                assert!(!session_present, "session present is never set (U-M5)");
+                assert!(!session_present || (self.asks_to_resume && code == 0), "session present is set");
+                self.session_present = session_present;
                 code
             }
             other => panic!("expected CONNACK, got {other:?}"),
         }
+    }
+
+    /// The session present flag of the CONNACK.
+    pub fn session_present(&self) -> bool {
+        self.session_present
     }
 
     /// The next packet of any kind, `None` when the server has closed the connection. PUBLISH packets above QoS 0 are
@@ -178,8 +190,13 @@ impl Client {
 
     /// Subscribes and returns the SUBACK's codes.
     pub async fn subscribe(&mut self, filters: &[(&str, u8)]) -> Vec<u8> {
+        self.subscribe_with(filters, &[]).await
+    }
+
+    /// As [`Client::subscribe`]; MQTT 5 with these encoded properties.
+    pub async fn subscribe_with(&mut self, filters: &[(&str, u8)], properties: &[u8]) -> Vec<u8> {
         let identifier = self.identifier();
-        self.send(&self.versioned(packet::subscribe(identifier, filters), &[])).await;
+        self.send(&self.versioned(packet::subscribe(identifier, filters), properties)).await;
         match self.next_control().await {
             Some(Packet::SubAck { packet_identifier, codes }) if packet_identifier == identifier => codes,
             other => panic!("expected the SUBACK for {filters:?}, got {other:?}"),

@@ -5,6 +5,9 @@
 use crate::codec::{self, Frame, Version};
 pub use crate::codec::{frame, put_field};
 
+/// Identifier of the property Session Expiry Interval.
+pub const SESSION_EXPIRY: u8 = 0x11;
+
 /// A will message inside [`Connect`].
 #[derive(Clone, Debug)]
 pub struct Will {
@@ -39,8 +42,12 @@ pub struct Connect {
     pub user_name: Option<Vec<u8>>,
     /// Password, absent without the flag.
     pub password: Option<Vec<u8>>,
-    /// Whether the packet has (empty) properties, as clients of MQTT 5 send them. [`Connect::version_5`] sets it.
+    /// Whether the packet has properties, as clients of MQTT 5 send them. [`Connect::version_5`] sets it.
     pub has_properties: bool,
+    /// Its properties as they are encoded, without their length.
+    pub properties: Vec<u8>,
+    /// The same for its will.
+    pub will_properties: Vec<u8>,
 }
 
 impl Connect {
@@ -57,6 +64,8 @@ impl Connect {
             user_name: None,
             password: None,
             has_properties: false,
+            properties: Vec::new(),
+            will_properties: Vec::new(),
         }
     }
 
@@ -87,6 +96,23 @@ impl Connect {
         self
     }
 
+    /// Asks to resume a session, and to keep it: in MQTT 5 for so many seconds.
+    pub fn persistent(self, expiry_s: u32) -> Self {
+        self.clean_session(false).property(&[SESSION_EXPIRY]).property(&expiry_s.to_be_bytes())
+    }
+
+    /// Adds an encoded property, which only MQTT 5 sends.
+    pub fn property(mut self, property: &[u8]) -> Self {
+        self.properties.extend(property);
+        self
+    }
+
+    /// Adds an encoded property to the will, which only MQTT 5 sends.
+    pub fn will_property(mut self, property: &[u8]) -> Self {
+        self.will_properties.extend(property);
+        self
+    }
+
     /// Adds a will.
     pub fn will(mut self, topic: &str, payload: &[u8], quality: u8, retain: bool) -> Self {
         self.will = Some(Will { topic: topic.into(), payload: payload.into(), quality, retain });
@@ -100,11 +126,10 @@ impl Connect {
         body.push(self.level);
         body.push(self.flags.unwrap_or_else(|| self.implied_flags()));
         body.extend(self.keep_alive_s.to_be_bytes());
-        let no_properties: &[u8] = if self.has_properties { &[0] } else { &[] };
-        body.extend(no_properties);
+        self.put_properties(&mut body, &self.properties);
         put_field(&mut body, &self.client_id);
         if let Some(will) = &self.will {
-            body.extend(no_properties);
+            self.put_properties(&mut body, &self.will_properties);
             put_field(&mut body, &will.topic);
             put_field(&mut body, &will.payload);
         }
@@ -112,6 +137,13 @@ impl Connect {
             put_field(&mut body, field);
         }
         frame(0x10, &body)
+    }
+
+    fn put_properties(&self, body: &mut Vec<u8>, properties: &[u8]) {
+        if self.has_properties {
+            codec::put_length(body, properties.len());
+            body.extend(properties);
+        }
     }
 
     fn implied_flags(&self) -> u8 {

@@ -23,6 +23,11 @@ pub fn text(identifier: u8, text: &str) -> Vec<u8> {
     property
 }
 
+/// A property of four bytes, such as an interval: its identifier and its value.
+pub fn number(identifier: u8, value: u32) -> Vec<u8> {
+    [&[identifier][..], &value.to_be_bytes()].concat()
+}
+
 /// A user property.
 pub fn user_property(name: &str, value: &str) -> Vec<u8> {
     let mut property = text(0x26, name);
