@@ -126,7 +126,7 @@ fn code_of_rejection(rejection: &Rejection) -> Code {
         | Rejection::NotAdmitted(_)
         | Rejection::SessionOver { .. } => Code::FailedPrecondition,
         Rejection::OldRevision { .. } => Code::Aborted,
-        Rejection::EpochOver { .. } | Rejection::PartMissing => Code::Unavailable,
+        Rejection::EpochOver { .. } | Rejection::PartMissing | Rejection::SpoolFull => Code::Unavailable,
     }
 }
 

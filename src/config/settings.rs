@@ -184,6 +184,10 @@ settings! {
         permanent_topics_per_entity_max: u64 = CatalogLimits::default().permanent_topics_per_entity_max, ANY;
         /// Free topics whose retained message is one device's.
         retained_topics_per_device_max: u64 = CatalogLimits::default().retained_topics_per_device_max, ANY;
+        /// Persistent sessions of one device.
+        sessions_per_device_max: u64 = CatalogLimits::default().sessions_per_device_max, POSITIVE;
+        /// Persistent sessions of the login of one registry or broker.
+        sessions_per_login_max: u64 = CatalogLimits::default().sessions_per_login_max, POSITIVE;
         /// Bytes of all stored messages.
         permanent_bytes_max: u64 = CatalogLimits::default().permanent_bytes_max, ANY;
         /// API tokens.

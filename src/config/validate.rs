@@ -230,6 +230,8 @@ fn quotas(raw: &RawQuotas) -> CatalogLimits {
         certificates_per_entity_max: raw.certificates_per_entity_max,
         passwords_per_entity_max: raw.passwords_per_entity_max,
         permanent_topics_per_entity_max: raw.permanent_topics_per_entity_max,
+        sessions_per_device_max: raw.sessions_per_device_max,
+        sessions_per_login_max: raw.sessions_per_login_max,
         retained_topics_per_device_max: raw.retained_topics_per_device_max,
         permanent_bytes_max: raw.permanent_bytes_max,
         tokens_max: raw.tokens_max,

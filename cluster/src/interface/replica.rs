@@ -11,6 +11,9 @@ pub trait Replica: Send + Sync + 'static {
     /// What a command answers. It stays in this process and is never written or sent.
     type Response: Send + 'static;
 
+    /// Names the entry that the next calls of [`Self::apply`] and [`Self::node_changed`] belong to. There may be none.
+    fn begin_entry(&self, _term: u64, _index: u64) {}
+
     /// Applies committed commands in log order and returns exactly one response per command, in the same order.
     ///
     /// `index` is the log position of the entry the commands came in; it grows from call to call, with gaps. Calls
@@ -54,6 +57,10 @@ struct Erased<R>(Arc<R>);
 
 impl<R: Replica> Replica for Erased<R> {
     type Response = AnyResponse;
+
+    fn begin_entry(&self, term: u64, index: u64) {
+        self.0.begin_entry(term, index);
+    }
 
     fn apply(&self, index: u64, commands: &[Bytes]) -> Vec<AnyResponse> {
         self.0.apply(index, commands).into_iter().map(|response| Box::new(response) as AnyResponse).collect()

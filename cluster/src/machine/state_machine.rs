@@ -221,6 +221,7 @@ impl Machine {
         let index = log_id.index;
         let bytes = batch.command_bytes() as u64;
         self.applied_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.replica.begin_entry(log_id.leader_id.term, index);
         if let Some(system) = &batch.system {
             outcome.nodes = self.apply_system(state, log_id, system)?;
         }

@@ -117,6 +117,53 @@ impl ::prost::Name for LogOptions {
         "type.googleapis.com/rookery.storage.v1.LogOptions".into()
     }
 }
+/// What a registry or broker allows persistent sessions. Absent values are the defaults, and in a change they stay as
+/// they are. From format 3 on.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SessionSettings {
+    #[prost(uint32, optional, tag = "1")]
+    pub expiry_s: ::core::option::Option<u32>,
+    #[prost(message, optional, tag = "2")]
+    pub device_queue: ::core::option::Option<session_settings::Queue>,
+    #[prost(message, optional, tag = "3")]
+    pub backend_queue: ::core::option::Option<session_settings::Queue>,
+}
+/// Nested message and enum types in `SessionSettings`.
+pub mod session_settings {
+    /// What one queue may hold.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Queue {
+        #[prost(uint64, optional, tag = "1")]
+        pub messages_max: ::core::option::Option<u64>,
+        /// Whether the number of messages is not limited.
+        #[prost(bool, tag = "2")]
+        pub has_any_number: bool,
+        #[prost(uint64, optional, tag = "3")]
+        pub bytes_max: ::core::option::Option<u64>,
+        #[prost(uint32, optional, tag = "4")]
+        pub age_max_s: ::core::option::Option<u32>,
+    }
+    impl ::prost::Name for Queue {
+        const NAME: &'static str = "Queue";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.SessionSettings.Queue".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.SessionSettings.Queue".into()
+        }
+    }
+}
+impl ::prost::Name for SessionSettings {
+    const NAME: &'static str = "SessionSettings";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.SessionSettings".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.SessionSettings".into()
+    }
+}
 /// A registry.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Registry {
@@ -139,6 +186,8 @@ pub struct Registry {
     pub log_options: ::core::option::Option<LogOptions>,
     #[prost(enumeration = "RefusedPublish", tag = "9")]
     pub refused_publish: i32,
+    #[prost(message, optional, tag = "10")]
+    pub sessions: ::core::option::Option<SessionSettings>,
 }
 impl ::prost::Name for Registry {
     const NAME: &'static str = "Registry";
@@ -200,6 +249,8 @@ pub struct Broker {
     pub retained: bool,
     #[prost(enumeration = "RefusedPublish", tag = "9")]
     pub refused_publish: i32,
+    #[prost(message, optional, tag = "10")]
+    pub sessions: ::core::option::Option<SessionSettings>,
 }
 impl ::prost::Name for Broker {
     const NAME: &'static str = "Broker";
@@ -541,6 +592,11 @@ pub struct Limits {
     /// Absent means the default. From format 2 on.
     #[prost(uint64, optional, tag = "15")]
     pub retained_topics_per_device_max: ::core::option::Option<u64>,
+    /// These two likewise, from format 3 on.
+    #[prost(uint64, optional, tag = "16")]
+    pub sessions_per_device_max: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "17")]
+    pub sessions_per_login_max: ::core::option::Option<u64>,
 }
 impl ::prost::Name for Limits {
     const NAME: &'static str = "Limits";
@@ -873,12 +929,377 @@ impl RefusedPublish {
         }
     }
 }
+/// A point in the catalog's history.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CatalogStamp {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    #[prost(uint32, tag = "3")]
+    pub serial: u32,
+}
+impl ::prost::Name for CatalogStamp {
+    const NAME: &'static str = "CatalogStamp";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.CatalogStamp".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.CatalogStamp".into()
+    }
+}
+/// A will as the client sent it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Will {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub payload: ::prost::bytes::Bytes,
+    /// As MQTT 5 encodes them.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub properties: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "4")]
+    pub qos: u32,
+    #[prost(bool, tag = "5")]
+    pub retain: bool,
+    #[prost(uint32, tag = "6")]
+    pub delay_s: u32,
+}
+impl ::prost::Name for Will {
+    const NAME: &'static str = "Will";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.Will".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.Will".into()
+    }
+}
+/// What a client asks for that does not make a clean start, or wants its session to be kept.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SessionRequest {
+    #[prost(bool, tag = "1")]
+    pub clean_start: bool,
+    #[prost(uint32, tag = "2")]
+    pub expiry_s: u32,
+    /// The queue, if the session is new.
+    #[prost(fixed64, tag = "3")]
+    pub queue: u64,
+    /// The number of partitions, if this is the first persistent session.
+    #[prost(uint32, tag = "4")]
+    pub partitions: u32,
+}
+impl ::prost::Name for SessionRequest {
+    const NAME: &'static str = "SessionRequest";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.SessionRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.SessionRequest".into()
+    }
+}
+/// A session that outlives its connections.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PersistentSession {
+    /// Its node is 0, and the rest of its identifier names its queue.
+    #[prost(message, optional, tag = "1")]
+    pub session: ::core::option::Option<Session>,
+    #[prost(uint32, tag = "2")]
+    pub expiry_s: u32,
+    /// Absent while the client is away.
+    #[prost(message, optional, tag = "3")]
+    pub connection: ::core::option::Option<SessionId>,
+    #[prost(message, optional, tag = "4")]
+    pub attached: ::core::option::Option<CatalogStamp>,
+    #[prost(fixed64, optional, tag = "5")]
+    pub left_at: ::core::option::Option<u64>,
+    /// When each of the subscriptions began.
+    #[prost(message, repeated, tag = "6")]
+    pub subscribed: ::prost::alloc::vec::Vec<CatalogStamp>,
+}
+impl ::prost::Name for PersistentSession {
+    const NAME: &'static str = "PersistentSession";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.PersistentSession".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.PersistentSession".into()
+    }
+}
+/// A will that is neither published nor withdrawn yet.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PendingWill {
+    /// Its connection; address, time and subscriptions are left out.
+    #[prost(message, optional, tag = "1")]
+    pub connection: ::core::option::Option<Session>,
+    /// The persistent session of the connection, if it had one.
+    #[prost(message, optional, tag = "2")]
+    pub session: ::core::option::Option<SessionId>,
+    #[prost(message, optional, tag = "3")]
+    pub will: ::core::option::Option<Will>,
+    /// Whether the connection is known to have ended.
+    #[prost(bool, tag = "4")]
+    pub is_ended: bool,
+    /// When its delay is over, once that has begun.
+    #[prost(fixed64, optional, tag = "5")]
+    pub delayed_until: ::core::option::Option<u64>,
+}
+impl ::prost::Name for PendingWill {
+    const NAME: &'static str = "PendingWill";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.PendingWill".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.PendingWill".into()
+    }
+}
+/// Something that not every partition has taken yet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SpoolEntry {
+    #[prost(message, optional, tag = "1")]
+    pub stamp: ::core::option::Option<CatalogStamp>,
+    /// The login and the client identifier of a will.
+    #[prost(message, optional, tag = "5")]
+    pub will_of: ::core::option::Option<Pair>,
+    #[prost(oneof = "spool_entry::Item", tags = "2, 3, 4")]
+    pub item: ::core::option::Option<spool_entry::Item>,
+}
+/// Nested message and enum types in `SpoolEntry`.
+pub mod spool_entry {
+    /// A message for queues.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Published {
+        #[prost(message, optional, tag = "1")]
+        pub space: ::core::option::Option<super::Space>,
+        #[prost(string, tag = "2")]
+        pub topic: ::prost::alloc::string::String,
+        #[prost(bytes = "bytes", tag = "3")]
+        pub payload: ::prost::bytes::Bytes,
+        #[prost(bytes = "bytes", tag = "4")]
+        pub properties: ::prost::bytes::Bytes,
+        #[prost(uint32, tag = "5")]
+        pub qos: u32,
+        #[prost(bool, tag = "6")]
+        pub retain: bool,
+        #[prost(bool, tag = "7")]
+        pub is_stored: bool,
+        #[prost(bool, tag = "8")]
+        pub is_will: bool,
+        #[prost(fixed64, tag = "9")]
+        pub at: u64,
+        #[prost(message, optional, tag = "10")]
+        pub origin: ::core::option::Option<super::SessionId>,
+    }
+    impl ::prost::Name for Published {
+        const NAME: &'static str = "Published";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.SpoolEntry.Published".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.SpoolEntry.Published".into()
+        }
+    }
+    /// New subscriptions that want stored messages.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Subscribed {
+        #[prost(message, optional, tag = "1")]
+        pub session: ::core::option::Option<super::SessionId>,
+        #[prost(string, repeated, tag = "2")]
+        pub filters: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        #[prost(uint64, tag = "3")]
+        pub index: u64,
+        #[prost(uint32, tag = "4")]
+        pub offset: u32,
+    }
+    impl ::prost::Name for Subscribed {
+        const NAME: &'static str = "Subscribed";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.SpoolEntry.Subscribed".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.SpoolEntry.Subscribed".into()
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Item {
+        #[prost(message, tag = "2")]
+        Published(Published),
+        #[prost(message, tag = "3")]
+        Subscribed(Subscribed),
+        /// The node whose epoch has ended.
+        #[prost(uint32, tag = "4")]
+        Fence(u32),
+    }
+}
+impl ::prost::Name for SpoolEntry {
+    const NAME: &'static str = "SpoolEntry";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.SpoolEntry".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.SpoolEntry".into()
+    }
+}
+/// A stamp for each of some partitions.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PartitionStamps {
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<partition_stamps::Entry>,
+}
+/// Nested message and enum types in `PartitionStamps`.
+pub mod partition_stamps {
+    /// One partition.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Entry {
+        #[prost(uint32, tag = "1")]
+        pub partition: u32,
+        #[prost(message, optional, tag = "2")]
+        pub stamp: ::core::option::Option<super::CatalogStamp>,
+    }
+    impl ::prost::Name for Entry {
+        const NAME: &'static str = "Entry";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.PartitionStamps.Entry".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.PartitionStamps.Entry".into()
+        }
+    }
+}
+impl ::prost::Name for PartitionStamps {
+    const NAME: &'static str = "PartitionStamps";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.PartitionStamps".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.PartitionStamps".into()
+    }
+}
+/// All partitions, by their number.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PartitionTable {
+    /// How far each has taken the spool.
+    #[prost(message, repeated, tag = "1")]
+    pub taken: ::prost::alloc::vec::Vec<CatalogStamp>,
+    /// None, or one for each.
+    #[prost(message, repeated, tag = "2")]
+    pub placements: ::prost::alloc::vec::Vec<partition_table::Placement>,
+}
+/// Nested message and enum types in `PartitionTable`.
+pub mod partition_table {
+    /// Where one is, by the Raft identifiers of its replicas.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Placement {
+        #[prost(message, optional, tag = "1")]
+        pub version: ::core::option::Option<super::CatalogStamp>,
+        #[prost(fixed64, repeated, tag = "2")]
+        pub wanted: ::prost::alloc::vec::Vec<u64>,
+        #[prost(fixed64, repeated, tag = "3")]
+        pub voters: ::prost::alloc::vec::Vec<u64>,
+        #[prost(fixed64, repeated, tag = "4")]
+        pub replicas: ::prost::alloc::vec::Vec<u64>,
+        #[prost(bool, tag = "5")]
+        pub is_settled: bool,
+    }
+    impl ::prost::Name for Placement {
+        const NAME: &'static str = "Placement";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.PartitionTable.Placement".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.PartitionTable.Placement".into()
+        }
+    }
+}
+impl ::prost::Name for PartitionTable {
+    const NAME: &'static str = "PartitionTable";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.PartitionTable".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.PartitionTable".into()
+    }
+}
+/// New wanted replicas for some partitions.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlacementChanges {
+    #[prost(message, repeated, tag = "1")]
+    pub changes: ::prost::alloc::vec::Vec<placement_changes::Change>,
+}
+/// Nested message and enum types in `PlacementChanges`.
+pub mod placement_changes {
+    /// One partition.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Change {
+        #[prost(uint32, tag = "1")]
+        pub partition: u32,
+        #[prost(message, optional, tag = "2")]
+        pub replaces: ::core::option::Option<super::CatalogStamp>,
+        #[prost(fixed64, repeated, tag = "3")]
+        pub wanted: ::prost::alloc::vec::Vec<u64>,
+        #[prost(bool, tag = "4")]
+        pub begins_anew: bool,
+    }
+    impl ::prost::Name for Change {
+        const NAME: &'static str = "Change";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.PlacementChanges.Change".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.PlacementChanges.Change".into()
+        }
+    }
+}
+impl ::prost::Name for PlacementChanges {
+    const NAME: &'static str = "PlacementChanges";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.PlacementChanges".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.PlacementChanges".into()
+    }
+}
+/// A node that is to hold no replicas.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Evacuation {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    /// Absent in a command that ends the evacuation.
+    #[prost(fixed64, optional, tag = "2")]
+    pub until: ::core::option::Option<u64>,
+}
+impl ::prost::Name for Evacuation {
+    const NAME: &'static str = "Evacuation";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.Evacuation".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.Evacuation".into()
+    }
+}
 /// One step of the catalog. A node that does not know the version or the body must not go on.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Command {
     #[prost(uint32, tag = "1")]
     pub version: u32,
-    #[prost(oneof = "command::Body", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21")]
+    #[prost(
+        oneof = "command::Body",
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27"
+    )]
     pub body: ::core::option::Option<command::Body>,
 }
 /// Nested message and enum types in `Command`.
@@ -909,9 +1330,22 @@ pub mod command {
         /// From format 2 on.
         #[prost(message, tag = "20")]
         Put(super::Put),
-        /// From format 3 on.
+        /// From format 3 on, as all that follow.
         #[prost(message, tag = "21")]
         Part(super::CommandPart),
+        #[prost(message, tag = "22")]
+        DeleteSession(super::SessionId),
+        /// The time.
+        #[prost(fixed64, tag = "23")]
+        Tick(u64),
+        #[prost(message, tag = "24")]
+        SpoolTaken(super::PartitionStamps),
+        #[prost(message, tag = "25")]
+        Place(super::PlacementChanges),
+        #[prost(message, tag = "26")]
+        SettlePartitions(super::PartitionStamps),
+        #[prost(message, tag = "27")]
+        Evacuate(super::Evacuation),
     }
 }
 impl ::prost::Name for Command {
@@ -1069,6 +1503,9 @@ pub struct CreateRegistry {
     pub log_options: ::core::option::Option<LogOptions>,
     #[prost(message, optional, tag = "7")]
     pub credentials: ::core::option::Option<NewCredentials>,
+    /// From format 3 on.
+    #[prost(uint32, tag = "8")]
+    pub session_expiry_s: u32,
 }
 impl ::prost::Name for CreateRegistry {
     const NAME: &'static str = "CreateRegistry";
@@ -1129,6 +1566,9 @@ pub struct CreateBroker {
     /// From format 2 on.
     #[prost(bool, tag = "8")]
     pub retained: bool,
+    /// From format 3 on.
+    #[prost(uint32, tag = "9")]
+    pub session_expiry_s: u32,
 }
 impl ::prost::Name for CreateBroker {
     const NAME: &'static str = "CreateBroker";
@@ -1155,6 +1595,8 @@ pub struct AttributesPatch {
     /// Of a registry or broker.
     #[prost(enumeration = "RefusedPublish", optional, tag = "5")]
     pub refused_publish: ::core::option::Option<i32>,
+    #[prost(message, optional, tag = "6")]
+    pub sessions: ::core::option::Option<SessionSettings>,
 }
 impl ::prost::Name for AttributesPatch {
     const NAME: &'static str = "AttributesPatch";
@@ -1588,6 +2030,12 @@ impl ::prost::Name for LastSeenBatch {
 pub struct OpenSession {
     #[prost(message, optional, tag = "1")]
     pub session: ::core::option::Option<Session>,
+    /// Absent means a clean start of a session that ends with its connection. From format 3 on.
+    #[prost(message, optional, tag = "2")]
+    pub request: ::core::option::Option<SessionRequest>,
+    /// From format 3 on.
+    #[prost(message, optional, tag = "3")]
+    pub will: ::core::option::Option<Will>,
 }
 impl ::prost::Name for OpenSession {
     const NAME: &'static str = "OpenSession";
@@ -1608,6 +2056,11 @@ pub struct CloseSession {
     pub epoch: u64,
     #[prost(fixed64, tag = "3")]
     pub at: u64,
+    /// These two from format 3 on.
+    #[prost(bool, tag = "4")]
+    pub publishes_will: bool,
+    #[prost(uint32, optional, tag = "5")]
+    pub expiry_s: ::core::option::Option<u32>,
 }
 impl ::prost::Name for CloseSession {
     const NAME: &'static str = "CloseSession";
@@ -1632,6 +2085,9 @@ pub struct ChangeSubscriptions {
     pub removed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint32, tag = "5")]
     pub subscriptions_max: u32,
+    /// For each that a persistent session adds, whether it wants stored messages. From format 3 on.
+    #[prost(bool, repeated, tag = "6")]
+    pub wants_stored: ::prost::alloc::vec::Vec<bool>,
 }
 impl ::prost::Name for ChangeSubscriptions {
     const NAME: &'static str = "ChangeSubscriptions";
@@ -1770,6 +2226,11 @@ pub struct PutAttributes {
     /// Of a registry or broker.
     #[prost(enumeration = "RefusedPublish", optional, tag = "7")]
     pub refused_publish: ::core::option::Option<i32>,
+    #[prost(message, optional, tag = "8")]
+    pub sessions: ::core::option::Option<SessionSettings>,
+    /// The expiry if it is created and none is chosen. From format 3 on.
+    #[prost(uint32, tag = "9")]
+    pub new_session_expiry_s: u32,
 }
 impl ::prost::Name for PutAttributes {
     const NAME: &'static str = "PutAttributes";
@@ -1914,7 +2375,7 @@ impl ::prost::Name for PutBroker {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -1960,9 +2421,19 @@ pub mod snapshot_item {
         /// From format 2 on.
         #[prost(message, tag = "18")]
         Rules(super::RegistryRules),
-        /// From format 3 on.
+        /// From format 3 on, as all that follow.
         #[prost(message, tag = "19")]
         Part(super::CommandPart),
+        #[prost(message, tag = "20")]
+        Partitions(super::PartitionTable),
+        #[prost(message, tag = "21")]
+        Evacuation(super::Evacuation),
+        #[prost(message, tag = "22")]
+        PersistentSession(super::PersistentSession),
+        #[prost(message, tag = "23")]
+        Will(super::PendingWill),
+        #[prost(message, tag = "24")]
+        Spooled(super::SpoolEntry),
     }
 }
 impl ::prost::Name for SnapshotItem {
@@ -1984,6 +2455,11 @@ pub struct SnapshotHeader {
     /// Index of the last command in the state.
     #[prost(uint64, tag = "2")]
     pub applied_index: u64,
+    /// The term of that entry, and the number of stamps that were drawn in it. From format 3 on.
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+    #[prost(uint32, tag = "4")]
+    pub serial: u32,
 }
 impl ::prost::Name for SnapshotHeader {
     const NAME: &'static str = "SnapshotHeader";

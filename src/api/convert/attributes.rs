@@ -52,7 +52,7 @@ pub fn attributes_patch(
         description: mask.covers("description").then(|| SmolStr::new(description)),
         labels: mask.covers("labels").then(|| labels(pairs)).transpose()?,
         entries: EntriesPatch { labels: edits, ..EntriesPatch::default() },
-        refused_publish: None,
+        ..AttributesPatch::default()
     })
 }
 

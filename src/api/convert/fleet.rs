@@ -189,6 +189,7 @@ impl Context {
             labels: pairs.map(|pairs| labels(&pairs.pairs)).transpose()?,
             created_at: created_at.map(time).transpose()?,
             refused_publish,
+            ..PutAttributes::default()
         };
         let credentials = PutCredentials {
             certificates: certificates.into_iter().map(new_certificate).collect::<Result<_, _>>()?,

@@ -78,6 +78,7 @@ impl BrokerService for BrokerApi {
             log_options,
             credentials,
             retained: true,
+            session_expiry_s: 0,
         });
         self.backend.mutate(call, change).await
     }

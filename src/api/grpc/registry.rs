@@ -106,6 +106,7 @@ impl RegistryService for RegistryApi {
             labels,
             log_options,
             credentials,
+            session_expiry_s: 0,
         });
         self.backend.mutate(call, change).await
     }

@@ -84,6 +84,9 @@ pub enum CloseReason {
     /// Whether a change of subscriptions has taken effect is not known, so neither answer would be true.
     #[error("subscription could not be confirmed")]
     NotConfirmed,
+    /// Most replicas of the queue of its persistent session are gone for good.
+    #[error("the queue of the session was lost")]
+    QueueLost,
     /// An operator ended the session.
     #[error("closed by the administrator")]
     Kicked,
@@ -119,7 +122,9 @@ impl CloseReason {
             Self::SlowSubscriber => Reason::QuotaExceeded,
             Self::ShuttingDown | Self::NodeGone | Self::Fenced | Self::Behind => Reason::ServerShuttingDown,
             Self::Kicked => Reason::AdministrativeAction,
-            Self::NotStored(_) | Self::NotConfirmed | Self::Internal => Reason::UnspecifiedError,
+            Self::NotStored(_) | Self::NotConfirmed | Self::QueueLost | Self::Internal => {
+                Reason::UnspecifiedError
+            }
         })
     }
 
@@ -128,7 +133,7 @@ impl CloseReason {
         let end = match self {
             Self::PublishNotAllowed { topic } => return (End::PublishNotAllowed, topic.clone()),
             Self::Violation(violation) => return (End::ProtocolViolation, violation.to_string()),
-            Self::MessageRefused(_) => return (End::Unnamed, self.to_string()),
+            Self::MessageRefused(_) | Self::QueueLost => return (End::Unnamed, self.to_string()),
             Self::Misused(cause) => return (End::ProtocolViolation, cause.problem.to_owned()),
             Self::NotStored(why) => return (End::NotStored, why.clone()),
             Self::Disconnected | Self::DisconnectedWithWill => End::Disconnected,

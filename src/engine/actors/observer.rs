@@ -16,6 +16,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use smol_str::SmolStr;
+
 use crate::actors::address::own_node::OwnNode;
 use crate::actors::address::post::post_always;
 use crate::actors::address::slot::OutboxSlot;
@@ -28,8 +30,9 @@ use crate::actors::space::namesakes::is_shared;
 use crate::actors::space::table::Spaces;
 use crate::actors::space_actor::SpaceActors;
 use crate::actors::space_actor::messages::{DeviceDeleted, MonitoringStored};
-use crate::domain::catalog::Catalog;
+use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::event::Event;
+use crate::domain::catalog::{Catalog, PendingWill, WillFate};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::interest::Interest;
 use crate::domain::principal::{Principal, SpaceId};
@@ -64,16 +67,17 @@ impl ApplyObserver for Observer {
     fn applied(&self, catalog: &Catalog, index: u64, event: &Event) {
         match event {
             Event::PermanentSet { space, topic, payload, properties, qos, origin, .. } => {
-                let Some(space) = self.spaces.find(space) else { return };
-                let route = lookup::matching(&space, topic.clone(), topic.as_str(), catalog);
-                let fewer = Properties::from_checked(properties).without_unsendable();
-                let properties = fewer.as_deref().unwrap_or(properties);
-                let message = OutgoingMessage {
-                    retain: topic.is_free(),
-                    publisher: origin.filter(|session| self.is_own(*session)).map(OutboxSlot::from),
-                    ..OutgoingMessage::new(payload, Properties::from_checked(properties), *qos)
-                };
-                fan_out::deliver_on_this_node(&self.shards, &route, &message);
+                let publisher = origin.filter(|session| self.is_own(*session)).map(OutboxSlot::from);
+                let properties = Properties::from_checked(properties);
+                let fewer = properties.without_unsendable();
+                let properties = fewer.as_deref().map_or(properties, Properties::from_checked);
+                let message = OutgoingMessage::new(payload, properties, *qos);
+                self.deliver(
+                    catalog,
+                    space,
+                    topic,
+                    &OutgoingMessage { retain: topic.is_free(), publisher, ..message },
+                );
             }
             Event::NamesChanged { registry } => {
                 if let Some(space) = self.spaces.find(&SpaceId::Registry(registry.clone())) {
@@ -90,25 +94,7 @@ impl ApplyObserver for Observer {
                 }
             }
             Event::SubscriptionsChanged { session, added, removed } => {
-                let space = self.spaces.space(&session.principal.space());
-                let gone: Vec<Interest> = removed
-                    .iter()
-                    .filter_map(|(filter, _)| self.interest(&session.principal, filter))
-                    .collect();
-                let granted = |options: &SubscriptionOptions| Grant::new(*options, session.version);
-                let new: Vec<(Interest, Grant)> = added
-                    .iter()
-                    .filter_map(|(filter, options)| {
-                        Some((self.interest(&session.principal, filter)?, granted(options)))
-                    })
-                    .collect();
-                space.change(session.id, &gone, &new);
-                if session.principal.device().is_some() {
-                    space.select_free(session.id, catalog.free_selection(session));
-                }
-                if self.is_own(session.id) {
-                    space.keep_snapshot(session.id, catalog);
-                }
+                self.subscriptions_changed(catalog, session, added, removed);
             }
             Event::SessionClosed { session, cause } => self.session_closed(index, session, *cause),
             Event::EntityDeleted { principal } => {
@@ -127,8 +113,14 @@ impl ApplyObserver for Observer {
                 }
             }
             Event::SessionOpened { session } => self.session_opened(index, session),
-            Event::SpaceCreated { .. } | Event::CredentialRemoved { .. } | Event::RegistryDisabled { .. } => {
-            }
+            Event::AttachmentChanged { session } => self.attachment_changed(session),
+            Event::PersistentSessionEnded { session } => self.remove_subscriptions(session),
+            Event::WillEnded { will, fate } => self.will_ended(catalog, will, fate),
+            Event::PlacementChanged | Event::Spooled | Event::SessionSettingsChanged { .. } => {}
+            Event::SpaceCreated { .. }
+            | Event::CredentialRemoved { .. }
+            | Event::RegistryDisabled { .. }
+            | Event::SpoolTaken => {}
         }
     }
 
@@ -155,9 +147,85 @@ impl Observer {
         Some(session.node) == self.own_node.get()
     }
 
+    /// Delivers what the catalog has published to the connections of this node. Queues get it from the spool.
+    fn deliver(
+        &self,
+        catalog: &Catalog,
+        space: &SpaceId,
+        topic: &CanonicalTopic,
+        message: &OutgoingMessage<'_>,
+    ) {
+        let Some(space) = self.spaces.find(space) else { return };
+        let route = lookup::matching(&space, topic.clone(), topic.as_str(), catalog);
+        fan_out::deliver_on_this_node(&self.shards, &route, message);
+    }
+
+    fn will_ended(&self, catalog: &Catalog, pending: &PendingWill, fate: &WillFate) {
+        if let WillFate::Published { topic, retain, .. } = fate {
+            let will = &pending.will;
+            let message =
+                OutgoingMessage::new(&will.payload, Properties::from_checked(&will.properties), will.qos);
+            self.deliver(
+                catalog,
+                &pending.principal.space(),
+                topic,
+                &OutgoingMessage { retain: *retain, ..message },
+            );
+        }
+    }
+
+    fn subscriptions_changed(
+        &self,
+        catalog: &Catalog,
+        session: &Session,
+        added: &[(SmolStr, SubscriptionOptions)],
+        removed: &[(SmolStr, SubscriptionOptions)],
+    ) {
+        let space = self.spaces.space(&session.principal.space());
+        let interest = |filter: &SmolStr| self.interest(&session.principal, filter);
+        let gone: Vec<Interest> = removed.iter().filter_map(|(filter, _)| interest(filter)).collect();
+        let new: Vec<(Interest, Grant)> = added
+            .iter()
+            .filter_map(|(filter, options)| Some((interest(filter)?, Grant::new(*options, session.version))))
+            .collect();
+        space.change(session.id, &gone, &new);
+        if session.principal.device().is_some() {
+            space.select_free(session.id, catalog.free_selection(session));
+        }
+        let connection = catalog.persistence(session.id).and_then(|it| it.connection).unwrap_or(session.id);
+        if self.is_own(connection) {
+            space.keep_snapshot(connection, catalog);
+        }
+    }
+
+    /// The space of a session that has subscriptions.
+    fn space_of_subscriber(&self, session: &Session) -> Option<Arc<Space>> {
+        (!session.subscriptions.is_empty()).then(|| self.spaces.find(&session.principal.space())).flatten()
+    }
+
+    fn remove_subscriptions(&self, session: &Session) {
+        let Some(space) = self.space_of_subscriber(session) else { return };
+        let interests = session.subscriptions.iter();
+        let gone: Vec<Interest> =
+            interests.filter_map(|(filter, _)| self.interest(&session.principal, filter)).collect();
+        space.change(session.id, &gone, &[]);
+        if session.principal.device().is_some() {
+            space.select_free(session.id, FreeSelection::default());
+        }
+    }
+
+    /// Routes remember the connection of a persistent session.
+    fn attachment_changed(&self, session: &Session) {
+        if let Some(space) = self.space_of_subscriber(session) {
+            space.names_changed();
+        }
+    }
+
     fn rights_changed(&self, catalog: &Catalog, registry: &RegistryId, device: Option<&DeviceId>) {
         let Some(space) = self.spaces.find(&SpaceId::Registry(registry.clone())) else { return };
-        if device.is_none() && catalog.sessions_of_space_count(&space.id) > INLINE_SESSIONS_MAX {
+        let sessions = catalog.sessions_of_space_count(&space.id)
+            + catalog.persistent_sessions_of_space_count(&space.id);
+        if device.is_none() && sessions > INLINE_SESSIONS_MAX {
             space.reindex(catalog);
         } else {
             select_free(&space, catalog, registry, device);
@@ -185,17 +253,7 @@ impl Observer {
         if let Some(space) = self.space_of_namesakes(session) {
             space.namesakes.closed(&session.client_id, session.id);
         }
-        if !session.subscriptions.is_empty()
-            && let Some(space) = self.spaces.find(&session.principal.space())
-        {
-            let interests = session.subscriptions.iter();
-            let gone: Vec<Interest> =
-                interests.filter_map(|(filter, _)| self.interest(&session.principal, filter)).collect();
-            space.change(session.id, &gone, &[]);
-            if session.principal.device().is_some() {
-                space.select_free(session.id, FreeSelection::default());
-            }
-        }
+        self.remove_subscriptions(session);
         if cause != CloseCause::Closed {
             self.spaces.note_end(index);
         }
@@ -205,6 +263,8 @@ impl Observer {
             CloseCause::TakenOver { .. } => CloseReason::TakenOver,
             CloseCause::Revoked => CloseReason::CredentialsRevoked,
             CloseCause::NodeGone => CloseReason::NodeGone,
+            CloseCause::Deleted => CloseReason::Kicked,
+            CloseCause::QueueLost => CloseReason::QueueLost,
         };
         // A session of an earlier process of this node may name a shard that this one does not have.
         if self.is_own(session.id)
@@ -219,7 +279,8 @@ impl Observer {
     /// Rebuilds all indices.
     fn rebuild(&self, catalog: &Catalog) {
         let mut by_space: HashMap<SpaceId, Vec<(SessionId, Interest, Grant)>> = HashMap::new();
-        for session in catalog.all_sessions().filter(|session| !session.subscriptions.is_empty()) {
+        let sessions = catalog.all_sessions().chain(catalog.all_persistent_sessions());
+        for session in sessions.filter(|session| !session.subscriptions.is_empty()) {
             let subscriptions = by_space.entry(session.principal.space()).or_default();
             subscriptions.extend(session.grants().filter_map(|(filter, granted)| {
                 Some((session.id, self.interest(&session.principal, filter)?, granted))

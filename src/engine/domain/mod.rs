@@ -7,7 +7,7 @@
 //!   refusal leads to;
 //! * subscribing: a [`session`]'s [`subscription`] is cut down by [`narrow`] to an [`interest`], which enters the
 //!   [`index`]; [`window`] tracks what is in flight, [`rate`] how often something may happen;
-//! * remembering: the [`queue`] of a persistent session;
+//! * remembering: the [`queue`] of a persistent session, and the [`placement`] of its partition;
 //! * resources: [`name`], [`labels`], [`credential`], [`log_options`], [`token`], [`quota`], and the [`catalog`] that
 //!   holds them;
 //! * what people are told: [`monitoring`], [`connection_event`], [`missing_rule`], [`plain_text`].
@@ -33,6 +33,7 @@ pub mod monitoring;
 pub mod names;
 mod narrow;
 pub mod permission;
+pub mod placement;
 pub mod plain_text;
 pub mod queue;
 pub mod resolve;

@@ -13,6 +13,11 @@ pub struct CatalogLimits {
     /// Sessions of one broker on all nodes (`iot.brokerConnections.count`); unlimited by default (U-D7). Further
     /// CONNECTs are refused.
     pub clients_per_broker_max: Option<u64>,
+    /// Persistent sessions of one device; 10 by default. At the limit the one that is away longest ends; if all are
+    /// connected, the CONNECT is refused.
+    pub sessions_per_device_max: u64,
+    /// The same for the login of a registry or broker; 100,000 by default.
+    pub sessions_per_login_max: u64,
     /// Certificates of one registry, device or broker; 5 by default (U-D8).
     pub certificates_per_entity_max: u64,
     /// Passwords of one registry, device or broker; 5 by default (U-D8).
@@ -44,6 +49,8 @@ impl Default for CatalogLimits {
             devices_max: None,
             brokers_max: None,
             clients_per_broker_max: None,
+            sessions_per_device_max: 10,
+            sessions_per_login_max: 100_000,
             certificates_per_entity_max: 5,
             passwords_per_entity_max: 5,
             permanent_topics_per_entity_max: 1_000,

@@ -2,16 +2,23 @@
 //!
 //! A session lasts as long as its connection. It belongs to the node that holds the connection, and to that node's
 //! *epoch*: when the epoch ends, all sessions in it end, whether the node can still report that or not.
+//!
+//! A *persistent* session belongs to no node. It holds the subscriptions and names the queue of a client, whose
+//! connections come and go as ordinary sessions without subscriptions.
 
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 
+use bytes::Bytes;
 use smol_str::SmolStr;
 
 use super::credential::CredentialReference;
 use super::principal::Principal;
+use super::stamp::Stamp;
 use super::subscription::{Grant, Subscriptions};
 use super::timestamp::Timestamp;
+use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
 
 /// Names a session among all that the cluster has ever had, as long as its node keeps counting its generations: the
@@ -92,12 +99,68 @@ impl Session {
     }
 }
 
+/// What a persistent session has beside its [`Session`], whose credential, address and version are those of its newest
+/// connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Persistence {
+    /// How long it outlives its connection, in seconds.
+    pub expiry_s: u32,
+    /// `None` while the client is away.
+    pub connection: Option<SessionId>,
+    /// When its newest connection began.
+    pub attached: Stamp,
+    /// Since when the client is away. After the loss of its node or its access, the next tick sets this.
+    pub left_at: Option<Timestamp>,
+    /// When each of its subscriptions began, in their order.
+    pub subscribed: Box<[Stamp]>,
+}
+
+impl Persistence {
+    /// When it ends unless the client comes back; `None` while it is connected.
+    pub fn expires_at(&self) -> Option<Timestamp> {
+        self.left_at.map(|at| at.plus_seconds(self.expiry_s.into()))
+    }
+}
+
+/// What a client is known by when it comes back.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ClientName {
+    /// The id of its registry, device or broker.
+    pub login: SmolStr,
+    /// Its client identifier.
+    pub client_id: SmolStr,
+}
+
+impl ClientName {
+    /// Of a client that has logged in.
+    pub fn new(principal: &Principal, client_id: &SmolStr) -> Self {
+        Self { login: principal.id().into(), client_id: client_id.clone() }
+    }
+}
+
+/// The will of a connection (U-M9). Its topic is checked when it is published.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Will {
+    /// The topic as the client wrote it.
+    pub topic: Arc<str>,
+    /// The message.
+    pub payload: Bytes,
+    /// Its properties, in the encoding of MQTT 5.
+    pub properties: Bytes,
+    /// Its QoS.
+    pub qos: QoS,
+    /// Whether it is stored, if its topic is a free one.
+    pub retain: bool,
+    /// How long it waits for the client of a persistent session to come back, in seconds.
+    pub delay_s: u32,
+}
+
 /// Why a session ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CloseCause {
     /// Its connection ended.
     Closed,
-    /// The same device opened another with the same client identifier (U-M6).
+    /// The same device, or a client with a persistent session, opened another with the same client identifier (U-M6).
     TakenOver {
         /// The other.
         by: SessionId,
@@ -106,6 +169,10 @@ pub enum CloseCause {
     Revoked,
     /// The epoch of its node ended.
     NodeGone,
+    /// An operator deleted its persistent session.
+    Deleted,
+    /// The partition of its persistent session was lost.
+    QueueLost,
 }
 
 #[cfg(test)]

@@ -18,3 +18,10 @@ impl Stamp {
         u128::from(self.term) << 64 | u128::from(self.index)
     }
 }
+
+impl From<u64> for Stamp {
+    /// The beginning of the entry at an index, in a log whose terms are not known.
+    fn from(index: u64) -> Self {
+        Self { term: 0, index, serial: 0 }
+    }
+}

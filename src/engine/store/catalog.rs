@@ -15,7 +15,7 @@ use super::wire;
 use crate::clock;
 use crate::domain::catalog::{
     Catalog, Change, Command, CommandPart, IdempotencyKey, LastSeen, Mutation, NewToken, Operation, Outcome,
-    Rejection, SetPermanent, TokenCondition,
+    SetPermanent, TokenCondition,
 };
 use crate::domain::id::{self, OperationId, TokenId};
 use crate::domain::quota::CatalogLimits;
@@ -165,7 +165,7 @@ impl CatalogHandle {
         let begun = clock::monotonic();
         let response = self.proposer.propose(command).instrument(traces::commit()).await?;
         self.commit_times.record(begun.elapsed());
-        Ok(response?)
+        response.map_err(StoreError::of_rejection)
     }
 
     /// Makes a change on behalf of a caller and returns its operation, which is done (U-P1).
@@ -182,7 +182,15 @@ impl CatalogHandle {
             Change::UpdateBroker(input) if input.retained.is_some() => self.until_retained().await?,
             // The caller did not ask for it: during an upgrade the broker is created as the previous release would
             // create it.
-            Change::CreateBroker(input) => input.retained &= self.until_retained().await.is_ok(),
+            Change::CreateBroker(input) => {
+                input.retained &= self.until_retained().await.is_ok();
+                input.session_expiry_s = self.new_session_expiry_s();
+            }
+            Change::CreateRegistry(input) => {
+                // A new cluster goes from the first format to its newest in one step, and any other need not wait.
+                let _is_older = self.until_retained().await;
+                input.session_expiry_s = self.new_session_expiry_s();
+            }
             _ => {}
         }
         let is_update =
@@ -275,15 +283,22 @@ impl CatalogHandle {
     /// # Errors
     /// [`StoreError`].
     pub async fn ensure_limits(&self, limits: CatalogLimits) -> Result<(), StoreError> {
-        let (needed, written) = (RETAINED_FORMAT, self.proposer.format());
+        let (written, usual) = (self.proposer.format(), CatalogLimits::default());
         let mut writable = limits.clone();
-        if written < needed {
-            writable.retained_topics_per_device_max = CatalogLimits::default().retained_topics_per_device_max;
+        if written < RETAINED_FORMAT {
+            writable.retained_topics_per_device_max = usual.retained_topics_per_device_max;
+        }
+        let (what, needed) = match writable == limits {
+            true => ("limits of persistent sessions", wire::SESSIONS_FORMAT),
+            false => ("limits of retained messages", RETAINED_FORMAT),
+        };
+        if written < wire::SESSIONS_FORMAT {
+            writable.sessions_per_device_max = usual.sessions_per_device_max;
+            writable.sessions_per_login_max = usual.sessions_per_login_max;
         }
         if self.read(|catalog| *catalog.limits() != writable) {
             self.propose(Command::SetLimits(writable.clone())).await?;
         }
-        let what = "limits of retained messages";
         if writable == limits { Ok(()) } else { Err(StoreError::OldFormat { what, needed, written }) }
     }
 
@@ -302,10 +317,7 @@ impl CatalogHandle {
         self.proposer.try_submit(self.submit_all_but_last_part(self.encode(&command)), move |response| {
             on_done(match response {
                 Ok(Ok(_)) => Ok(()),
-                Ok(Err(missing @ Rejection::PartMissing)) => {
-                    Err(StoreError::Unavailable { reason: missing.to_string(), may_have_applied: false })
-                }
-                Ok(Err(rejection)) => Err(rejection.into()),
+                Ok(Err(rejection)) => Err(StoreError::of_rejection(rejection)),
                 Err(error) => Err(error.into()),
             });
         });

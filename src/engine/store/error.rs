@@ -70,6 +70,16 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    /// As `from`, but a rejection that does not last is not reported as one.
+    pub(super) fn of_rejection(rejection: Rejection) -> Self {
+        match rejection {
+            Rejection::PartMissing | Rejection::SpoolFull => {
+                Self::Unavailable { reason: rejection.to_string(), may_have_applied: false }
+            }
+            _ => Self::Rejected(rejection),
+        }
+    }
+
     /// Whether the change may have taken effect, or may still do so, although this error was returned.
     pub const fn may_have_applied(&self) -> bool {
         matches!(

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::catalog::CatalogHandle;
 use super::error::StoreError;
-use crate::domain::catalog::{Command, Outcome};
+use crate::domain::catalog::{Command, Outcome, PutEntity};
 
 /// The first format whose log has them.
 const FLEET_FORMAT: u32 = 2;
@@ -39,6 +39,14 @@ impl CatalogHandle {
         {
             return Ok(Outcome::Put(plan.into_result()));
         }
-        self.propose_for_people(command).await
+        match command {
+            Command::Put(put) if !matches!(put.entity, PutEntity::Device { .. }) => {
+                self.until_writable(command).await?;
+                let mut put = put.clone();
+                put.attributes.new_session_expiry_s = self.new_session_expiry_s();
+                self.propose_for_people(&Command::Put(put)).await
+            }
+            _ => self.propose_for_people(command).await,
+        }
     }
 }

@@ -4,10 +4,12 @@
 use super::catalog::CatalogHandle;
 use super::error::StoreError;
 use crate::domain::catalog::{
-    Catalog, Change, Command, PutEntity, SetPermanent, UpdateBroker, UpdateRegistry,
+    Catalog, Change, Command, PutEntity, SessionSettings, SessionSettingsPatch, SetPermanent, UpdateBroker,
+    UpdateRegistry,
 };
 use crate::domain::names::Names as _;
 use crate::domain::principal::SpaceId;
+use crate::domain::queue::WEEK_S;
 use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rule::Rule;
 
@@ -35,6 +37,16 @@ impl CatalogHandle {
             .map_or(Ok(()), |what| Err(StoreError::OldFormat { what, needed: THIRD_FORMAT, written }))
     }
 
+    /// Whether the log takes persistent sessions and wills.
+    pub fn writes_sessions(&self) -> bool {
+        self.proposer().format() >= THIRD_FORMAT
+    }
+
+    /// The expiry of sessions in a new registry or broker. During an upgrade it is made as the older release would.
+    pub(super) fn new_session_expiry_s(&self) -> u32 {
+        if self.writes_sessions() { WEEK_S } else { 0 }
+    }
+
     fn unwritable(&self, command: &Command) -> Option<&'static str> {
         let is_older = self.proposer().format() < THIRD_FORMAT;
         is_older.then(|| self.read(|catalog| of_third_format(command, catalog))).flatten()
@@ -46,15 +58,20 @@ fn of_third_format(command: &Command, catalog: &Catalog) -> Option<&'static str>
     match command {
         Command::Mutate(mutation) => match &mutation.change {
             Change::UpdateRegistry(UpdateRegistry { attributes, .. })
-            | Change::UpdateBroker(UpdateBroker { attributes, .. }) => of_choice(attributes.refused_publish),
+            | Change::UpdateBroker(UpdateBroker { attributes, .. }) => {
+                of_choice(attributes.refused_publish).or(of_sessions(&attributes.sessions))
+            }
             Change::SetRules(input) => of_rules(&input.rules),
             _ => None,
         },
-        Command::Put(put) => of_choice(put.attributes.refused_publish).or_else(|| match &put.entity {
-            PutEntity::Registry { rules, .. } => of_rules(rules.as_deref()?),
-            _ => None,
-        }),
+        Command::Put(put) => of_choice(put.attributes.refused_publish)
+            .or(of_sessions(&put.attributes.sessions))
+            .or_else(|| match &put.entity {
+                PutEntity::Registry { rules, .. } => of_rules(rules.as_deref()?),
+                _ => None,
+            }),
         Command::SetPermanent(message) => of_message(message, catalog),
+        Command::DeleteSession { .. } => Some("persistent sessions"),
         _ => None,
     }
 }
@@ -62,6 +79,12 @@ fn of_third_format(command: &Command, catalog: &Catalog) -> Option<&'static str>
 fn of_choice(refused_publish: Option<RefusedPublish>) -> Option<&'static str> {
     (refused_publish == Some(RefusedPublish::Drop))
         .then_some("registries and brokers with refused_publish: drop")
+}
+
+/// In older formats everything has the default settings, so a change to these is none.
+fn of_sessions(patch: &SessionSettingsPatch) -> Option<&'static str> {
+    let usual = SessionSettings::default();
+    (usual.patched(patch) != usual).then_some("session_expiry and the limits of queues")
 }
 
 /// Older releases grant nothing by such a pattern, and refuse the next change of a list that has it.

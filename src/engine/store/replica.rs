@@ -1,6 +1,7 @@
 //! The catalog as the machine that is replicated.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -28,11 +29,13 @@ pub struct CatalogReplica {
     catalog: RwLock<Catalog>,
     observer: Arc<dyn ApplyObserver>,
     formats: Formats,
+    /// Of the entry that is being applied.
+    term: AtomicU64,
 }
 
 impl CatalogReplica {
     pub(super) fn new(observer: Arc<dyn ApplyObserver>, formats: Formats) -> Self {
-        Self { catalog: RwLock::new(Catalog::new()), observer, formats }
+        Self { catalog: RwLock::new(Catalog::new()), observer, formats, term: AtomicU64::new(0) }
     }
 
     pub(super) fn read<T>(&self, read: impl FnOnce(&Catalog) -> T) -> T {
@@ -50,6 +53,7 @@ impl CatalogReplica {
         };
         let mut events = Vec::new();
         let mut catalog = self.catalog.write();
+        catalog.enter(self.term.load(Ordering::Relaxed), index);
         let result = catalog.apply(position, command, &mut events);
         for event in &events {
             self.observer.applied(&catalog, index, event);
@@ -64,6 +68,10 @@ impl CatalogReplica {
 
 impl Replica for CatalogReplica {
     type Response = Result<Outcome, Rejection>;
+
+    fn begin_entry(&self, term: u64, _index: u64) {
+        self.term.store(term, Ordering::Relaxed);
+    }
 
     fn apply(&self, index: u64, commands: &[Bytes]) -> Vec<Self::Response> {
         // One lock per command: readers get their turn in between.
@@ -81,6 +89,7 @@ impl Replica for CatalogReplica {
         let node = u32::try_from(node_id).expect("identifiers of nodes are counted from 1");
         let mut events = Vec::new();
         let mut catalog = self.catalog.write();
+        catalog.enter(self.term.load(Ordering::Relaxed), index);
         catalog.node_changed(index, node, epoch, &mut events);
         for event in &events {
             self.observer.applied(&catalog, index, event);

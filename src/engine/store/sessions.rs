@@ -12,6 +12,7 @@ use crate::domain::catalog::{
     SessionFilter,
 };
 use crate::domain::session::{Session, SessionId};
+use crate::domain::stamp::Stamp;
 use crate::mqtt::packet::subscribe::SubackCode;
 
 /// A session that was opened.
@@ -20,7 +21,7 @@ pub struct OpenedSession {
     /// Index of the command in the log. If a session was replaced, the new one may be used when this is in effect on
     /// all nodes.
     pub index: u64,
-    /// The older session of the same device and client identifier, which ended.
+    /// An older session of the same login and client identifier, which ended.
     pub replaced: Option<SessionId>,
 }
 
@@ -31,6 +32,8 @@ pub struct ChangedSubscriptions {
     pub position: LogPosition,
     /// For each filter that was to be added, in their order.
     pub codes: Vec<SubackCode>,
+    /// The item of the spool that brings stored messages to a persistent session.
+    pub spooled: Option<Stamp>,
 }
 
 impl CatalogHandle {
@@ -58,8 +61,8 @@ impl CatalogHandle {
     ) {
         self.submit_essential(&Command::ChangeSubscriptions(change), |result| {
             on_done(result.and_then(|outcome| match outcome {
-                Outcome::SubscriptionsChanged { position, codes } => {
-                    Ok(ChangedSubscriptions { position, codes })
+                Outcome::SubscriptionsChanged { position, codes, spooled } => {
+                    Ok(ChangedSubscriptions { position, codes, spooled })
                 }
                 outcome => Err(unexpected(&outcome)),
             }));
@@ -76,7 +79,35 @@ impl CatalogHandle {
         self.submit_essential(&Command::CloseSession(session), |result| on_done(result.map(|_| ())));
     }
 
-    fn submit_essential(
+    /// Ends a persistent session, with its queue and its connection.
+    ///
+    /// # Errors
+    /// [`StoreError`]; a rejection if there is no such session.
+    pub async fn delete_session(&self, id: SessionId) -> Result<(), StoreError> {
+        self.propose_for_people(&Command::DeleteSession { id }).await.map(drop)
+    }
+
+    /// Reports up to where partitions have taken the spool. `on_done` is called as that of
+    /// [`Self::set_permanent_async`].
+    pub fn spool_taken_async(
+        &self,
+        reports: Vec<(u16, Stamp)>,
+        on_done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
+    ) {
+        self.submit_essential(&Command::SpoolTaken(reports), |result| on_done(result.map(drop)));
+    }
+
+    /// Reports that partitions are as these versions of their placements want them; one that has another version by
+    /// then is left alone. `on_done` is called as that of [`Self::set_permanent_async`].
+    pub fn settle_partitions_async(
+        &self,
+        reports: Vec<(u16, Stamp)>,
+        on_done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
+    ) {
+        self.submit_essential(&Command::SettlePartitions(reports), |result| on_done(result.map(drop)));
+    }
+
+    pub(super) fn submit_essential(
         &self,
         command: &Command,
         on_done: impl FnOnce(Result<Outcome, StoreError>) + Send + 'static,
@@ -84,7 +115,7 @@ impl CatalogHandle {
         let command = self.encode(command);
         self.proposer().try_submit_essential(command, move |response| {
             on_done(match response {
-                Ok(result) => result.map_err(StoreError::from),
+                Ok(result) => result.map_err(StoreError::of_rejection),
                 Err(error) => Err(error.into()),
             });
         });

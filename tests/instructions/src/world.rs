@@ -174,6 +174,7 @@ fn create_broker(certificate: &PeerCertificate) -> Mutation {
         subject: "instructions".into(),
         idempotency_key: None,
         change: Change::CreateBroker(CreateBroker {
+            session_expiry_s: 0,
             id: BrokerId::new("broker"),
             folder_id: FolderId::new("folder"),
             name: "".into(),

@@ -154,7 +154,7 @@ impl SessionLeases {
     fn close(self: &Arc<Self>, id: SessionId, epoch: u64) {
         self.closing.lock().insert(id, Closing { epoch, is_refused: false });
         let this = Arc::clone(self);
-        let command = CloseSession { id, epoch, at: clock::now() };
+        let command = CloseSession { id, epoch, at: clock::now(), publishes_will: false, expiry_s: None };
         self.catalog.close_session_async(command, move |result| {
             let mut closing = this.closing.lock();
             match result {

@@ -42,6 +42,8 @@ impl SpaceActor {
             peer: Some(peer.ip().to_canonical()),
             at: clock::now(),
             version,
+            request: None,
+            will: None,
         };
         let space = Arc::clone(&self.space);
         self.services.session_leases.open(&session_lease, command, move |result| {

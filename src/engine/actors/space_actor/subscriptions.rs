@@ -148,6 +148,7 @@ impl SpaceActor {
             id,
             epoch: request.session_lease.epoch,
             added: added.map(|(asked, _)| (asked.filter.clone(), asked.options)).collect(),
+            wants_stored: Vec::new(),
             removed: Vec::new(),
             subscriptions_max: u32::try_from(services.settings.subscriptions_max).unwrap_or(u32::MAX),
         };
@@ -244,6 +245,7 @@ impl SpaceActor {
             id: session_lease.id,
             epoch: session_lease.epoch,
             added: Vec::new(),
+            wants_stored: Vec::new(),
             removed,
             subscriptions_max: u32::MAX,
         };

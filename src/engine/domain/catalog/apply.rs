@@ -20,36 +20,33 @@ impl Catalog {
         events: &mut Vec<Event>,
     ) -> Result<Outcome, Rejection> {
         let position = position.into();
-        self.applied_index = position.index;
+        self.enter(self.stamp.term, position.index);
         match command {
-            Command::Mutate(mutation) => self.mutate(mutation, events),
-            Command::CreateToken(new) => self.create_token(new).map(Outcome::Token),
-            Command::RevokeToken { id } => self.revoke_token(&id, events).map(Outcome::Token),
-            Command::SetPermanent(message) => self.set_permanent(position, message, events),
-            Command::LastSeen(batch) => {
-                self.last_seen(batch, events);
-                Ok(Outcome::Done)
-            }
-            Command::SetLimits(limits) => {
-                self.limits = limits;
-                Ok(Outcome::Done)
-            }
+            Command::Mutate(mutation) => return self.mutate(mutation, events),
+            Command::CreateToken(new) => return self.create_token(new).map(Outcome::Token),
+            Command::RevokeToken { id } => return self.revoke_token(&id, events).map(Outcome::Token),
             Command::OpenSession(input) => {
                 self.forget_old_parts(input.at);
-                self.open_session(position.index, input, events)
+                return self.open_session(position, input, events);
             }
-            Command::CloseSession(input) => {
-                self.close_session(&input, events);
-                Ok(Outcome::Done)
+            Command::ChangeSubscriptions(input) => {
+                return self.change_subscriptions(position, &input, events);
             }
-            Command::ChangeSubscriptions(input) => self.change_subscriptions(position, &input, events),
-            Command::CleanCertificates(input) => {
-                self.clean_certificates(input);
-                Ok(Outcome::Done)
-            }
-            Command::Put(put) => self.put(put, events).map(Outcome::Put),
-            Command::Part(part) => self.add_part(part),
+            Command::Put(put) => return self.put(put, events).map(Outcome::Put),
+            Command::Part(part) => return self.add_part(part),
+            Command::SetPermanent(message) => self.set_permanent(position, message, events)?,
+            Command::LastSeen(batch) => self.last_seen(batch, events),
+            Command::SetLimits(limits) => self.limits = limits,
+            Command::CloseSession(input) => self.close_session(position, &input, events),
+            Command::CleanCertificates(input) => self.clean_certificates(input),
+            Command::DeleteSession { id } => self.delete_session(id, events)?,
+            Command::Tick { now } => self.tick(position, now, events),
+            Command::SpoolTaken(reports) => self.take_spool(&reports, events),
+            Command::Place(changes) => self.place(changes, events),
+            Command::SettlePartitions(reports) => self.settle_partitions(&reports, events),
+            Command::Evacuate { node, until } => self.evacuate(node, until, events),
         }
+        Ok(Outcome::Done)
     }
 
     fn mutate(&mut self, mutation: Mutation, events: &mut Vec<Event>) -> Result<Outcome, Rejection> {
@@ -72,7 +69,7 @@ impl Catalog {
     fn change(&mut self, at: Timestamp, change: Change, events: &mut Vec<Event>) -> Changed {
         match change {
             Change::CreateRegistry(input) => self.create_registry(at, input, events),
-            Change::UpdateRegistry(input) => self.update_registry(input),
+            Change::UpdateRegistry(input) => self.update_registry(input, events),
             Change::DeleteRegistry { id } => self.delete_registry(id, events),
             Change::DisableRegistry { id } => self.disable_registry(id, events),
             Change::EnableRegistry { id } => self.enable_registry(id),

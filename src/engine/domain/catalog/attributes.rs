@@ -5,6 +5,7 @@ use smol_str::SmolStr;
 use super::command::AttributesPatch;
 use super::entity::SpaceAttributes;
 use super::rejection::Rejection;
+use super::session_settings::SessionSettings;
 use super::state::{Catalog, NameScope};
 use crate::domain::id::FolderId;
 use crate::domain::labels::Labels;
@@ -19,7 +20,8 @@ impl SpaceAttributes {
         let log_options = LogOptions::default_for(&folder_id);
         let (name, description) = (SmolStr::default(), SmolStr::default());
         let (labels, refused_publish) = (Labels::default(), RefusedPublish::default());
-        Self { folder_id, created_at, name, description, labels, log_options, refused_publish }
+        let sessions = SessionSettings::default();
+        Self { folder_id, created_at, name, description, labels, log_options, refused_publish, sessions }
     }
 }
 
@@ -62,6 +64,7 @@ impl Catalog {
         if let Some(refused_publish) = patch.refused_publish {
             attributes.refused_publish = refused_publish;
         }
+        attributes.sessions = attributes.sessions.patched(&patch.sessions);
         Ok(())
     }
 }

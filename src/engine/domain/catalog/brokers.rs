@@ -8,6 +8,7 @@ use super::event::Event;
 use super::operation::{OperationMetadata, OperationResponse};
 use super::registries::{Changed, check_count};
 use super::rejection::{Limit, Rejection};
+use super::session_settings::SessionSettings;
 use super::state::{Catalog, NameScope, not_found};
 use crate::domain::id::BrokerId;
 use crate::domain::log_options::LogOptions;
@@ -39,6 +40,7 @@ impl Catalog {
                 labels: input.labels,
                 log_options,
                 refused_publish: RefusedPublish::default(),
+                sessions: SessionSettings::with_expiry(input.session_expiry_s),
             },
             retained: input.retained,
         });
@@ -82,12 +84,14 @@ impl Catalog {
         let mut broker = Broker::clone(self.existing_broker(&input.id)?);
         let scope = NameScope::FolderBrokers(broker.attributes.folder_id.clone());
         let (id, log_options) = (input.id.as_str(), input.log_options.as_ref());
+        let sessions = broker.attributes.sessions;
         self.patch_attributes(id, scope, &mut broker.attributes, input.attributes, log_options)?;
         broker.retained = input.retained.unwrap_or(broker.retained);
         let broker = Arc::new(broker);
         if let Some(before) = self.brokers.insert(input.id.clone(), Arc::clone(&broker)) {
             self.retained_changed(&before, &broker, events);
         }
+        self.settings_changed(SpaceId::Broker(input.id.clone()), sessions, events);
         Ok((OperationMetadata::UpdateBroker { id: input.id }, OperationResponse::Broker(broker)))
     }
 

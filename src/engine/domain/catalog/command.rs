@@ -15,6 +15,7 @@ use super::entity::{Owner, TopicAliases};
 use super::operation::IdempotencyKey;
 use super::parts::CommandPart;
 use super::put::Put;
+use super::session_settings::SessionSettingsPatch;
 use crate::domain::credential::{CertificateDigest, CredentialReference, Fingerprint};
 use crate::domain::id::{
     BrokerId, DeviceId, ExportId, FolderId, OperationId, PasswordId, RegistryId, TokenId,
@@ -22,11 +23,14 @@ use crate::domain::id::{
 use crate::domain::labels::Labels;
 use crate::domain::log_options::{LogOptions, LogOptionsEdit};
 use crate::domain::monitoring::MonitoringRecord;
+use crate::domain::placement::PlacementChange;
 use crate::domain::principal::{Principal, SpaceId};
+use crate::domain::queue::QueueId;
 use crate::domain::quota::CatalogLimits;
 use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rule::Rule;
-use crate::domain::session::SessionId;
+use crate::domain::session::{SessionId, Will};
+use crate::domain::stamp::Stamp;
 use crate::domain::subscription::SubscriptionOptions;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::ApiToken;
@@ -64,6 +68,29 @@ pub enum Command {
     Put(Put),
     /// A piece of a command that is too large for one entry. From format 3 on.
     Part(CommandPart),
+    /// Ends a persistent session, and its connection. From format 3 on, as all that follow.
+    DeleteSession {
+        /// The session.
+        id: SessionId,
+    },
+    /// Lets time pass: sessions expire, and wills are published.
+    Tick {
+        /// The time of the catalog's leader.
+        now: Timestamp,
+    },
+    /// Notes up to where partitions have taken the spool.
+    SpoolTaken(Vec<(u16, Stamp)>),
+    /// Changes where the replicas of partitions are wanted.
+    Place(Vec<PlacementChange>),
+    /// Notes that partitions are as these versions of their placements want them.
+    SettlePartitions(Vec<(u16, Stamp)>),
+    /// Asks that a node holds no replicas.
+    Evacuate {
+        /// The node.
+        node: u32,
+        /// For how long; `None` takes it back.
+        until: Option<Timestamp>,
+    },
 }
 
 /// A change made through the management API, with everything that must not be decided by each node for itself.
@@ -214,6 +241,8 @@ pub struct CreateRegistry {
     pub log_options: Option<LogOptions>,
     /// Its first credentials.
     pub credentials: NewCredentials,
+    /// How long its sessions may outlive their connections, in seconds. The store sets this, by the format.
+    pub session_expiry_s: u32,
 }
 
 /// A device to create.
@@ -254,6 +283,8 @@ pub struct CreateBroker {
     pub credentials: NewCredentials,
     /// Whether it keeps retained messages. From format 2 on.
     pub retained: bool,
+    /// How long its sessions may outlive their connections, in seconds. The store sets this, by the format.
+    pub session_expiry_s: u32,
 }
 
 /// The position of a command in the log. One entry holds many commands.
@@ -285,6 +316,8 @@ pub struct AttributesPatch {
     pub entries: EntriesPatch,
     /// Of a registry or broker. From format 3 on.
     pub refused_publish: Option<RefusedPublish>,
+    /// Likewise.
+    pub sessions: SessionSettingsPatch,
 }
 
 /// Entries of a map that are set or, without a value, removed; the others stay.
@@ -436,6 +469,23 @@ pub struct OpenSession {
     pub at: Timestamp,
     /// The version of MQTT that the client speaks.
     pub version: Version,
+    /// `None` is a clean start of a session that ends with its connection. From format 3 on.
+    pub request: Option<SessionRequest>,
+    /// The will, if the catalog is to publish it. From format 3 on.
+    pub will: Option<Will>,
+}
+
+/// What a client asks for that may get a persistent session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SessionRequest {
+    /// Whether the session that it has is to end.
+    pub clean_start: bool,
+    /// How long it wants the session to outlive the connection, in seconds.
+    pub expiry_s: u32,
+    /// The queue, if the session is new; a random number.
+    pub queue: QueueId,
+    /// The number of partitions, if this is the first persistent session.
+    pub partitions: u16,
 }
 
 /// A session to end because its connection has ended.
@@ -447,18 +497,24 @@ pub struct CloseSession {
     pub epoch: u64,
     /// When.
     pub at: Timestamp,
+    /// Whether the will is published, if the catalog has one. From format 3 on.
+    pub publishes_will: bool,
+    /// The expiry that the client has asked for as it left, in seconds. From format 3 on.
+    pub expiry_s: Option<u32>,
 }
 
 /// Subscriptions to remove and to add, in this order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeSubscriptions {
-    /// The session.
+    /// The connection. If it has a persistent session, that one is changed.
     pub id: SessionId,
     /// The epoch in which it was opened.
     pub epoch: u64,
     /// Filters that the proposer found valid for the session, with what to grant. One that the session has already gets
     /// the new options.
     pub added: Vec<(SmolStr, SubscriptionOptions)>,
+    /// For each of `added`, whether a persistent session wants stored messages for it. From format 3 on.
+    pub wants_stored: Vec<bool>,
     /// Filters to remove; unknown ones are skipped.
     pub removed: Vec<SmolStr>,
     /// Maximum number of subscriptions that the session may have (U-M12); beyond it filters are refused one by one.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smol_str::SmolStr;
 
+use super::session_settings::SessionSettings;
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, RegistryId};
 use crate::domain::labels::Labels;
 use crate::domain::log_options::LogOptions;
@@ -116,6 +117,8 @@ pub struct SpaceAttributes {
     pub log_options: LogOptions,
     /// What becomes of refused messages of its clients.
     pub refused_publish: RefusedPublish,
+    /// What it allows persistent sessions.
+    pub sessions: SessionSettings,
 }
 
 /// A registry.

@@ -9,11 +9,13 @@ use super::command::LogPosition;
 use super::entity::Owner;
 use super::operation::Operation;
 use super::put::PutResult;
+use super::wills::{PendingWill, WillFate};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::credential::CredentialReference;
 use crate::domain::id::{BrokerId, DeviceId, RegistryId};
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::{CloseCause, Session, SessionId};
+use crate::domain::stamp::Stamp;
 use crate::domain::subscription::SubscriptionOptions;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::ApiToken;
@@ -31,7 +33,7 @@ pub enum Outcome {
     SessionOpened {
         /// Index of the command.
         index: u64,
-        /// The older session of the same device and client identifier, which this command ended.
+        /// An older session of the same login and client identifier, which this command ended.
         replaced: Option<SessionId>,
     },
     /// Of changing subscriptions.
@@ -40,6 +42,8 @@ pub enum Outcome {
         position: LogPosition,
         /// For each filter that was to be added, in their order: the granted QoS, or failure if there were too many.
         codes: Vec<SubackCode>,
+        /// The item of the spool that brings stored messages to a persistent session.
+        spooled: Option<Stamp>,
     },
     /// Of making an entity what a fleet file says.
     Put(PutResult),
@@ -132,6 +136,34 @@ pub enum Event {
         /// Why.
         cause: CloseCause,
     },
+    /// A persistent session has got a connection, or lost it.
+    AttachmentChanged {
+        /// The persistent session.
+        session: Arc<Session>,
+    },
+    /// A persistent session ended, with the subscriptions that it had.
+    PersistentSessionEnded {
+        /// The session as it was.
+        session: Arc<Session>,
+    },
+    /// The expiry of sessions or the limits of queues changed.
+    SessionSettingsChanged {
+        /// Whose.
+        space: SpaceId,
+    },
+    /// A will has left the catalog.
+    WillEnded {
+        /// The will.
+        will: Arc<PendingWill>,
+        /// What became of it.
+        fate: WillFate,
+    },
+    /// The spool has a new item.
+    Spooled,
+    /// The spool has lost its oldest items: all partitions have taken them.
+    SpoolTaken,
+    /// There are partitions, and their placement or the epoch of a node has changed.
+    PlacementChanged,
     /// The monitoring data of a device changed.
     MonitoringChanged {
         /// The registry that holds the device.

@@ -9,8 +9,9 @@ use smol_str::SmolStr;
 
 use super::command::{LogPosition, SetPermanent};
 use super::entity::{Resource, StoredMessage};
-use super::event::{Event, Outcome};
+use super::event::Event;
 use super::rejection::{Limit, Rejection};
+use super::spool::SpoolItem;
 use super::state::{Catalog, not_found};
 use crate::domain::address::{CanonicalTopic, DEVICES};
 use crate::domain::id::{DeviceId, RegistryId};
@@ -126,11 +127,31 @@ impl Catalog {
 
     pub(super) fn set_permanent(
         &mut self,
-        LogPosition { index, offset }: LogPosition,
+        position: LogPosition,
         input: SetPermanent,
         events: &mut Vec<Event>,
-    ) -> Result<Outcome, Rejection> {
-        let SetPermanent { space, topic, payload, properties, qos, at, origin, publisher } = input;
+    ) -> Result<(), Rejection> {
+        let item = self.has_persistent_sessions(&input.space).then(|| {
+            let origin = input.origin.and_then(|connection| self.persistent_session_of(connection));
+            SpoolItem::message(&input, !input.topic.starts_with('$'), true, false, origin)
+        });
+        item.as_ref().map_or(Ok(()), |item| self.spool.check_room(item))?;
+        let (topic, index) = (self.store_message(position, &input)?, position.index);
+        let SetPermanent { space, payload, properties, qos, at, origin, .. } = input;
+        events.push(Event::PermanentSet { space, topic, payload, properties, qos, index, at, origin });
+        if let Some(item) = item {
+            self.add_to_spool(item, None, events);
+        }
+        Ok(())
+    }
+
+    /// Stores a message for its topic, or clears that.
+    pub(super) fn store_message(
+        &mut self,
+        LogPosition { index, offset }: LogPosition,
+        input: &SetPermanent,
+    ) -> Result<CanonicalTopic, Rejection> {
+        let SetPermanent { space, topic, payload, properties, qos, at, publisher, .. } = input.clone();
         let canonical = self.storable_topic(&space, &topic, publisher.as_ref())?;
         // What was kept while the registry had rules can still be removed.
         if canonical.is_free() && !payload.is_empty() && !self.keeps_retained(&space) {
@@ -138,33 +159,14 @@ impl Catalog {
         }
         // Even if the message is then refused for lack of room: expired messages are no longer visible anyway.
         self.messages.forget_expired(at);
-        let message = StoredMessage {
-            topic,
-            payload: payload.clone(),
-            properties: properties.clone(),
-            qos,
-            index,
-            offset,
-            at,
-            publisher,
-        };
+        let message = StoredMessage { topic, payload, properties, qos, index, offset, at, publisher };
         if message.payload.is_empty() {
             self.messages.remove(&space, &message.topic);
         } else {
             self.messages.check_room(&space, &message, &self.limits)?;
             self.messages.insert(&space, message);
         }
-        events.push(Event::PermanentSet {
-            space,
-            topic: canonical,
-            payload,
-            properties,
-            qos,
-            index,
-            at,
-            origin,
-        });
-        Ok(Outcome::Done)
+        Ok(canonical)
     }
 
     /// Puts back a message of a snapshot. Those of free topics stay when the rules of their registry are gone.

@@ -13,6 +13,8 @@
 //!   [`operation`] and [`history`] record them;
 //! * clients: [`admission`], [`sessions`] in their [`session_table`], [`monitoring`], and stored [`messages`], with
 //!   [`retained`] for new subscribers;
+//! * what outlives connections: [`persistent`] sessions in their [`persistent_table`], with [`session_settings`];
+//!   [`wills`]; the [`spool`] that leads to queues, and the [`placement`] of their partitions;
 //! * questions: [`query`], [`listing`] by [`page`], [`device_search`], [`session_query`], [`stored_query`].
 
 pub mod command;
@@ -37,17 +39,23 @@ mod listing;
 mod messages;
 mod monitoring;
 mod parts;
+mod persistent;
+mod persistent_table;
+mod placement;
 mod put;
 mod query;
 mod registries;
 mod retained;
 mod rules;
 mod session_query;
+mod session_settings;
 mod session_table;
 mod sessions;
+mod spool;
 mod state;
 mod stored_query;
 mod tokens;
+mod wills;
 
 #[cfg(test)]
 mod tests;
@@ -56,8 +64,8 @@ pub use aliases::AliasMatch;
 pub use command::{
     AttributesPatch, CertificateLocation, Change, ChangeSubscriptions, CleanCertificates, CloseSession,
     Command, CreateBroker, CreateDevice, CreateRegistry, Edits, EntriesPatch, LastSeen, LogPosition,
-    Mutation, NewCertificate, NewCredentials, NewExport, NewPassword, NewToken, OpenSession, SetPermanent,
-    SetRules, TokenCondition, UpdateBroker, UpdateDevice, UpdateRegistry,
+    Mutation, NewCertificate, NewCredentials, NewExport, NewPassword, NewToken, OpenSession, SessionRequest,
+    SetPermanent, SetRules, TokenCondition, UpdateBroker, UpdateDevice, UpdateRegistry,
 };
 pub use device_search::{DeviceDirectory, DevicePosition, DeviceSearch, FoundDevices};
 pub use entity::{
@@ -77,5 +85,8 @@ pub use record::{ImportError, Record};
 pub use rejection::{Limit, Rejection};
 pub use retained::{DueMessage, RetainedReader};
 pub use session_query::SessionFilter;
+pub use session_settings::{QueueLimitsPatch, SessionSettings, SessionSettingsPatch};
+pub use spool::{SPOOL_BYTES_MAX, SpoolEntry, SpoolItem};
 pub use state::Catalog;
 pub use stored_query::{StoredPage, StoredQuery};
+pub use wills::{PendingWill, WillFate, WillKey, WillStage};

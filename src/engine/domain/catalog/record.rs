@@ -6,13 +6,18 @@ use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Reso
 use super::operation::{IdempotencyRecord, Operation};
 use super::parts::CommandPart;
 use super::rejection::Rejection;
+use super::spool::SpoolEntry;
 use super::state::{Catalog, NameScope};
+use super::wills::PendingWill;
 use crate::domain::credential::{Certificate, Password};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::monitoring::MonitoringRecord;
+use crate::domain::placement::Placement;
 use crate::domain::principal::SpaceId;
 use crate::domain::quota::CatalogLimits;
-use crate::domain::session::Session;
+use crate::domain::session::{Persistence, Session};
+use crate::domain::stamp::Stamp;
+use crate::domain::timestamp::Timestamp;
 use crate::domain::token::ApiToken;
 
 /// One item of the state.
@@ -82,6 +87,36 @@ pub enum Record {
     CertificatesAreClean,
     /// A part of a command whose last one has yet to come.
     Part(Arc<CommandPart>),
+    /// The partitions, by their number.
+    Partitions {
+        /// How far each has taken the spool.
+        taken: Arc<Vec<Stamp>>,
+        /// Where each is; empty until they are placed.
+        placements: Arc<Vec<Placement>>,
+    },
+    /// A node that is to hold no replicas.
+    Evacuation {
+        /// The node.
+        node: u32,
+        /// For how long.
+        until: Timestamp,
+    },
+    /// A persistent session.
+    PersistentSession {
+        /// Who it is, and its subscriptions.
+        session: Arc<Session>,
+        /// The rest.
+        state: Arc<Persistence>,
+    },
+    /// A will.
+    Will(Arc<PendingWill>),
+    /// An item of the spool.
+    Spooled {
+        /// Its stamp.
+        stamp: Stamp,
+        /// The item.
+        entry: SpoolEntry,
+    },
 }
 
 /// Records that do not make a valid state.
@@ -140,18 +175,34 @@ impl Catalog {
             .chain(self.sessions.iter().cloned().map(Record::Session))
             .chain(self.certificates_are_clean.then_some(Record::CertificatesAreClean))
             .chain(self.parts.values().cloned().map(Record::Part))
+            .chain(self.records_of_queues())
     }
 
-    /// Puts a state together from the records of [`Self::records`]. `applied_index` is the index at which they were
-    /// taken.
+    fn records_of_queues(&self) -> impl Iterator<Item = Record> {
+        let (taken, placements) = (Arc::clone(&self.spool.taken), Arc::clone(&self.placements));
+        let partitions = (!taken.is_empty()).then_some(Record::Partitions { taken, placements });
+        let sessions = self.persistent.iter().map(|(session, state)| Record::PersistentSession {
+            session: Arc::clone(session),
+            state: Arc::clone(state),
+        });
+        let spooled = self.spool.entries.iter();
+        partitions
+            .into_iter()
+            .chain(self.evacuations().map(|(node, until)| Record::Evacuation { node, until }))
+            .chain(sessions)
+            .chain(self.wills.iter().cloned().map(Record::Will))
+            .chain(spooled.map(|(stamp, entry)| Record::Spooled { stamp: *stamp, entry: entry.clone() }))
+    }
+
+    /// Puts a state together from the records of [`Self::records`]. `stamp` says when they were taken.
     ///
     /// # Errors
     /// [`ImportError`] if a record contradicts an earlier one; limits are not applied.
     pub fn from_records(
-        applied_index: u64,
+        stamp: impl Into<Stamp>,
         records: impl IntoIterator<Item = Record>,
     ) -> Result<Self, ImportError> {
-        let mut catalog = Self { applied_index, ..Self::new() };
+        let mut catalog = Self { stamp: stamp.into(), ..Self::new() };
         for (position, record) in (0..).zip(records) {
             catalog.insert(record).map_err(|rule| ImportError::Invalid { position, rule })?;
         }
@@ -202,13 +253,7 @@ impl Catalog {
                 check_new(is_new, Resource::Operation, record.operation_id.as_str())?;
                 self.insert_key(record);
             }
-            Record::Token(token) => {
-                check_new(!self.tokens.contains_key(&token.id), Resource::Token, token.id.as_str())?;
-                if token.hash().is_some_and(|hash| self.token_by_hash(hash).is_some()) {
-                    return Err(Rejection::TokenTaken);
-                }
-                self.insert_token(&token);
-            }
+            Record::Token(token) => self.insert_checked_token(&token)?,
             Record::Message { space, message } => {
                 self.insert_message(&space, Arc::unwrap_or_clone(message))?;
             }
@@ -220,6 +265,13 @@ impl Catalog {
             Record::Session(session) => self.insert_session(session)?,
             Record::CertificatesAreClean => self.certificates_are_clean = true,
             Record::Part(part) => drop(self.parts.insert((part.command, part.number), part)),
+            Record::Partitions { taken, placements } => {
+                (self.spool.taken, self.placements) = (taken, placements)
+            }
+            Record::Evacuation { node, until } => drop(self.evacuations.insert(node, until)),
+            Record::PersistentSession { session, state } => self.insert_persistent(session, state)?,
+            Record::Will(will) => self.wills.insert(will),
+            Record::Spooled { stamp, entry } => self.spool.insert(stamp, entry),
         }
         Ok(())
     }
@@ -231,6 +283,15 @@ impl Catalog {
         self.check_name_is_free(scope, &device.name, device.id.as_str())?;
         self.check_alias_conflicts(&device.registry_id, &device.id, &device.topic_aliases)?;
         self.insert_device(device);
+        Ok(())
+    }
+
+    fn insert_checked_token(&mut self, token: &Arc<ApiToken>) -> Result<(), Rejection> {
+        check_new(!self.tokens.contains_key(&token.id), Resource::Token, token.id.as_str())?;
+        if token.hash().is_some_and(|hash| self.token_by_hash(hash).is_some()) {
+            return Err(Rejection::TokenTaken);
+        }
+        self.insert_token(token);
         Ok(())
     }
 

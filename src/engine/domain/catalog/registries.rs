@@ -9,6 +9,7 @@ use super::entity::{Export, Owner, Registry, RegistryStatus, Resource, SpaceAttr
 use super::event::Event;
 use super::operation::{OperationMetadata, OperationResponse};
 use super::rejection::{Limit, Rejection};
+use super::session_settings::SessionSettings;
 use super::state::{Catalog, NameScope, not_found};
 use crate::domain::id::{ExportId, RegistryId};
 use crate::domain::log_options::LogOptions;
@@ -47,6 +48,7 @@ impl Catalog {
                 labels: input.labels,
                 log_options,
                 refused_publish: RefusedPublish::default(),
+                sessions: SessionSettings::with_expiry(input.session_expiry_s),
             },
             status: RegistryStatus::Active,
         });
@@ -83,13 +85,15 @@ impl Catalog {
         self.registries.remove(&registry.id);
     }
 
-    pub(super) fn update_registry(&mut self, input: UpdateRegistry) -> Changed {
+    pub(super) fn update_registry(&mut self, input: UpdateRegistry, events: &mut Vec<Event>) -> Changed {
         let mut registry = Registry::clone(self.existing_registry(&input.id)?);
         let scope = NameScope::FolderRegistries(registry.attributes.folder_id.clone());
         let (id, log_options) = (input.id.as_str(), input.log_options.as_ref());
+        let sessions = registry.attributes.sessions;
         self.patch_attributes(id, scope, &mut registry.attributes, input.attributes, log_options)?;
         let registry = Arc::new(registry);
         self.registries.insert(input.id.clone(), Arc::clone(&registry));
+        self.settings_changed(SpaceId::Registry(input.id.clone()), sessions, events);
         Ok((OperationMetadata::UpdateRegistry { id: input.id }, OperationResponse::Registry(registry)))
     }
 

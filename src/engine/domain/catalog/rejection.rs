@@ -147,6 +147,9 @@ pub enum Rejection {
     /// The log has not taken every part of a large command.
     #[error("a part of the message did not reach the log")]
     PartMissing,
+    /// Too much waits for partitions, of which one probably has no majority. Trying again later helps.
+    #[error("too many stored messages wait for the queues of persistent sessions")]
+    SpoolFull,
     /// The session has ended.
     #[error("session {id} has ended")]
     SessionOver {
@@ -178,6 +181,10 @@ pub enum Limit {
     Tokens,
     /// Sessions of one broker.
     ClientsPerBroker,
+    /// Persistent sessions of one device.
+    SessionsPerDevice,
+    /// Persistent sessions of the login of a registry or broker.
+    SessionsPerLogin,
 }
 
 impl std::fmt::Display for Limit {
@@ -193,6 +200,8 @@ impl std::fmt::Display for Limit {
             Self::PermanentBytes => "bytes of stored permanent messages",
             Self::Tokens => "number of tokens",
             Self::ClientsPerBroker => "number of clients of the broker",
+            Self::SessionsPerDevice => "number of persistent sessions of the device",
+            Self::SessionsPerLogin => "number of persistent sessions of the login",
         })
     }
 }

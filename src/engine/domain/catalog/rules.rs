@@ -8,6 +8,7 @@ use super::event::Event;
 use super::operation::{OperationMetadata, OperationResponse};
 use super::registries::Changed;
 use super::rejection::Rejection;
+use super::session_table::Sessions;
 use super::state::Catalog;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::permission::{Action, free_rights};
@@ -76,20 +77,21 @@ impl Catalog {
             .is_some_and(|it| free_rights(&it.principal, self).allow(Action::Subscribe, topic))
     }
 
-    /// The sessions of one device of a registry, or of all its devices.
+    /// The sessions of one device of a registry, or of all its devices: connections, then persistent sessions.
     pub fn device_sessions(
         &self,
         registry: &RegistryId,
         device: Option<&DeviceId>,
     ) -> impl Iterator<Item = &Arc<Session>> {
-        let ids = match device {
+        let of = |table: &Sessions| match device {
             Some(device) => {
                 let (device, registry) = (device.clone(), registry.clone());
-                self.sessions.of_entity(&Principal::Device { device, registry })
+                table.of_entity(&Principal::Device { device, registry })
             }
-            None => self.sessions.of_space(&SpaceId::Registry(registry.clone())),
+            None => table.of_space(&SpaceId::Registry(registry.clone())),
         };
-        let sessions = ids.into_iter().filter_map(|id| self.sessions.get(id));
+        let ids = of(&self.sessions).into_iter().chain(of(&self.persistent.sessions));
+        let sessions = ids.filter_map(|id| self.session(id));
         sessions.filter(|session| session.principal.device().is_some())
     }
 }

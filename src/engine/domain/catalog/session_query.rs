@@ -6,6 +6,7 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use super::page::{Page, PageRequest, PageToken};
+use super::session_table::Sessions;
 use super::state::Catalog;
 use crate::domain::credential::CredentialReference;
 use crate::domain::principal::{Principal, SpaceId};
@@ -44,9 +45,39 @@ impl SessionFilter {
 }
 
 impl Catalog {
-    /// The session with this identifier, while it lasts.
+    /// The session with this identifier, while it lasts: that of a connection, or a persistent one.
     pub fn session(&self, id: SessionId) -> Option<&Arc<Session>> {
-        self.sessions.get(id)
+        if id.node == 0 { self.persistent.sessions.get(id) } else { self.sessions.get(id) }
+    }
+
+    /// The session that holds the subscriptions of a connection: its persistent one, or else its own.
+    pub fn subscriber_of(&self, connection: SessionId) -> Option<&Arc<Session>> {
+        self.session(self.persistent_session_of(connection).unwrap_or(connection))
+    }
+
+    /// All persistent sessions, in order of their identifiers.
+    pub fn all_persistent_sessions(&self) -> impl Iterator<Item = &Arc<Session>> {
+        self.persistent.sessions.iter()
+    }
+
+    /// How many persistent sessions there are, connected or not.
+    pub fn persistent_session_count(&self) -> usize {
+        self.persistent.sessions.len()
+    }
+
+    /// How many persistent sessions have no connection.
+    pub fn offline_session_count(&self) -> usize {
+        self.persistent.away_count()
+    }
+
+    /// How many persistent sessions a registry with its devices has, or a broker.
+    pub fn persistent_sessions_of_space_count(&self, space: &SpaceId) -> u64 {
+        self.persistent.sessions.count_of_space(space)
+    }
+
+    /// Whether a space has queues.
+    pub fn has_persistent_sessions(&self, space: &SpaceId) -> bool {
+        self.persistent_sessions_of_space_count(space) > 0
     }
 
     /// The session that a new one of this identity with this client identifier would end (U-M6).
@@ -54,7 +85,7 @@ impl Catalog {
         self.sessions.get(self.sessions.of_client(principal, client_id)?)
     }
 
-    /// All sessions, in order of their identifiers.
+    /// The sessions of all connections, in order of their identifiers.
     pub fn all_sessions(&self) -> impl Iterator<Item = &Arc<Session>> {
         self.sessions.iter()
     }
@@ -62,16 +93,31 @@ impl Catalog {
     /// The sessions that `filter` selects, in order of their identifiers. Takes a number of steps in the order of the
     /// sessions of the entity, else of the space, else of the node that is asked for, so do this on a view.
     pub fn sessions(&self, filter: &SessionFilter, page: &PageRequest) -> Page<Arc<Session>> {
+        self.select_sessions(&self.sessions, filter, page)
+    }
+
+    /// As [`Self::sessions`], of the persistent ones, connected or not. They belong to no node.
+    pub fn persistent_sessions(&self, filter: &SessionFilter, page: &PageRequest) -> Page<Arc<Session>> {
+        self.select_sessions(&self.persistent.sessions, filter, page)
+    }
+
+    fn select_sessions(
+        &self,
+        table: &Sessions,
+        filter: &SessionFilter,
+        page: &PageRequest,
+    ) -> Page<Arc<Session>> {
         let after = page.after.as_ref().and_then(|token| SessionId::parse(&token.id));
         let is_later = |id: SessionId| after.is_none_or(|after| id > after);
+        let collect = |ids: Vec<SessionId>| {
+            let sessions = ids.into_iter().filter(|id| is_later(*id)).filter_map(|id| table.get(id));
+            collect_page(sessions.filter(|session| filter.selects(session, self)), page.size)
+        };
         match (&filter.entity, &filter.space) {
             (Some(entity), _) => {
-                let ids = self.principal(entity).map(|principal| self.sessions.of_entity(&principal));
-                self.collect_sessions(ids.unwrap_or_default(), is_later, filter, page.size)
+                collect(self.principal(entity).map(|it| table.of_entity(&it)).unwrap_or_default())
             }
-            (None, Some(space)) => {
-                self.collect_sessions(self.sessions.of_space(space), is_later, filter, page.size)
-            }
+            (None, Some(space)) => collect(table.of_space(space)),
             (None, None) => {
                 let first = SessionId::first_of(filter.node.unwrap_or(0));
                 let last = SessionId::last_of(filter.node.unwrap_or(u32::MAX));
@@ -79,22 +125,10 @@ impl Catalog {
                 if first > last {
                     return Page { items: Vec::new(), next: None };
                 }
-                let sessions = self.sessions.range(first, last).filter(|session| is_later(session.id));
+                let sessions = table.range(first, last).filter(|session| is_later(session.id));
                 collect_page(sessions.filter(|session| filter.selects(session, self)), page.size)
             }
         }
-    }
-
-    fn collect_sessions(
-        &self,
-        ids: Vec<SessionId>,
-        is_later: impl Fn(SessionId) -> bool,
-        filter: &SessionFilter,
-        size: usize,
-    ) -> Page<Arc<Session>> {
-        let later = ids.into_iter().filter(|id| is_later(*id));
-        let sessions = later.filter_map(|id| self.sessions.get(id));
-        collect_page(sessions.filter(|session| filter.selects(session, self)), size)
     }
 
     /// How many registries, devices and brokers have a session of their own, and not only one that an API token has

@@ -174,7 +174,7 @@ impl Sessions {
     }
 }
 
-fn count_down<Key: Ord + Clone>(counts: &mut OrdMap<Key, u64>, key: Key) {
+pub(super) fn count_down<Key: Ord + Clone>(counts: &mut OrdMap<Key, u64>, key: Key) {
     match counts.get(&key).copied() {
         Some(count) if count > 1 => counts.insert(key, count - 1),
         _ => counts.remove(&key),

@@ -10,13 +10,17 @@ use super::command::{ChangeSubscriptions, CloseSession, LogPosition, OpenSession
 use super::entity::{Owner, Resource};
 use super::event::{Event, Outcome};
 use super::rejection::{Limit, Rejection};
+use super::spool::SpoolItem;
 use super::state::Catalog;
 use crate::domain::credential::CredentialReference;
 use crate::domain::id::TokenId;
 use crate::domain::principal::{Principal, SpaceId};
-use crate::domain::session::{CloseCause, Session, SessionId};
+use crate::domain::session::{ClientName, CloseCause, Session, SessionId};
+use crate::domain::stamp::Stamp;
 use crate::domain::subscription::{SubscriptionOptions, Subscriptions};
+use crate::domain::timestamp::Timestamp;
 use crate::mqtt::packet::subscribe::SubackCode;
+use crate::mqtt::qos::QoS;
 
 /// Maximum bytes of all topic filters of one session. A limit of the storage's format, far above what the limits of
 /// filters per session and of characters per filter allow by default; beyond it filters are refused.
@@ -26,11 +30,18 @@ impl Catalog {
     /// A node begins an epoch, or serves no longer: sessions of its other epochs end. `index` is the position in the
     /// log of what says so.
     pub fn node_changed(&mut self, index: u64, node: u32, epoch: Option<u64>, events: &mut Vec<Event>) {
-        self.applied_index = index;
+        self.enter(self.stamp.term, index);
+        if self.partition_count() > 0 {
+            if self.sessions.epoch(node).is_some_and(|ending| Some(ending) != epoch) {
+                self.add_to_spool(SpoolItem::Fence { node }, None, events);
+            }
+            events.push(Event::PlacementChanged);
+        }
         self.sessions.set_epoch(node, epoch);
+        self.end_wills_of_node(node, epoch);
         for id in self.sessions.of_node(node) {
             if self.sessions.get(id).is_some_and(|session| Some(session.epoch) != epoch) {
-                self.end_session(id, CloseCause::NodeGone, events);
+                self.end_session(id, CloseCause::NodeGone, None, events);
             }
         }
     }
@@ -43,19 +54,28 @@ impl Catalog {
 
     pub(super) fn open_session(
         &mut self,
-        index: u64,
-        input: OpenSession,
+        position: LogPosition,
+        mut input: OpenSession,
         events: &mut Vec<Event>,
     ) -> Result<Outcome, Rejection> {
-        let OpenSession { id, epoch, principal, client_id, credential, peer, at, version } = input;
-        self.check_epoch(id, epoch)?;
-        admitted(self, &principal, &credential)?;
+        self.check_epoch(input.id, input.epoch)?;
+        admitted(self, &input.principal, &input.credential)?;
         // A node that reuses a slot has ended the previous session; if it could not log that, the session ends here.
-        self.end_session(id, CloseCause::Closed, events);
-        self.check_clients(&principal)?;
-        let replaced = self.sessions.of_client(&principal, &client_id);
-        if let Some(older) = replaced {
-            self.end_session(older, CloseCause::TakenOver { by: id }, events);
+        self.end_session(input.id, CloseCause::Closed, Some(input.at), events);
+        self.withdraw_will((input.id, input.epoch), events);
+        let Opening { persistent, ended, rivals } = self.plan_opening(&mut input)?;
+        self.check_clients(&input.principal, rivals.len())?;
+
+        let OpenSession { id, epoch, principal, client_id, credential, peer, at, version, request, will } =
+            input;
+        for rival in &rivals {
+            self.end_session(*rival, CloseCause::TakenOver { by: id }, Some(at), events);
+        }
+        if let Some(ended) = ended {
+            self.end_persistent(ended, CloseCause::TakenOver { by: id }, events);
+        }
+        if !client_id.is_empty() && self.has_wills() && !matches!(credential, CredentialReference::Token(_)) {
+            self.settle_wills(&ClientName::new(&principal, &client_id), (position, at), events);
         }
         let subscriptions = Subscriptions::default();
         let session = Session {
@@ -71,24 +91,73 @@ impl Catalog {
         };
         let session = Arc::new(session);
         self.sessions.insert(Arc::clone(&session));
+        if let Some((persistent, request)) = persistent.zip(request) {
+            self.begin_partitions(request.partitions, events);
+            let expiry_s = self.granted_expiry_s(&session.principal.space(), request.expiry_s);
+            self.attach(persistent, &session, expiry_s, events);
+        }
+        if let Some(will) = will {
+            self.add_will(&session, will);
+        }
         events.push(Event::SessionOpened { session });
-        Ok(Outcome::SessionOpened { index, replaced })
+        Ok(Outcome::SessionOpened { index: position.index, replaced: rivals.first().copied() })
     }
 
-    fn check_clients(&self, principal: &Principal) -> Result<(), Rejection> {
+    /// Decides what a new connection gets and ends. A client that gets a persistent session without having an
+    /// identifier is assigned one.
+    fn plan_opening(&self, input: &mut OpenSession) -> Result<Opening, Rejection> {
+        // Who looks on with an API token is not the client whose identifier it may happen to use.
+        let is_client = !matches!(input.credential, CredentialReference::Token(_));
+        let known = self.persistent.of_client(&input.principal, &input.client_id).filter(|_| is_client);
+        let mut opening = Opening { persistent: None, ended: known, rivals: Vec::new() };
+        if let Some(request) = input.request.filter(|_| is_client) {
+            if known.is_some_and(|known| self.resumes(known, &request, input.at)) {
+                opening.persistent = opening.ended.take();
+            } else if self.granted_expiry_s(&input.principal.space(), request.expiry_s) > 0 {
+                if input.client_id.is_empty() {
+                    input.client_id = format!("auto-{}", request.queue).into();
+                }
+                opening.persistent = Some(self.new_session_id(input, &request)?);
+                if known.is_none() {
+                    opening.ended = self.displaced_session(&input.principal)?;
+                }
+            }
+        }
+        let (principal, client_id) = (&input.principal, &input.client_id);
+        if opening.persistent.is_some() {
+            opening.rivals.extend(self.sessions.with_client_id(principal, client_id));
+            opening.rivals.sort_unstable();
+        } else {
+            let attached = known.and_then(|known| self.persistence(known)?.connection);
+            opening.rivals.extend(self.sessions.of_client(principal, client_id).or(attached));
+        }
+        Ok(opening)
+    }
+
+    fn check_clients(&self, principal: &Principal, leaving: usize) -> Result<(), Rejection> {
         let (Principal::Broker(_), Some(max)) = (principal, self.limits.clients_per_broker_max) else {
             return Ok(());
         };
-        match self.sessions.count_of_space(&principal.space()) < max {
+        match self.sessions.count_of_space(&principal.space()) - (leaving as u64) < max {
             true => Ok(()),
             false => Err(Rejection::TooMany { limit: Limit::ClientsPerBroker, max }),
         }
     }
 
-    pub(super) fn close_session(&mut self, input: &CloseSession, events: &mut Vec<Event>) {
-        if self.sessions.get(input.id).is_some_and(|session| session.epoch == input.epoch) {
-            self.end_session(input.id, CloseCause::Closed, events);
+    pub(super) fn close_session(
+        &mut self,
+        position: LogPosition,
+        input: &CloseSession,
+        events: &mut Vec<Event>,
+    ) {
+        if let Some(session) = self.sessions.get(input.id).filter(|session| session.epoch == input.epoch) {
+            if let Some((id, asked_s)) = self.persistent_session_of(input.id).zip(input.expiry_s) {
+                let expiry_s = self.granted_expiry_s(&session.principal.space(), asked_s);
+                self.persistent.change(id, |it| it.expiry_s = expiry_s);
+            }
+            self.end_session(input.id, CloseCause::Closed, Some(input.at), events);
         }
+        self.report_will((input.id, input.epoch), input.publishes_will, (position, input.at), events);
     }
 
     pub(super) fn change_subscriptions(
@@ -97,36 +166,80 @@ impl Catalog {
         input: &ChangeSubscriptions,
         events: &mut Vec<Event>,
     ) -> Result<Outcome, Rejection> {
-        let session = self.sessions.get(input.id).filter(|session| session.epoch == input.epoch);
-        let before = Arc::clone(session.ok_or(Rejection::SessionOver { id: input.id })?);
+        let connection = self.sessions.get(input.id).filter(|session| session.epoch == input.epoch);
+        let subscriber = connection.and_then(|connection| self.subscriber_of(connection.id));
+        let before = Arc::clone(subscriber.ok_or(Rejection::SessionOver { id: input.id })?);
+        let is_persistent = before.id != input.id;
         let mut edit = Edit::new(&before.subscriptions);
         for filter in &input.removed {
             edit.remove(filter);
         }
         let max = usize::try_from(input.subscriptions_max).unwrap_or(usize::MAX);
-        let codes = input.added.iter().map(|(filter, options)| edit.add(filter, *options, max)).collect();
+        let qos_max = if is_persistent { QoS::AtLeastOnce } else { QoS::ExactlyOnce };
+        let granted =
+            |options: &SubscriptionOptions| SubscriptionOptions { qos: options.qos.min(qos_max), ..*options };
+        let codes: Vec<_> =
+            input.added.iter().map(|(filter, options)| edit.add(filter, granted(options), max)).collect();
+        let item = is_persistent.then(|| self.wanted_stored(&before, input, &codes, position)).flatten();
+        item.as_ref().map_or(Ok(()), |item| self.spool.check_room(item))?;
+
         let Edit { list, added, removed, .. } = edit;
         if !added.is_empty() || !removed.is_empty() {
-            let list = list.into_iter().flatten();
-            let subscriptions = Subscriptions::new(list).expect("filters with U+0000 were refused");
+            let subscriptions =
+                Subscriptions::new(list.iter().flatten().copied()).expect("filters with U+0000 were refused");
             let session = Arc::new(Session { subscriptions, ..Session::clone(&before) });
-            self.sessions.update(Arc::clone(&session));
+            if is_persistent {
+                self.restamp(session.id, list.iter().map(Option::is_some));
+                self.persistent.sessions.update(Arc::clone(&session));
+            } else {
+                self.sessions.update(Arc::clone(&session));
+            }
             events.push(Event::SubscriptionsChanged { session, added, removed });
         }
-        Ok(Outcome::SubscriptionsChanged { position, codes })
+        let spooled = item.map(|item| self.add_to_spool(item, None, events));
+        Ok(Outcome::SubscriptionsChanged { position, codes, spooled })
     }
 
-    /// Ends the sessions of an entity itself.
+    /// What the queue of a persistent session has to get of the stored messages for its new subscriptions.
+    fn wanted_stored(
+        &self,
+        session: &Session,
+        input: &ChangeSubscriptions,
+        codes: &[SubackCode],
+        position: LogPosition,
+    ) -> Option<SpoolItem> {
+        let added = input.added.iter().zip(codes).zip(&input.wants_stored);
+        let queued =
+            added.filter(|((_, code), wants)| **wants && **code == SubackCode::Granted(QoS::AtLeastOnce));
+        let filters: Vec<SmolStr> = queued.map(|(((filter, _), _), _)| filter.clone()).collect();
+        let is_needed = !filters.is_empty() && self.has_stored_messages(&session.principal.space());
+        is_needed.then_some(SpoolItem::Subscribed { session: session.id, filters, position })
+    }
+
+    /// `are_kept` goes over the old subscriptions of a persistent session, then over the new ones.
+    fn restamp(&mut self, id: SessionId, are_kept: impl Iterator<Item = bool>) {
+        let now: Stamp = self.draw_stamp();
+        self.persistent.change(id, |state| {
+            let stamps = state.subscribed.iter().copied().chain(std::iter::repeat(now));
+            state.subscribed =
+                stamps.zip(are_kept).filter_map(|(since, is_kept)| is_kept.then_some(since)).collect();
+        });
+    }
+
+    /// Ends the sessions of an entity that is deleted, also the persistent ones.
     pub(super) fn end_sessions_of(&mut self, principal: &Principal, events: &mut Vec<Event>) {
         for id in self.sessions.of_entity(principal) {
-            self.end_session(id, CloseCause::Revoked, events);
+            self.end_session(id, CloseCause::Revoked, None, events);
+        }
+        for id in self.persistent.sessions.of_entity(principal) {
+            self.end_persistent(id, CloseCause::Revoked, events);
         }
     }
 
     /// Ends the sessions in a space: of a registry and of its devices.
     pub(super) fn end_sessions_of_space(&mut self, space: &SpaceId, events: &mut Vec<Event>) {
         for id in self.sessions.of_space(space) {
-            self.end_session(id, CloseCause::Revoked, events);
+            self.end_session(id, CloseCause::Revoked, None, events);
         }
     }
 
@@ -140,7 +253,7 @@ impl Catalog {
         let Some(principal) = self.principal(owner.id()) else { return };
         for id in self.sessions.of_entity(&principal) {
             if self.sessions.get(id).is_some_and(|session| session.credential == *credential) {
-                self.end_session(id, CloseCause::Revoked, events);
+                self.end_session(id, CloseCause::Revoked, None, events);
             }
         }
     }
@@ -148,7 +261,7 @@ impl Catalog {
     /// Ends the sessions that an API token has opened.
     pub(super) fn end_sessions_of_token(&mut self, token: &TokenId, events: &mut Vec<Event>) {
         for id in self.sessions.of_token(token) {
-            self.end_session(id, CloseCause::Revoked, events);
+            self.end_session(id, CloseCause::Revoked, None, events);
         }
     }
 
@@ -183,11 +296,33 @@ impl Catalog {
         }
     }
 
-    fn end_session(&mut self, id: SessionId, cause: CloseCause, events: &mut Vec<Event>) {
-        if let Some(session) = self.sessions.remove(id) {
-            events.push(Event::SessionClosed { session, cause });
+    /// Ends the session of a connection, at a time that may not be known. Its persistent session is then away.
+    pub(super) fn end_session(
+        &mut self,
+        id: SessionId,
+        cause: CloseCause,
+        at: Option<Timestamp>,
+        events: &mut Vec<Event>,
+    ) {
+        let Some(session) = self.sessions.remove(id) else { return };
+        if cause == CloseCause::Revoked {
+            self.withdraw_will((id, session.epoch), events);
+        }
+        events.push(Event::SessionClosed { session, cause });
+        if let Some(persistent) = self.persistent_session_of(id) {
+            self.detach(persistent, at, events);
         }
     }
+}
+
+/// What opening a session does.
+struct Opening {
+    /// The persistent session that the connection gets, old or new.
+    persistent: Option<SessionId>,
+    /// The persistent session that ends: the client's own, or one that has to make room.
+    ended: Option<SessionId>,
+    /// The connections that are taken over.
+    rivals: Vec<SessionId>,
 }
 
 /// The subscriptions of one session while a command changes them.

@@ -13,20 +13,26 @@ use super::listing::Listing;
 use super::messages::Messages;
 use super::operation::{IdempotencyKey, IdempotencyRecord, Operation};
 use super::parts::CommandPart;
+use super::persistent_table::PersistentSessions;
 use super::rejection::Rejection;
 use super::session_table::Sessions;
+use super::spool::Spool;
+use super::wills::WillTable;
 use crate::domain::credential::{Certificate, CertificateDigest, Password};
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, OperationId, RegistryId, TokenId};
 use crate::domain::monitoring::MonitoringRecord;
+use crate::domain::placement::Placement;
 use crate::domain::principal::Principal;
 use crate::domain::quota::CatalogLimits;
+use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::{ApiToken, TokenHash};
 
 /// Everything that the server remembers, as one value.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Catalog {
-    pub(super) applied_index: u64,
+    /// The entry that is applied, or was last, with the number of stamps drawn in it.
+    pub(super) stamp: Stamp,
     pub(super) limits: CatalogLimits,
     pub(super) registries: OrdMap<RegistryId, Arc<Registry>>,
     pub(super) devices: OrdMap<DeviceId, Arc<Device>>,
@@ -40,7 +46,13 @@ pub struct Catalog {
     pub(super) tokens: OrdMap<TokenId, Arc<ApiToken>>,
     pub(super) messages: Messages,
     pub(super) monitoring: OrdMap<DeviceId, Arc<MonitoringRecord>>,
+    /// Those of connections.
     pub(super) sessions: Sessions,
+    pub(super) persistent: PersistentSessions,
+    pub(super) wills: WillTable,
+    pub(super) spool: Spool,
+    pub(super) placements: Arc<Vec<Placement>>,
+    pub(super) evacuations: OrdMap<u32, Timestamp>,
     /// By their command and their number.
     pub(super) parts: OrdMap<(u64, u32), Arc<CommandPart>>,
     /// See [`Self::certificates_are_clean`].
@@ -102,7 +114,24 @@ impl Catalog {
 
     /// Index of the last applied command.
     pub fn applied_index(&self) -> u64 {
-        self.applied_index
+        self.stamp.index
+    }
+
+    /// At least every stamp that was given out so far, and less than any later one.
+    pub fn stamp(&self) -> Stamp {
+        self.stamp
+    }
+
+    /// What is applied next belongs to this entry of the log, which may have begun already.
+    pub fn enter(&mut self, term: u64, index: u64) {
+        if (self.stamp.term, self.stamp.index) != (term, index) {
+            self.stamp = Stamp { term, index, serial: 0 };
+        }
+    }
+
+    pub(super) fn draw_stamp(&mut self) -> Stamp {
+        self.stamp.serial += 1;
+        self.stamp
     }
 
     /// The limits in force.
@@ -115,12 +144,17 @@ impl Catalog {
         self.certificates_are_clean
     }
 
-    /// The same without sessions and the nodes that hold them, and without what the cluster knows of it: what outlives
-    /// its cluster.
+    /// The same without sessions, their wills and queues and the nodes that hold them, and without what the cluster
+    /// knows of it: what outlives its cluster.
     #[must_use]
     pub fn without_sessions(&self) -> Self {
         Self {
             sessions: Sessions::default(),
+            persistent: PersistentSessions::default(),
+            wills: WillTable::default(),
+            spool: Spool::default(),
+            placements: Arc::default(),
+            evacuations: OrdMap::new(),
             parts: OrdMap::new(),
             certificates_are_clean: false,
             ..self.clone()

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use rookery_proto::rookery::storage::v1 as pb;
 use smol_str::SmolStr;
 
+use super::persistent::{settings_patch_from_wire, settings_patch_to_wire};
 use super::resource::{
     aliases_from_wire, aliases_to_wire, digest, labels_from_wire, labels_to_wire, log_options_from_wire,
     log_options_to_wire, owner_from_wire, owner_to_wire, refused_publish_from_wire, refused_publish_to_wire,
@@ -142,6 +143,7 @@ fn create_registry_to_wire(input: &CreateRegistry) -> pb::CreateRegistry {
         labels: labels_to_wire(&input.labels),
         log_options: input.log_options.as_ref().map(log_options_to_wire),
         credentials: Some(credentials_to_wire(&input.credentials)),
+        session_expiry_s: input.session_expiry_s,
     }
 }
 
@@ -154,6 +156,7 @@ fn create_registry_from_wire(input: pb::CreateRegistry) -> Result<CreateRegistry
         labels: labels_from_wire(input.labels),
         log_options: input.log_options.map(log_options_from_wire).transpose()?,
         credentials: credentials_from_wire(required(input.credentials, "credentials")?)?,
+        session_expiry_s: input.session_expiry_s,
     })
 }
 
@@ -190,6 +193,7 @@ fn create_broker_to_wire(input: &CreateBroker) -> pb::CreateBroker {
         labels: labels_to_wire(&input.labels),
         log_options: input.log_options.as_ref().map(log_options_to_wire),
         credentials: Some(credentials_to_wire(&input.credentials)),
+        session_expiry_s: input.session_expiry_s,
         retained: input.retained,
     }
 }
@@ -203,6 +207,7 @@ fn create_broker_from_wire(input: pb::CreateBroker) -> Result<CreateBroker, Wire
         labels: labels_from_wire(input.labels),
         log_options: input.log_options.map(log_options_from_wire).transpose()?,
         credentials: credentials_from_wire(required(input.credentials, "credentials")?)?,
+        session_expiry_s: input.session_expiry_s,
         retained: input.retained,
     })
 }
@@ -214,6 +219,7 @@ fn patch_to_wire(patch: &AttributesPatch) -> pb::AttributesPatch {
         labels: patch.labels.as_ref().map(|labels| pb::Pairs { pairs: labels_to_wire(labels) }),
         entries: (patch.entries != EntriesPatch::default()).then(|| entries_to_wire(&patch.entries)),
         refused_publish: patch.refused_publish.map(refused_publish_to_wire),
+        sessions: settings_patch_to_wire(patch.sessions),
     }
 }
 
@@ -224,6 +230,7 @@ fn patch_from_wire(patch: pb::AttributesPatch) -> Result<AttributesPatch, WireEr
         labels: patch.labels.map(|labels| labels_from_wire(labels.pairs)),
         entries: patch.entries.map(entries_from_wire).transpose()?.unwrap_or_default(),
         refused_publish: patch.refused_publish.map(refused_publish_from_wire).transpose()?,
+        sessions: settings_patch_from_wire(patch.sessions),
     })
 }
 

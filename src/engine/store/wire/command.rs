@@ -5,6 +5,7 @@ use prost::Message as _;
 use rookery_proto::rookery::storage::v1 as pb;
 
 use super::change::{change_from_wire, change_to_wire};
+use super::partitions::{changes_from_wire, changes_to_wire, stamps_from_wire, stamps_to_wire};
 use super::put::{put_from_wire, put_to_wire};
 use super::resource::{
     digest, key_from_wire, key_to_wire, limits_from_wire, limits_to_wire, monitoring_from_wire,
@@ -12,8 +13,8 @@ use super::resource::{
     space_from_wire, space_to_wire, time, token_from_wire, token_to_wire,
 };
 use super::session::{
-    close_from_wire, close_to_wire, open_from_wire, open_to_wire, subscriptions_from_wire,
-    subscriptions_to_wire,
+    close_from_wire, close_to_wire, id_from_wire, id_to_wire, open_from_wire, open_to_wire,
+    subscriptions_from_wire, subscriptions_to_wire,
 };
 use super::{MQTT_5_FORMAT, WireError, is_known, required};
 use crate::domain::catalog::{
@@ -47,6 +48,14 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         Command::CleanCertificates(clean) => Body::CleanCertificates(clean_to_wire(clean)),
         Command::Put(put) => Body::Put(put_to_wire(put)),
         Command::Part(part) => Body::Part(part_to_wire(part)),
+        Command::DeleteSession { id } => Body::DeleteSession(id_to_wire(*id)),
+        Command::Tick { now } => Body::Tick(now.nanoseconds),
+        Command::SpoolTaken(reports) => Body::SpoolTaken(stamps_to_wire(reports)),
+        Command::Place(changes) => Body::Place(changes_to_wire(changes)),
+        Command::SettlePartitions(reports) => Body::SettlePartitions(stamps_to_wire(reports)),
+        Command::Evacuate { node, until } => {
+            Body::Evacuate(pb::Evacuation { node: *node, until: until.map(|until| until.nanoseconds) })
+        }
     };
     pb::Command { version: format, body: Some(body) }.encode_to_vec().into()
 }
@@ -79,6 +88,12 @@ pub fn decode_command(bytes: Bytes, newest: u32) -> Result<Command, WireError> {
         Body::CleanCertificates(clean) => Command::CleanCertificates(clean_from_wire(clean)?),
         Body::Put(put) => Command::Put(put_from_wire(put)?),
         Body::Part(part) => Command::Part(part_from_wire(&part)),
+        Body::DeleteSession(id) => Command::DeleteSession { id: id_from_wire(Some(id))? },
+        Body::Tick(now) => Command::Tick { now: time(now) },
+        Body::SpoolTaken(reports) => Command::SpoolTaken(stamps_from_wire(reports)?),
+        Body::Place(changes) => Command::Place(changes_from_wire(changes)?),
+        Body::SettlePartitions(reports) => Command::SettlePartitions(stamps_from_wire(reports)?),
+        Body::Evacuate(pb::Evacuation { node, until }) => Command::Evacuate { node, until: until.map(time) },
     })
 }
 

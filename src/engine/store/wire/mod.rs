@@ -5,11 +5,14 @@
 //! of skipping it, because a node that skips what its peers apply would silently differ from them.
 //!
 //! Reading order: [`resource`] and [`rules`] are values; [`command`] is the envelope of [`change`], [`put`] and
-//! [`session`]; [`operation`] is a change's record; [`snapshot`] holds the whole state.
+//! [`session`], with [`persistent`] and [`partitions`];
+//! [`operation`] is a change's record; [`snapshot`] holds the whole state.
 
 mod change;
 mod command;
 mod operation;
+mod partitions;
+mod persistent;
 mod put;
 mod resource;
 mod rules;
@@ -22,6 +25,9 @@ pub use snapshot::{SnapshotError, read_snapshot, write_snapshot};
 
 /// The first format with QoS 2, properties of messages, and options of subscriptions.
 pub const MQTT_5_FORMAT: u32 = 2;
+
+/// The first format with persistent sessions, and with wills in the catalog.
+pub const SESSIONS_FORMAT: u32 = 3;
 
 /// Whether a release reads this format, whose newest is `newest`: all older ones are read, too.
 fn is_known(format: u32, newest: u32) -> bool {

@@ -6,6 +6,7 @@ use smol_str::SmolStr;
 use super::change::{
     new_certificate_from_wire, new_certificate_to_wire, new_password_from_wire, new_password_to_wire,
 };
+use super::persistent::{settings_patch_from_wire, settings_patch_to_wire};
 use super::resource::{
     aliases_from_wire, aliases_to_wire, labels_from_wire, labels_to_wire, log_options_from_wire,
     log_options_to_wire, refused_publish_from_wire, refused_publish_to_wire, time,
@@ -59,6 +60,8 @@ fn attributes_to_wire(attributes: &PutAttributes) -> pb::PutAttributes {
         labels: attributes.labels.as_ref().map(|labels| pb::Pairs { pairs: labels_to_wire(labels) }),
         created_at: attributes.created_at.map(|at| at.nanoseconds),
         refused_publish: attributes.refused_publish.map(refused_publish_to_wire),
+        sessions: settings_patch_to_wire(attributes.sessions),
+        new_session_expiry_s: attributes.new_session_expiry_s,
     }
 }
 
@@ -71,6 +74,8 @@ fn attributes_from_wire(attributes: pb::PutAttributes) -> Result<PutAttributes, 
         labels: attributes.labels.map(|labels| labels_from_wire(labels.pairs)),
         created_at: attributes.created_at.map(time),
         refused_publish: attributes.refused_publish.map(refused_publish_from_wire).transpose()?,
+        sessions: settings_patch_from_wire(attributes.sessions),
+        new_session_expiry_s: attributes.new_session_expiry_s,
     })
 }
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use rookery_proto::rookery::storage::v1 as pb;
 use smol_str::SmolStr;
 
+use super::persistent::{settings_from_wire, settings_to_wire};
 use super::{MQTT_5_FORMAT, WireError, required};
 use crate::domain::catalog::{
     Broker, Device, Export, IdempotencyKey, IdempotencyRecord, Owner, Registry, RegistryStatus,
@@ -138,6 +139,7 @@ pub(super) fn registry_to_wire(registry: &Registry) -> pb::Registry {
         disabled: registry.status == RegistryStatus::Disabled,
         log_options: Some(log_options_to_wire(&registry.attributes.log_options)),
         refused_publish: refused_publish_to_wire(registry.attributes.refused_publish),
+        sessions: settings_to_wire(registry.attributes.sessions),
     }
 }
 
@@ -153,6 +155,7 @@ pub(super) fn registry_from_wire(registry: pb::Registry) -> Result<Registry, Wir
             labels: labels_from_wire(registry.labels),
             log_options: log_options_from_wire(required(registry.log_options, "log_options")?)?,
             refused_publish: refused_publish_from_wire(registry.refused_publish)?,
+            sessions: settings_from_wire(registry.sessions),
         },
         status,
     })
@@ -192,6 +195,7 @@ pub(super) fn broker_to_wire(broker: &Broker) -> pb::Broker {
         labels: labels_to_wire(&broker.attributes.labels),
         log_options: Some(log_options_to_wire(&broker.attributes.log_options)),
         refused_publish: refused_publish_to_wire(broker.attributes.refused_publish),
+        sessions: settings_to_wire(broker.attributes.sessions),
         retained: broker.retained,
     }
 }
@@ -207,6 +211,7 @@ pub(super) fn broker_from_wire(broker: pb::Broker) -> Result<Broker, WireError> 
             labels: labels_from_wire(broker.labels),
             log_options: log_options_from_wire(required(broker.log_options, "log_options")?)?,
             refused_publish: refused_publish_from_wire(broker.refused_publish)?,
+            sessions: settings_from_wire(broker.sessions),
         },
         retained: broker.retained,
     })
@@ -459,6 +464,8 @@ pub(super) fn idempotency_from_wire(record: pb::IdempotencyRecord) -> Result<Ide
 }
 
 pub(super) fn limits_to_wire(limits: &CatalogLimits) -> pb::Limits {
+    // Older releases know only some of the limits.
+    let (usual, unless) = (CatalogLimits::default(), |max: u64, usual: u64| (max != usual).then_some(max));
     pb::Limits {
         registries_max: limits.registries_max,
         devices_max: limits.devices_max,
@@ -474,17 +481,23 @@ pub(super) fn limits_to_wire(limits: &CatalogLimits) -> pb::Limits {
         idempotency_keys_max: limits.idempotency_keys_max,
         idempotency_retention_s: limits.idempotency_retention_s,
         clients_per_broker_max: limits.clients_per_broker_max,
-        // Releases that write format 1 know none.
-        retained_topics_per_device_max: Some(limits.retained_topics_per_device_max)
-            .filter(|max| *max != CatalogLimits::default().retained_topics_per_device_max),
+        retained_topics_per_device_max: unless(
+            limits.retained_topics_per_device_max,
+            usual.retained_topics_per_device_max,
+        ),
+        sessions_per_device_max: unless(limits.sessions_per_device_max, usual.sessions_per_device_max),
+        sessions_per_login_max: unless(limits.sessions_per_login_max, usual.sessions_per_login_max),
     }
 }
 
 pub(super) fn limits_from_wire(limits: pb::Limits) -> CatalogLimits {
+    let usual = CatalogLimits::default();
     CatalogLimits {
         retained_topics_per_device_max: limits
             .retained_topics_per_device_max
-            .unwrap_or(CatalogLimits::default().retained_topics_per_device_max),
+            .unwrap_or(usual.retained_topics_per_device_max),
+        sessions_per_device_max: limits.sessions_per_device_max.unwrap_or(usual.sessions_per_device_max),
+        sessions_per_login_max: limits.sessions_per_login_max.unwrap_or(usual.sessions_per_login_max),
         registries_max: limits.registries_max,
         devices_max: limits.devices_max,
         brokers_max: limits.brokers_max,

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use rookery_proto::rookery::storage::v1 as pb;
 use smol_str::SmolStr;
 
+use super::persistent::{request_from_wire, request_to_wire, will_from_wire, will_to_wire};
 use super::resource::{digest, qos_from_wire, qos_to_wire, space_from_wire, space_to_wire, time};
 use super::{MQTT_5_FORMAT, WireError, required};
 use crate::domain::catalog::{ChangeSubscriptions, CloseSession, OpenSession};
@@ -17,12 +18,12 @@ use crate::domain::subscription::{SubscriptionOptions, Subscriptions};
 use crate::mqtt::version::Version;
 use pb::session::Credential;
 
-fn id_to_wire(id: SessionId) -> pb::SessionId {
+pub(super) fn id_to_wire(id: SessionId) -> pb::SessionId {
     let SessionId { node, shard, index, generation } = id;
     pb::SessionId { node, lane: shard.into(), index, generation }
 }
 
-fn id_from_wire(id: Option<pb::SessionId>) -> Result<SessionId, WireError> {
+pub(super) fn id_from_wire(id: Option<pb::SessionId>) -> Result<SessionId, WireError> {
     let pb::SessionId { node, lane: shard, index, generation } = required(id, "session id")?;
     let shard = u16::try_from(shard).map_err(|_| WireError::Malformed { field: "lane" })?;
     Ok(SessionId { node, shard, index, generation })
@@ -121,7 +122,8 @@ pub(super) fn open_to_wire(open: &OpenSession, format: u32) -> pb::OpenSession {
         subscriptions: Vec::new(),
         protocol_level: if format < MQTT_5_FORMAT { 0 } else { version_to_wire(open.version) },
     };
-    pb::OpenSession { session: Some(session) }
+    let (request, will) = (open.request.map(request_to_wire), open.will.as_ref().map(will_to_wire));
+    pb::OpenSession { session: Some(session), request, will }
 }
 
 pub(super) fn open_from_wire(open: pb::OpenSession) -> Result<OpenSession, WireError> {
@@ -130,15 +132,30 @@ pub(super) fn open_from_wire(open: pb::OpenSession) -> Result<OpenSession, WireE
         return Err(WireError::Malformed { field: "subscriptions" });
     }
     let Session { id, epoch, principal, client_id, credential, peer, opened_at, version, .. } = session;
-    Ok(OpenSession { id, epoch, principal, client_id, credential, peer, at: opened_at, version })
+    let request = open.request.map(request_from_wire).transpose()?;
+    let will = open.will.map(will_from_wire).transpose()?;
+    Ok(OpenSession {
+        id,
+        epoch,
+        principal,
+        client_id,
+        credential,
+        peer,
+        at: opened_at,
+        version,
+        request,
+        will,
+    })
 }
 
 pub(super) fn close_to_wire(close: &CloseSession) -> pb::CloseSession {
-    pb::CloseSession { id: Some(id_to_wire(close.id)), epoch: close.epoch, at: close.at.nanoseconds }
+    let CloseSession { id, epoch, at, publishes_will, expiry_s } = *close;
+    pb::CloseSession { id: Some(id_to_wire(id)), epoch, at: at.nanoseconds, publishes_will, expiry_s }
 }
 
 pub(super) fn close_from_wire(close: pb::CloseSession) -> Result<CloseSession, WireError> {
-    Ok(CloseSession { id: id_from_wire(close.id)?, epoch: close.epoch, at: time(close.at) })
+    let pb::CloseSession { id, epoch, at, publishes_will, expiry_s } = close;
+    Ok(CloseSession { id: id_from_wire(id)?, epoch, at: time(at), publishes_will, expiry_s })
 }
 
 pub(super) fn subscriptions_to_wire(change: &ChangeSubscriptions, format: u32) -> pb::ChangeSubscriptions {
@@ -147,6 +164,7 @@ pub(super) fn subscriptions_to_wire(change: &ChangeSubscriptions, format: u32) -
         id: Some(id_to_wire(change.id)),
         epoch: change.epoch,
         added: added.map(|(filter, options)| subscription_to_wire(filter, *options, format)).collect(),
+        wants_stored: change.wants_stored.clone(),
         removed: change.removed.iter().map(SmolStr::to_string).collect(),
         subscriptions_max: change.subscriptions_max,
     }
@@ -161,6 +179,7 @@ pub(super) fn subscriptions_from_wire(
         id: id_from_wire(change.id)?,
         epoch: change.epoch,
         added: added.collect::<Result<_, WireError>>()?,
+        wants_stored: change.wants_stored,
         removed: change.removed.into_iter().map(SmolStr::from).collect(),
         subscriptions_max: change.subscriptions_max,
     })

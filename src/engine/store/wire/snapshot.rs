@@ -9,19 +9,25 @@ use rookery_proto::rookery::storage::v1 as pb;
 
 use super::command::{part_from_wire, part_to_wire};
 use super::operation::{operation_from_wire, operation_to_wire};
+use super::partitions::{partitions_from_wire, partitions_to_wire, spooled_from_wire, spooled_to_wire};
+use super::persistent::{
+    pending_will_from_wire, pending_will_to_wire, persistent_from_wire, persistent_to_wire,
+};
 use super::resource::{
     broker_from_wire, broker_to_wire, certificate_from_wire, certificate_to_wire, device_from_wire,
     device_to_wire, export_from_wire, export_to_wire, idempotency_from_wire, idempotency_to_wire,
     limits_from_wire, limits_to_wire, message_from_wire, message_to_wire, monitoring_from_wire,
     monitoring_to_wire, owner_from_wire, owner_to_wire, password_from_wire, password_to_wire,
-    registry_from_wire, registry_to_wire, space_from_wire, space_to_wire, token_from_wire, token_to_wire,
+    registry_from_wire, registry_to_wire, space_from_wire, space_to_wire, time, token_from_wire,
+    token_to_wire,
 };
 use super::rules::{rules_from_wire, rules_to_wire};
 use super::session::{session_from_wire, session_to_wire};
-use super::{WireError, is_known, required};
+use super::{SESSIONS_FORMAT, WireError, is_known, required};
 use crate::domain::catalog::{Catalog, ImportError, Record, RegistryRules};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::rights::Rules;
+use crate::domain::stamp::Stamp;
 use pb::snapshot_item::Item;
 
 /// Longest item. The largest is a stored message with a payload of 4 MiB.
@@ -77,7 +83,9 @@ pub enum SnapshotError {
 pub fn write_snapshot(catalog: &Catalog, format: u32, sink: &mut dyn Write) -> std::io::Result<()> {
     let mut sink = std::io::BufWriter::with_capacity(64 * 1024, sink);
     let mut buffer = Vec::new();
-    let header = pb::SnapshotHeader { version: format, applied_index: catalog.applied_index() };
+    let stamp = if format < SESSIONS_FORMAT { catalog.applied_index().into() } else { catalog.stamp() };
+    let Stamp { term, index: applied_index, serial } = stamp;
+    let header = pb::SnapshotHeader { version: format, applied_index, term, serial };
     write_item(Item::Header(header), &mut buffer, &mut sink)?;
     let mut items = 0;
     for record in catalog.records() {
@@ -115,8 +123,10 @@ pub(crate) fn encode_records(catalog: &Catalog, mut sink: impl FnMut(&[u8])) {
 /// [`SnapshotError`] unless the bytes are exactly one whole snapshot of a known version.
 pub fn read_snapshot(source: &mut dyn Read, newest: u32) -> Result<Catalog, SnapshotError> {
     let mut items = Items { source: std::io::BufReader::with_capacity(64 * 1024, source), position: 0 };
-    let applied_index = match items.next_item()? {
-        Item::Header(header) if is_known(header.version, newest) => header.applied_index,
+    let stamp = match items.next_item()? {
+        Item::Header(header) if is_known(header.version, newest) => {
+            Stamp { term: header.term, index: header.applied_index, serial: header.serial }
+        }
         Item::Header(header) => {
             let (found, newest_known) = (header.version, newest);
             return Err(SnapshotError::UnknownVersion { found, newest_known });
@@ -131,7 +141,7 @@ pub fn read_snapshot(source: &mut dyn Read, newest: u32) -> Result<Catalog, Snap
             None
         }
     });
-    let catalog = Catalog::from_records(applied_index, records);
+    let catalog = Catalog::from_records(stamp, records);
     match failure {
         Some(failure) => Err(failure),
         None => Ok(catalog?),
@@ -232,6 +242,15 @@ fn record_to_wire(record: &Record) -> Item {
         Record::Session(session) => Item::Session(session_to_wire(session)),
         Record::CertificatesAreClean => Item::CertificatesAreClean(pb::CertificatesAreClean {}),
         Record::Part(part) => Item::Part(part_to_wire(part)),
+        Record::Partitions { taken, placements } => Item::Partitions(partitions_to_wire(taken, placements)),
+        Record::Evacuation { node, until } => {
+            Item::Evacuation(pb::Evacuation { node: *node, until: Some(until.nanoseconds) })
+        }
+        Record::PersistentSession { session, state } => {
+            Item::PersistentSession(persistent_to_wire(session, state))
+        }
+        Record::Will(will) => Item::Will(pending_will_to_wire(will)),
+        Record::Spooled { stamp, entry } => Item::Spooled(spooled_to_wire(*stamp, entry)),
     }
 }
 
@@ -273,5 +292,12 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
         Item::Session(session) => Record::Session(Arc::new(session_from_wire(session)?)),
         Item::CertificatesAreClean(_) => Record::CertificatesAreClean,
         Item::Part(part) => Record::Part(Arc::new(part_from_wire(&part))),
+        Item::Partitions(table) => partitions_from_wire(table)?,
+        Item::Evacuation(it) => {
+            Record::Evacuation { node: it.node, until: time(required(it.until, "until")?) }
+        }
+        Item::PersistentSession(session) => persistent_from_wire(session)?,
+        Item::Will(will) => Record::Will(Arc::new(pending_will_from_wire(will)?)),
+        Item::Spooled(entry) => spooled_from_wire(entry)?,
     })
 }

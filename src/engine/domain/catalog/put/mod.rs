@@ -14,6 +14,7 @@ use smol_str::SmolStr;
 
 use super::command::{NewCertificate, NewPassword};
 use super::entity::TopicAliases;
+use super::session_settings::SessionSettingsPatch;
 use crate::domain::id::{FolderId, OperationId, RegistryId};
 use crate::domain::labels::Labels;
 use crate::domain::log_options::LogOptions;
@@ -57,6 +58,10 @@ pub struct PutAttributes {
     pub created_at: Option<Timestamp>,
     /// Of a registry or broker. From format 3 on.
     pub refused_publish: Option<RefusedPublish>,
+    /// Likewise.
+    pub sessions: SessionSettingsPatch,
+    /// The expiry of a registry or broker that is created, unless `sessions` has one. The store sets this, by the format.
+    pub new_session_expiry_s: u32,
 }
 
 /// Credentials to add unless they are there: certificates are known by their digest, passwords by their id.

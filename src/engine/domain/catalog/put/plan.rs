@@ -13,11 +13,13 @@ use crate::domain::catalog::event::Event;
 use crate::domain::catalog::operation::{OperationMetadata, OperationResponse};
 use crate::domain::catalog::registries::check_count;
 use crate::domain::catalog::rejection::{Limit, Rejection};
+use crate::domain::catalog::session_settings::SessionSettings;
 use crate::domain::catalog::state::{Catalog, NameScope, not_found};
 use crate::domain::id::{BrokerId, DeviceId, FolderId, RegistryId};
 use crate::domain::labels::Labels;
 use crate::domain::log_options::{LogDestination, LogLevel, LogOptions};
 use crate::domain::principal::SpaceId;
+use crate::domain::queue::WEEK_S;
 use crate::domain::rights::Rules;
 use crate::domain::rule::Rule;
 use crate::domain::timestamp::Timestamp;
@@ -171,6 +173,7 @@ impl Catalog {
         }
         put_log_options(&mut registry.attributes.log_options, log_options, found);
         attributes.put_refused_publish(&mut registry.attributes, found);
+        attributes.put_sessions(&mut registry.attributes.sessions, before.is_some(), found);
         Ok(Entity::Registry(before.cloned(), Arc::new(registry)))
     }
 
@@ -251,6 +254,7 @@ impl Catalog {
         self.check_name_is_free(NameScope::FolderBrokers(folder_id.clone()), &broker.attributes.name, &id)?;
         put_log_options(&mut broker.attributes.log_options, log_options, found);
         attributes.put_refused_publish(&mut broker.attributes, found);
+        attributes.put_sessions(&mut broker.attributes.sessions, before.is_some(), found);
         if let Some(retained) = retained {
             Difference::of_value(found, "retained", broker.retained.to_string(), retained.to_string());
             broker.retained = retained;
@@ -305,7 +309,10 @@ impl Catalog {
             events.push(Event::RegistryDisabled { id: id.clone() });
         }
         let metadata = match before {
-            Some(_) => OperationMetadata::UpdateRegistry { id },
+            Some(before) => {
+                self.settings_changed(SpaceId::Registry(id.clone()), before.attributes.sessions, events);
+                OperationMetadata::UpdateRegistry { id }
+            }
             None => {
                 events.push(Event::SpaceCreated { space: SpaceId::Registry(id.clone()) });
                 OperationMetadata::CreateRegistry { id }
@@ -351,7 +358,10 @@ impl Catalog {
         self.insert_broker(&broker);
         let id = broker.id.clone();
         let metadata = match before {
-            Some(_) => OperationMetadata::UpdateBroker { id },
+            Some(before) => {
+                self.settings_changed(SpaceId::Broker(id.clone()), before.attributes.sessions, events);
+                OperationMetadata::UpdateBroker { id }
+            }
             None => {
                 events.push(Event::SpaceCreated { space: SpaceId::Broker(id.clone()) });
                 OperationMetadata::CreateBroker { id }
@@ -371,6 +381,16 @@ impl PutAttributes {
             Difference::of_value(found, "refused_publish", present.refused_publish.as_str(), wanted.as_str());
             present.refused_publish = wanted;
         }
+    }
+
+    fn put_sessions(&self, present: &mut SessionSettings, is_known: bool, found: &mut Vec<Difference>) {
+        // A new entity lists what is unusual about it, whatever the format.
+        let usual = if is_known { *present } else { SessionSettings::with_expiry(WEEK_S) };
+        Difference::of_sessions(found, usual, usual.patched(&self.sessions));
+        if !is_known {
+            present.expiry_s = self.new_session_expiry_s;
+        }
+        *present = present.patched(&self.sessions);
     }
 
     /// Puts the fields into an entity. For a new one, name and description are not listed as differences.

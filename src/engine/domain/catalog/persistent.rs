@@ -1,0 +1,190 @@
+//! Persistent sessions: how they begin, lose and get a connection, and end.
+//!
+//! A persistent session holds the subscriptions, and its connection is an ordinary session without any. So whatever
+//! ends connections (a takeover, a revocation, the loss of a node) leaves the persistent session alone.
+
+use std::sync::Arc;
+
+use smol_str::SmolStr;
+
+use super::command::{LogPosition, OpenSession, SessionRequest};
+use super::entity::Resource;
+use super::event::Event;
+use super::rejection::{Limit, Rejection};
+use super::state::{Catalog, not_found};
+use crate::domain::placement::home;
+use crate::domain::principal::Principal;
+use crate::domain::queue::QueueAddress;
+use crate::domain::session::{CloseCause, Persistence, Session, SessionId};
+use crate::domain::stamp::Stamp;
+use crate::domain::subscription::SubscriptionOptions;
+use crate::domain::timestamp::Timestamp;
+
+/// Most sessions and wills that one tick handles: no command may take long.
+const TICK_ITEMS_MAX: usize = 10_000;
+
+impl Catalog {
+    /// What a persistent session has beside its subscriptions; `None` for any other identifier.
+    pub fn persistence(&self, id: SessionId) -> Option<&Arc<Persistence>> {
+        self.persistent.state(id)
+    }
+
+    /// The persistent session that a connection is attached to.
+    pub fn persistent_session_of(&self, connection: SessionId) -> Option<SessionId> {
+        self.persistent.of_connection(connection)
+    }
+
+    /// The persistent session of a login with this client identifier.
+    pub fn persistent_session_of_client(&self, principal: &Principal, client_id: &str) -> Option<SessionId> {
+        self.persistent.of_client(principal, client_id)
+    }
+
+    /// The subscriptions of a persistent session, each with the stamp at which it began.
+    pub fn subscribed_since(
+        &self,
+        session: SessionId,
+    ) -> impl Iterator<Item = (&str, SubscriptionOptions, Stamp)> {
+        let found = self.persistent.sessions.get(session).zip(self.persistent.state(session));
+        let pairs = found.into_iter().flat_map(|(it, state)| it.subscriptions.iter().zip(&state.subscribed));
+        pairs.map(|((filter, options), since)| (filter, options, *since))
+    }
+
+    /// When the next tick has work: a session to expire, a will to publish, or a time to set for either.
+    pub fn next_due(&self) -> Option<Timestamp> {
+        let (session, will) = (self.persistent.first_due(), self.wills.first_due());
+        session.map(|(at, _)| at).into_iter().chain(will.map(|(at, _)| at)).min()
+    }
+
+    pub(super) fn tick(&mut self, position: LogPosition, now: Timestamp, events: &mut Vec<Event>) {
+        for _ in 0..TICK_ITEMS_MAX {
+            // Wills first: subscribers wait for them, and a lost node leaves many sessions that need only a time.
+            if let Some((_, key)) = self.wills.first_due().filter(|(at, _)| *at <= now) {
+                self.advance_will(key, position, now, events);
+            } else if let Some((_, id)) = self.persistent.first_due().filter(|(at, _)| *at <= now) {
+                self.persistent.change(id, |it| it.left_at = it.left_at.or(Some(now)));
+                if self.has_expired(id, now) {
+                    self.end_persistent(id, CloseCause::Closed, events);
+                }
+            } else {
+                break;
+            }
+        }
+    }
+
+    fn has_expired(&self, id: SessionId, now: Timestamp) -> bool {
+        self.persistence(id).and_then(|it| it.expires_at()).is_some_and(|at| at <= now)
+    }
+
+    /// Whether a client that opens a session gets its `known` one back.
+    pub(super) fn resumes(&self, known: SessionId, request: &SessionRequest, now: Timestamp) -> bool {
+        // One without expiry ends with the connection that is about to be taken over.
+        let outlasts = self.persistence(known).is_some_and(|it| it.expiry_s > 0);
+        !request.clean_start && outlasts && !self.has_expired(known, now)
+    }
+
+    /// The identifier of a new persistent session.
+    pub(super) fn new_session_id(
+        &self,
+        input: &OpenSession,
+        request: &SessionRequest,
+    ) -> Result<SessionId, Rejection> {
+        let count = Some(self.partition_count()).filter(|count| *count > 0).unwrap_or(request.partitions);
+        let partition = home(&input.principal, &input.client_id, count);
+        let id = QueueAddress { partition, queue: request.queue }.session();
+        match self.persistence(id) {
+            Some(_) => Err(Rejection::IdTaken { resource: Resource::Session, id: id.to_string().into() }),
+            None => Ok(id),
+        }
+    }
+
+    /// The session that has to end so that a login may have one more.
+    pub(super) fn displaced_session(&self, principal: &Principal) -> Result<Option<SessionId>, Rejection> {
+        let (limit, max) = match principal.device() {
+            Some(_) => (Limit::SessionsPerDevice, self.limits.sessions_per_device_max),
+            None => (Limit::SessionsPerLogin, self.limits.sessions_per_login_max),
+        };
+        if self.persistent.count_of(principal) < max {
+            return Ok(None);
+        }
+        self.persistent.longest_away(principal).map(Some).ok_or(Rejection::TooMany { limit, max })
+    }
+
+    /// Gives a connection the persistent session `id`, which is made if it does not exist.
+    pub(super) fn attach(
+        &mut self,
+        id: SessionId,
+        connection: &Session,
+        expiry_s: u32,
+        events: &mut Vec<Event>,
+    ) {
+        let known = self.persistent.remove(id);
+        let mut session = Session { id, epoch: 0, ..connection.clone() };
+        let mut subscribed = Box::default();
+        if let Some((before, state)) = &known {
+            session.opened_at = before.opened_at;
+            session.subscriptions = before.subscriptions.clone();
+            subscribed = state.subscribed.clone();
+        }
+        let (session, attached) = (Arc::new(session), self.draw_stamp());
+        let state =
+            Persistence { expiry_s, connection: Some(connection.id), attached, left_at: None, subscribed };
+        self.persistent.insert(Arc::clone(&session), Arc::new(state));
+        // An index knows of each subscription whether its client takes properties.
+        if known.is_some_and(|(before, _)| before.version != session.version) {
+            let all: Vec<_> =
+                session.subscriptions.iter().map(|(it, options)| (SmolStr::new(it), options)).collect();
+            let session = Arc::clone(&session);
+            events.push(Event::SubscriptionsChanged { session, added: all.clone(), removed: all });
+        }
+        events.push(Event::AttachmentChanged { session });
+    }
+
+    /// The connection of a persistent session has ended, at a time that may not be known.
+    pub(super) fn detach(&mut self, id: SessionId, at: Option<Timestamp>, events: &mut Vec<Event>) {
+        self.persistent.change(id, |it| (it.connection, it.left_at) = (None, at));
+        if self.persistence(id).is_some_and(|it| it.expiry_s == 0) {
+            self.end_persistent(id, CloseCause::Closed, events);
+        } else if let Some(session) = self.persistent.sessions.get(id).cloned() {
+            events.push(Event::AttachmentChanged { session });
+        }
+    }
+
+    /// Ends a persistent session, and for `cause` its connection if it has one.
+    pub(super) fn end_persistent(&mut self, id: SessionId, cause: CloseCause, events: &mut Vec<Event>) {
+        let Some((session, state)) = self.persistent.remove(id) else { return };
+        if let Some(connection) = state.connection {
+            self.end_session(connection, cause, None, events);
+        }
+        self.hasten_wills(&session);
+        events.push(Event::PersistentSessionEnded { session });
+    }
+
+    pub(super) fn delete_session(&mut self, id: SessionId, events: &mut Vec<Event>) -> Result<(), Rejection> {
+        self.persistence(id).ok_or_else(|| not_found(Resource::Session, &id.to_string()))?;
+        self.end_persistent(id, CloseCause::Deleted, events);
+        Ok(())
+    }
+
+    /// Puts back a persistent session of a snapshot. Its credential may be gone: that ends only a connection.
+    pub(super) fn insert_persistent(
+        &mut self,
+        session: Arc<Session>,
+        state: Arc<Persistence>,
+    ) -> Result<(), Rejection> {
+        let (id, principal) = (session.id, &session.principal);
+        if self.principal(principal.id()).as_ref() != Some(principal) {
+            return Err(not_found(super::query::owner_of(principal).resource(), principal.id()));
+        }
+        let is_free =
+            |it: SessionId| self.sessions.get(it).is_some() && self.persistent_session_of(it).is_none();
+        let is_new = QueueAddress::of(id).is_some_and(|address| address.partition < self.partition_count())
+            && self.persistence(id).is_none()
+            && self.persistent.of_client(principal, &session.client_id).is_none()
+            && state.connection.is_none_or(is_free);
+        if !is_new {
+            return Err(Rejection::IdTaken { resource: Resource::Session, id: id.to_string().into() });
+        }
+        self.persistent.insert(session, state);
+        Ok(())
+    }
+}

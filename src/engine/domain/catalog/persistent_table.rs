@@ -1,0 +1,124 @@
+//! The table of persistent sessions, and what is derived from it.
+
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+use smol_str::SmolStr;
+
+use super::session_table::{Sessions, count_down};
+use crate::domain::principal::Principal;
+use crate::domain::session::{Persistence, Session, SessionId};
+use crate::domain::timestamp::Timestamp;
+
+/// All persistent sessions of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct PersistentSessions {
+    /// Who they are, and their subscriptions.
+    pub(super) sessions: Sessions,
+    states: OrdMap<SessionId, Arc<Persistence>>,
+    by_connection: OrdMap<SessionId, SessionId>,
+    /// Those that are away, by when they need a tick: at once if the time at which they left is not set yet.
+    due: OrdSet<(Timestamp, SessionId)>,
+    /// Those that are away, by login and since when.
+    away: OrdSet<(SmolStr, Timestamp, SessionId)>,
+    /// Per login of a registry or broker. A device has so few that they are counted when needed.
+    counts: OrdMap<SmolStr, u64>,
+}
+
+impl PersistentSessions {
+    pub(super) fn state(&self, id: SessionId) -> Option<&Arc<Persistence>> {
+        self.states.get(&id)
+    }
+
+    /// All sessions in order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Arc<Session>, &Arc<Persistence>)> {
+        self.sessions.iter().zip(self.states.values())
+    }
+
+    pub(super) fn of_connection(&self, connection: SessionId) -> Option<SessionId> {
+        self.by_connection.get(&connection).copied()
+    }
+
+    /// There is at most one.
+    pub(super) fn of_client(&self, principal: &Principal, client_id: &str) -> Option<SessionId> {
+        self.sessions.with_client_id(principal, client_id).next()
+    }
+
+    pub(super) fn count_of(&self, principal: &Principal) -> u64 {
+        match principal.device() {
+            Some(_) => self.sessions.of_entity(principal).len() as u64,
+            None => self.counts.get(principal.id()).copied().unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn away_count(&self) -> usize {
+        self.due.len()
+    }
+
+    /// The session of a login that has been away longest.
+    pub(super) fn longest_away(&self, principal: &Principal) -> Option<SessionId> {
+        let first = (SmolStr::new(principal.id()), Timestamp::default(), SessionId::first_of(0));
+        self.away.range(first..).next().filter(|(login, ..)| login == principal.id()).map(|(.., id)| *id)
+    }
+
+    pub(super) fn first_due(&self) -> Option<(Timestamp, SessionId)> {
+        self.due.get_min().copied()
+    }
+
+    /// Adds a session whose identifier is free.
+    pub(super) fn insert(&mut self, session: Arc<Session>, state: Arc<Persistence>) {
+        if session.principal.device().is_none() {
+            *self.counts.entry(session.principal.id().into()).or_insert(0) += 1;
+        }
+        self.index(&session, &state);
+        self.states.insert(session.id, state);
+        self.sessions.insert(session);
+    }
+
+    /// Changes the state of a session, if it exists.
+    pub(super) fn change(&mut self, id: SessionId, change: impl FnOnce(&mut Persistence)) {
+        let (Some(session), Some(before)) = (self.sessions.get(id).cloned(), self.state(id).cloned()) else {
+            return;
+        };
+        let mut after = Persistence::clone(&before);
+        change(&mut after);
+        if after != *before {
+            self.unindex(&session, &before);
+            self.index(&session, &after);
+            self.states.insert(id, Arc::new(after));
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: SessionId) -> Option<(Arc<Session>, Arc<Persistence>)> {
+        let (session, state) = (self.sessions.remove(id)?, self.states.remove(&id)?);
+        if session.principal.device().is_none() {
+            count_down(&mut self.counts, session.principal.id().into());
+        }
+        self.unindex(&session, &state);
+        Some((session, state))
+    }
+
+    fn index(&mut self, session: &Session, state: &Persistence) {
+        if let Some(connection) = state.connection {
+            self.by_connection.insert(connection, session.id);
+        } else {
+            self.due.insert((state.expires_at().unwrap_or_default(), session.id));
+            self.away.insert(away_key(session, state));
+        }
+    }
+
+    fn unindex(&mut self, session: &Session, state: &Persistence) {
+        if let Some(connection) = state.connection {
+            self.by_connection.remove(&connection);
+        } else {
+            self.due.remove(&(state.expires_at().unwrap_or_default(), session.id));
+            self.away.remove(&away_key(session, state));
+        }
+    }
+}
+
+/// A session whose time is not set yet has only just left.
+fn away_key(session: &Session, state: &Persistence) -> (SmolStr, Timestamp, SessionId) {
+    let since = state.left_at.unwrap_or(Timestamp::from_nanoseconds(u64::MAX));
+    (session.principal.id().into(), since, session.id)
+}

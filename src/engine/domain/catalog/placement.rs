@@ -1,0 +1,91 @@
+//! The partitions: how many there are, and where their replicas are to be.
+
+use std::sync::Arc;
+
+use super::event::Event;
+use super::state::Catalog;
+use crate::domain::placement::{PARTITIONS_MAX, Placement, PlacementChange};
+use crate::domain::session::{CloseCause, SessionId};
+use crate::domain::stamp::Stamp;
+use crate::domain::timestamp::Timestamp;
+
+impl Catalog {
+    /// The number of partitions. It is 0 until the first persistent session, and never changes afterwards.
+    pub fn partition_count(&self) -> u16 {
+        u16::try_from(self.spool.taken.len()).unwrap_or(u16::MAX)
+    }
+
+    /// By partition. Empty until the catalog's leader has placed them, right after the first persistent session.
+    pub fn placements(&self) -> &[Placement] {
+        &self.placements
+    }
+
+    /// The nodes that are to hold no replicas, each until a time: whoever asked for it may not live to take it back.
+    pub fn evacuations(&self) -> impl Iterator<Item = (u32, Timestamp)> {
+        self.evacuations.iter().map(|(node, until)| (*node, *until))
+    }
+
+    /// Records the number of partitions, unless there is one.
+    pub(super) fn begin_partitions(&mut self, count: u16, events: &mut Vec<Event>) {
+        if self.partition_count() == 0 {
+            self.spool.taken = Arc::new(vec![Stamp::default(); count.clamp(1, PARTITIONS_MAX).into()]);
+            events.push(Event::PlacementChanged);
+        }
+    }
+
+    /// Makes the changes that were planned for the versions that there are.
+    pub(super) fn place(&mut self, changes: Vec<PlacementChange>, events: &mut Vec<Event>) {
+        if self.placements.is_empty() {
+            // The first plan has to name them all.
+            let is_first = |it: &PlacementChange| it.replaces == Stamp::default() && !it.wanted.is_empty();
+            if !changes.iter().filter(|it| is_first(it)).map(|it| it.partition).eq(0..self.partition_count())
+            {
+                return;
+            }
+            self.placements = Arc::new(vec![Placement::default(); self.partition_count().into()]);
+        }
+        for change in changes.into_iter().filter(|change| !change.wanted.is_empty()) {
+            let (number, partition) = (usize::from(change.partition), change.partition);
+            let Some(before) = self.placements.get(number).filter(|it| it.version == change.replaces) else {
+                continue;
+            };
+            let (before, is_lost) = (before.clone(), change.begins_anew && before.is_founded());
+            let after = before.changed(change, self.draw_stamp());
+            Arc::make_mut(&mut self.placements)[number] = after;
+            if is_lost {
+                self.end_sessions_of_partition(partition, events);
+            }
+        }
+        events.push(Event::PlacementChanged);
+    }
+
+    /// Their messages are gone. Clients learn of it by a CONNACK without a session.
+    fn end_sessions_of_partition(&mut self, partition: u16, events: &mut Vec<Event>) {
+        let first = SessionId { shard: partition, ..SessionId::first_of(0) };
+        let last = SessionId { shard: partition, ..SessionId::last_of(0) };
+        for id in self.persistent.sessions.range(first, last).map(|it| it.id).collect::<Vec<_>>() {
+            self.end_persistent(id, CloseCause::QueueLost, events);
+        }
+    }
+
+    /// The voters of these partitions are those that were wanted in the given versions.
+    pub(super) fn settle_partitions(&mut self, reports: &[(u16, Stamp)], events: &mut Vec<Event>) {
+        let mut is_changed = false;
+        for (partition, version) in reports {
+            let number = usize::from(*partition);
+            if self.placements.get(number).is_some_and(|it| it.version == *version && !it.is_settled) {
+                Arc::make_mut(&mut self.placements)[number].settle();
+                is_changed = true;
+            }
+        }
+        events.extend(is_changed.then_some(Event::PlacementChanged));
+    }
+
+    pub(super) fn evacuate(&mut self, node: u32, until: Option<Timestamp>, events: &mut Vec<Event>) {
+        match until {
+            Some(until) => self.evacuations.insert(node, until),
+            None => self.evacuations.remove(&node),
+        };
+        events.push(Event::PlacementChanged);
+    }
+}

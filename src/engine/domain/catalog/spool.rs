@@ -1,0 +1,206 @@
+//! The spool: what the catalog has published, and not every partition has taken yet.
+//!
+//! Stored messages and wills are published by the catalog. If a node appended them to queues as well, a crash could
+//! store a value that a sleeping session never gets, and two writers could leave it with the older one. So the leader
+//! of each partition reads them here, in the catalog's order.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use imbl::OrdMap;
+use smol_str::SmolStr;
+
+use super::command::{LogPosition, SetPermanent};
+use super::event::Event;
+use super::rejection::Rejection;
+use super::state::Catalog;
+use crate::domain::principal::SpaceId;
+use crate::domain::session::{ClientName, SessionId};
+use crate::domain::stamp::Stamp;
+use crate::domain::timestamp::Timestamp;
+use crate::mqtt::qos::QoS;
+
+/// Beyond this, stored messages and subscriptions that need the spool are refused. Wills may use twice as much, because
+/// nobody could repeat them; a fence always fits.
+pub const SPOOL_BYTES_MAX: u64 = 64 << 20;
+
+/// What an item counts for beyond its texts and payload, in bytes.
+const ITEM_OVERHEAD_BYTES: usize = 256;
+
+/// Something that partitions have to act upon.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SpoolItem {
+    /// A message for the queues whose subscriptions are older.
+    Message {
+        /// The topic space.
+        space: SpaceId,
+        /// The canonical topic.
+        topic: Arc<str>,
+        /// The message.
+        payload: Bytes,
+        /// Its properties, in the encoding of MQTT 5.
+        properties: Bytes,
+        /// The QoS with which it was published.
+        qos: QoS,
+        /// Whether it is stored, and its topic is a free one.
+        retain: bool,
+        /// Whether it is stored as the message of its topic.
+        is_stored: bool,
+        /// Whether it is a will.
+        is_will: bool,
+        /// When it was published.
+        at: Timestamp,
+        /// The persistent session of its publisher, which may have asked not to get its own messages.
+        origin: Option<SessionId>,
+    },
+    /// A persistent session has new subscriptions with QoS 1, and wants what is stored for them.
+    Subscribed {
+        /// The session.
+        session: SessionId,
+        /// The filters as sent.
+        filters: Vec<SmolStr>,
+        /// The position of the command that began them.
+        position: LogPosition,
+    },
+    /// An epoch of a node has ended: nothing that it has proposed may follow the wills of its clients.
+    Fence {
+        /// The node.
+        node: u32,
+    },
+}
+
+impl SpoolItem {
+    pub(super) fn message(
+        message: &SetPermanent,
+        retain: bool,
+        is_stored: bool,
+        is_will: bool,
+        origin: Option<SessionId>,
+    ) -> Self {
+        let SetPermanent { space, topic, payload, properties, qos, at, .. } = message.clone();
+        Self::Message { space, topic, payload, properties, qos, retain, is_stored, is_will, at, origin }
+    }
+
+    fn counted_bytes(&self) -> u64 {
+        let own = match self {
+            Self::Message { topic, payload, properties, .. } => {
+                topic.len() + payload.len() + properties.len()
+            }
+            Self::Subscribed { filters, .. } => {
+                filters.iter().map(|it| it.len() + size_of::<SmolStr>()).sum()
+            }
+            Self::Fence { .. } => 0,
+        };
+        (own + ITEM_OVERHEAD_BYTES) as u64
+    }
+}
+
+/// An item in the spool.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SpoolEntry {
+    /// The item.
+    pub item: Arc<SpoolItem>,
+    /// The client whose will it is: if that comes back, it waits until the item is taken.
+    pub will_of: Option<Arc<ClientName>>,
+}
+
+/// The items, and how far each partition has come.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct Spool {
+    pub(super) entries: OrdMap<Stamp, SpoolEntry>,
+    /// By partition; its length is their number.
+    pub(super) taken: Arc<Vec<Stamp>>,
+    /// The newest will of each client.
+    wills: OrdMap<Arc<ClientName>, Stamp>,
+    bytes: u64,
+}
+
+impl Spool {
+    pub(super) fn has_room(&self, item: &SpoolItem, bytes_max: u64) -> bool {
+        self.bytes + item.counted_bytes() <= bytes_max
+    }
+
+    pub(super) fn check_room(&self, item: &SpoolItem) -> Result<(), Rejection> {
+        if self.has_room(item, SPOOL_BYTES_MAX) { Ok(()) } else { Err(Rejection::SpoolFull) }
+    }
+
+    pub(super) fn insert(&mut self, stamp: Stamp, entry: SpoolEntry) {
+        self.bytes += entry.item.counted_bytes();
+        if let Some(client) = &entry.will_of {
+            self.wills.insert(Arc::clone(client), stamp);
+        }
+        self.entries.insert(stamp, entry);
+    }
+
+    fn forget_up_to(&mut self, taken: Stamp) {
+        while let Some((stamp, entry)) = self.entries.get_min().filter(|(stamp, _)| *stamp <= taken).cloned()
+        {
+            self.entries.remove(&stamp);
+            self.bytes -= entry.item.counted_bytes();
+            if let Some(client) = entry.will_of.filter(|client| self.wills.get(client) == Some(&stamp)) {
+                self.wills.remove(&client);
+            }
+        }
+    }
+}
+
+impl Catalog {
+    /// The items after `stamp`, in order.
+    pub fn spool_after(&self, stamp: Stamp) -> impl Iterator<Item = (Stamp, &Arc<SpoolItem>)> {
+        let later = self.spool.entries.range((Bound::Excluded(stamp), Bound::Unbounded));
+        later.map(|(stamp, entry)| (*stamp, &entry.item))
+    }
+
+    /// Up to where a partition is known to have taken the spool.
+    pub fn spool_taken(&self, partition: u16) -> Stamp {
+        self.spool.taken.get(usize::from(partition)).copied().unwrap_or_default()
+    }
+
+    /// What the items count for in [`SPOOL_BYTES_MAX`].
+    pub fn spool_bytes(&self) -> u64 {
+        self.spool.bytes
+    }
+
+    /// The oldest item: all before it are taken by every partition.
+    pub fn oldest_spooled(&self) -> Option<Stamp> {
+        self.spool.entries.get_min().map(|(stamp, _)| *stamp)
+    }
+
+    /// The newest item.
+    pub fn newest_spooled(&self) -> Option<Stamp> {
+        self.spool.entries.get_max().map(|(stamp, _)| *stamp)
+    }
+
+    /// The newest will of a client that is still in the spool.
+    pub fn spooled_will(&self, client: &ClientName) -> Option<Stamp> {
+        self.spool.wills.get(client).copied()
+    }
+
+    pub(super) fn add_to_spool(
+        &mut self,
+        item: SpoolItem,
+        will_of: Option<ClientName>,
+        events: &mut Vec<Event>,
+    ) -> Stamp {
+        let stamp = self.draw_stamp();
+        self.spool.insert(stamp, SpoolEntry { item: Arc::new(item), will_of: will_of.map(Arc::new) });
+        events.push(Event::Spooled);
+        stamp
+    }
+
+    /// Notes how far partitions have come, and forgets what all have taken.
+    pub(super) fn take_spool(&mut self, reports: &[(u16, Stamp)], events: &mut Vec<Event>) {
+        let (now, all) = (self.stamp, Arc::make_mut(&mut self.spool.taken));
+        for (partition, stamp) in reports {
+            if let Some(taken) = all.get_mut(usize::from(*partition)) {
+                *taken = now.min(*stamp).max(*taken);
+            }
+        }
+        let least = all.iter().min().copied().unwrap_or_default();
+        if self.oldest_spooled().is_some_and(|oldest| oldest <= least) {
+            self.spool.forget_up_to(least);
+            events.push(Event::SpoolTaken);
+        }
+    }
+}

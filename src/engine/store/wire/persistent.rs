@@ -1,0 +1,170 @@
+//! Persistent sessions, their settings, and wills.
+
+use std::sync::Arc;
+
+use rookery_proto::rookery::storage::v1 as pb;
+
+use super::resource::{own, qos_from_wire, time};
+use super::session::{id_from_wire, id_to_wire, session_from_wire, session_to_wire};
+use super::{WireError, required};
+use crate::domain::catalog::{
+    PendingWill, QueueLimitsPatch, Record, SessionRequest, SessionSettings, SessionSettingsPatch, WillStage,
+};
+use crate::domain::queue::{QueueId, QueueLimits};
+use crate::domain::session::{Persistence, Session, SessionId, Will};
+use crate::domain::stamp::Stamp;
+use crate::domain::subscription::Subscriptions;
+use crate::domain::timestamp::Timestamp;
+use crate::mqtt::version::Version;
+
+pub(super) fn stamp_to_wire(Stamp { term, index, serial }: Stamp) -> pb::CatalogStamp {
+    pb::CatalogStamp { term, index, serial }
+}
+
+pub(super) fn stamp_from_wire(stamp: Option<pb::CatalogStamp>) -> Result<Stamp, WireError> {
+    let pb::CatalogStamp { term, index, serial } = required(stamp, "stamp")?;
+    Ok(Stamp { term, index, serial })
+}
+
+pub(super) fn optional_id(id: Option<pb::SessionId>) -> Result<Option<SessionId>, WireError> {
+    id.map(|id| id_from_wire(Some(id))).transpose()
+}
+
+pub(super) fn partition_from_wire(number: u32) -> Result<u16, WireError> {
+    u16::try_from(number).map_err(|_| WireError::Malformed { field: "partition" })
+}
+
+/// Absent for the defaults, so that what older formats have is written as before.
+pub(super) fn settings_to_wire(settings: SessionSettings) -> Option<pb::SessionSettings> {
+    let whole = |limits: QueueLimits| QueueLimitsPatch {
+        messages_max: Some(limits.messages_max),
+        bytes_max: Some(limits.bytes_max),
+        age_max_s: Some(limits.age_max_s),
+    };
+    let patch = SessionSettingsPatch {
+        expiry_s: Some(settings.expiry_s),
+        device_queue: whole(settings.device_queue),
+        backend_queue: whole(settings.backend_queue),
+    };
+    settings_patch_to_wire(patch).filter(|_| settings != SessionSettings::default())
+}
+
+pub(super) fn settings_from_wire(settings: Option<pb::SessionSettings>) -> SessionSettings {
+    SessionSettings::default().patched(&settings_patch_from_wire(settings))
+}
+
+pub(super) fn settings_patch_to_wire(patch: SessionSettingsPatch) -> Option<pb::SessionSettings> {
+    let limits = |patch: QueueLimitsPatch| pb::session_settings::Queue {
+        messages_max: patch.messages_max.flatten(),
+        has_any_number: patch.messages_max == Some(None),
+        bytes_max: patch.bytes_max,
+        age_max_s: patch.age_max_s,
+    };
+    (patch != SessionSettingsPatch::default()).then(|| pb::SessionSettings {
+        expiry_s: patch.expiry_s,
+        device_queue: Some(limits(patch.device_queue)),
+        backend_queue: Some(limits(patch.backend_queue)),
+    })
+}
+
+pub(super) fn settings_patch_from_wire(patch: Option<pb::SessionSettings>) -> SessionSettingsPatch {
+    let limits = |queue: pb::session_settings::Queue| QueueLimitsPatch {
+        messages_max: if queue.has_any_number { Some(None) } else { queue.messages_max.map(Some) },
+        bytes_max: queue.bytes_max,
+        age_max_s: queue.age_max_s,
+    };
+    let patch = patch.unwrap_or_default();
+    SessionSettingsPatch {
+        expiry_s: patch.expiry_s,
+        device_queue: limits(patch.device_queue.unwrap_or_default()),
+        backend_queue: limits(patch.backend_queue.unwrap_or_default()),
+    }
+}
+
+pub(super) fn request_to_wire(request: SessionRequest) -> pb::SessionRequest {
+    let SessionRequest { clean_start, expiry_s, queue, partitions } = request;
+    pb::SessionRequest { clean_start, expiry_s, queue: queue.0, partitions: partitions.into() }
+}
+
+pub(super) fn request_from_wire(request: pb::SessionRequest) -> Result<SessionRequest, WireError> {
+    let pb::SessionRequest { clean_start, expiry_s, queue, partitions } = request;
+    Ok(SessionRequest {
+        clean_start,
+        expiry_s,
+        queue: QueueId(queue),
+        partitions: partition_from_wire(partitions)?,
+    })
+}
+
+pub(super) fn will_to_wire(will: &Will) -> pb::Will {
+    let Will { topic, payload, properties, qos, retain, delay_s } = will.clone();
+    pb::Will { topic: topic.to_string(), payload, properties, qos: qos.bits().into(), retain, delay_s }
+}
+
+pub(super) fn will_from_wire(will: pb::Will) -> Result<Will, WireError> {
+    let pb::Will { topic, payload, properties, qos, retain, delay_s } = will;
+    let (payload, properties) = (own(&payload), own(&properties));
+    Ok(Will { topic: topic.into(), payload, properties, qos: qos_from_wire(qos)?, retain, delay_s })
+}
+
+pub(super) fn persistent_to_wire(session: &Session, state: &Persistence) -> pb::PersistentSession {
+    pb::PersistentSession {
+        session: Some(session_to_wire(session)),
+        expiry_s: state.expiry_s,
+        connection: state.connection.map(id_to_wire),
+        attached: Some(stamp_to_wire(state.attached)),
+        left_at: state.left_at.map(|at| at.nanoseconds),
+        subscribed: state.subscribed.iter().copied().map(stamp_to_wire).collect(),
+    }
+}
+
+pub(super) fn persistent_from_wire(stored: pb::PersistentSession) -> Result<Record, WireError> {
+    let session = session_from_wire(required(stored.session, "session")?)?;
+    if session.subscriptions.len() != stored.subscribed.len() {
+        return Err(WireError::Malformed { field: "subscribed" });
+    }
+    let state = Persistence {
+        expiry_s: stored.expiry_s,
+        connection: optional_id(stored.connection)?,
+        attached: stamp_from_wire(stored.attached)?,
+        left_at: stored.left_at.map(time),
+        subscribed: stored.subscribed.into_iter().map(Some).map(stamp_from_wire).collect::<Result<_, _>>()?,
+    };
+    Ok(Record::PersistentSession { session: Arc::new(session), state: Arc::new(state) })
+}
+
+pub(super) fn pending_will_to_wire(pending: &PendingWill) -> pb::PendingWill {
+    let connection = Session {
+        id: pending.key.0,
+        epoch: pending.key.1,
+        principal: pending.principal.clone(),
+        client_id: pending.client_id.clone(),
+        credential: pending.credential.clone(),
+        peer: None,
+        opened_at: Timestamp::default(),
+        version: Version::V3_1_1,
+        subscriptions: Subscriptions::default(),
+    };
+    pb::PendingWill {
+        connection: Some(session_to_wire(&connection)),
+        session: pending.session.map(id_to_wire),
+        will: Some(will_to_wire(&pending.will)),
+        is_ended: pending.stage != WillStage::Connected,
+        delayed_until: match pending.stage {
+            WillStage::Delayed(until) => Some(until.nanoseconds),
+            WillStage::Connected | WillStage::Ended => None,
+        },
+    }
+}
+
+pub(super) fn pending_will_from_wire(stored: pb::PendingWill) -> Result<PendingWill, WireError> {
+    let Session { id, epoch, principal, client_id, credential, .. } =
+        session_from_wire(required(stored.connection, "connection")?)?;
+    let stage = match stored.delayed_until {
+        Some(until) => WillStage::Delayed(time(until)),
+        None if stored.is_ended => WillStage::Ended,
+        None => WillStage::Connected,
+    };
+    let (session, will) = (optional_id(stored.session)?, will_from_wire(required(stored.will, "will")?)?);
+    Ok(PendingWill { key: (id, epoch), principal, client_id, credential, session, will, stage })
+}
