@@ -8,8 +8,8 @@
 //!
 //! [`fleet`] and [`import`] are the commands for fleet files, which they read through [`tree`] and [`table`];
 //! [`source`] marks what an import has made; [`recover`] works on a data directory. The rest are small tools:
-//! [`entity`], [`pairs`], [`certificate`] and [`secret`] read arguments, [`confirm`] asks, [`next`] suggests commands,
-//! [`sealed`] encrypts backups, [`kubernetes`] asks why a pod ends.
+//! [`entity`], [`pairs`], [`certificate`], [`secret`] and [`session_settings`] read arguments, [`confirm`] asks,
+//! [`next`] suggests commands, [`sealed`] encrypts backups, [`kubernetes`] asks why a pod ends.
 //!
 //! Exit codes: 0 done; 1 refused by the server, or not possible; 2 wrong usage; 3 `apply --dry-run` found something
 //! to change.
@@ -32,6 +32,7 @@ mod recover;
 mod resource;
 mod sealed;
 mod secret;
+mod session_settings;
 mod source;
 mod table;
 mod tree;

@@ -160,6 +160,11 @@ impl ResourceKind {
     }
 }
 
+/// An answer as its generated type.
+pub fn typed<M: prost::Message + Default>(answer: &DynamicMessage) -> Result<M, CliError> {
+    answer.transcode_to().map_err(|error| CliError::Answer(error.to_string()))
+}
+
 /// The id of a resource.
 pub fn id_in(message: &DynamicMessage) -> Result<String, CliError> {
     text_of(message, "id")

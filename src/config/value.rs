@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use rookery_engine::input::amount::{self, BYTE_UNITS};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
@@ -11,19 +12,6 @@ use super::settings::Raw;
 
 /// Least similarity at which a known word is suggested for an unknown one.
 const LIKENESS_MIN: f64 = 0.85;
-
-/// Units of sizes. `MB` is not among them: it means 1000² to some and 1024² to others.
-const BYTE_UNITS: [(&str, u64); 9] = [
-    ("b", 1),
-    ("kib", 1 << 10),
-    ("mib", 1 << 20),
-    ("gib", 1 << 30),
-    ("tib", 1 << 40),
-    ("ki", 1 << 10),
-    ("mi", 1 << 20),
-    ("gi", 1 << 30),
-    ("ti", 1 << 40),
-];
 
 /// Units of times, in milliseconds.
 const TIME_UNITS: [(&str, u64); 5] =
@@ -151,22 +139,11 @@ impl Unit {
 
     /// A number as the manual writes it: `65,536`, `16 MiB`, `30 s`.
     fn number(self, text: &str) -> Option<u64> {
-        let text = text.trim();
-        let (digits, word) =
-            text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != ',').unwrap_or(text.len()));
-        // `1,5` is one and a half in half of the world.
-        if digits.starts_with(',') || digits.split(',').skip(1).any(|group| group.len() != 3) {
-            return None;
+        match self {
+            Self::Count => amount::parse(text, &[], 1),
+            Self::Bytes => amount::parse(text, &BYTE_UNITS, 1),
+            Self::Time(milliseconds) => amount::parse(text, &TIME_UNITS, milliseconds),
         }
-        let number: u64 = digits.replace(',', "").parse().ok()?;
-        let (units, own): (&[(&str, u64)], u64) = match self {
-            _ if word.is_empty() => return Some(number),
-            Self::Count => return None,
-            Self::Bytes => (&BYTE_UNITS, 1),
-            Self::Time(milliseconds) => (&TIME_UNITS, milliseconds),
-        };
-        let (_, factor) = units.iter().find(|(name, _)| name.eq_ignore_ascii_case(word.trim_start()))?;
-        number.checked_mul(*factor).filter(|all| all.is_multiple_of(own)).map(|all| all / own)
     }
 
     fn rule(self, largest: u64) -> String {

@@ -74,6 +74,7 @@ const FILES: &[(&str, &[u8])] = files! {
     "parts/rights.js"
     "parts/rules.js"
     "parts/session_rows.js"
+    "parts/session_settings.js"
     "parts/shell.js"
     "parts/stream.js"
     "parts/table.js"

@@ -8,6 +8,7 @@ mod presence;
 mod prune;
 mod recipes;
 mod refused;
+mod sessions;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -462,6 +462,16 @@ pub struct Settings {
     pub space_id: ::prost::alloc::string::String,
     #[prost(enumeration = "RefusedPublish", tag = "2")]
     pub refused_publish: i32,
+    /// How long a persistent session is kept at most after its client has left. Lowering it also shortens the sessions
+    /// that exist; 0 keeps none. New registries and brokers have seven days.
+    #[prost(uint32, optional, tag = "3")]
+    pub session_expiry_s: ::core::option::Option<u32>,
+    /// For each persistent session of a device, or of a broker's client.
+    #[prost(message, optional, tag = "4")]
+    pub device_queue: ::core::option::Option<QueueLimits>,
+    /// For each persistent session of a registry's own login.
+    #[prost(message, optional, tag = "5")]
+    pub backend_queue: ::core::option::Option<QueueLimits>,
 }
 impl ::prost::Name for Settings {
     const NAME: &'static str = "Settings";
@@ -471,6 +481,30 @@ impl ::prost::Name for Settings {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.fleet.v1.Settings".into()
+    }
+}
+/// What may wait for a persistent session; beyond it the oldest messages are dropped. In a change, absent fields stay as
+/// they are.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueLimits {
+    /// 0: any number.
+    #[prost(uint64, optional, tag = "1")]
+    pub messages: ::core::option::Option<u64>,
+    /// Of their topics, properties and payloads; at least 1.
+    #[prost(uint64, optional, tag = "2")]
+    pub bytes: ::core::option::Option<u64>,
+    /// How long a message may wait; at least 1.
+    #[prost(uint32, optional, tag = "3")]
+    pub age_s: ::core::option::Option<u32>,
+}
+impl ::prost::Name for QueueLimits {
+    const NAME: &'static str = "QueueLimits";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.QueueLimits".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.QueueLimits".into()
     }
 }
 /// What becomes of a message that is forbidden or over a quota, if its client speaks MQTT 3.1.1 or it has QoS 0. Others
@@ -885,6 +919,13 @@ pub struct Registry {
     pub log: ::core::option::Option<LogOptions>,
     #[prost(enumeration = "RefusedPublish", tag = "13")]
     pub refused_publish: i32,
+    /// As in `Settings`.
+    #[prost(uint32, optional, tag = "14")]
+    pub session_expiry_s: ::core::option::Option<u32>,
+    #[prost(message, optional, tag = "15")]
+    pub device_queue: ::core::option::Option<QueueLimits>,
+    #[prost(message, optional, tag = "16")]
+    pub backend_queue: ::core::option::Option<QueueLimits>,
     /// All its topic rules.
     #[prost(message, optional, tag = "20")]
     pub rules: ::core::option::Option<RuleList>,
@@ -959,6 +1000,13 @@ pub struct Broker {
     pub retained: ::core::option::Option<bool>,
     #[prost(enumeration = "RefusedPublish", tag = "13")]
     pub refused_publish: i32,
+    /// As in `Settings`.
+    #[prost(uint32, optional, tag = "14")]
+    pub session_expiry_s: ::core::option::Option<u32>,
+    #[prost(message, optional, tag = "15")]
+    pub device_queue: ::core::option::Option<QueueLimits>,
+    #[prost(message, optional, tag = "16")]
+    pub backend_queue: ::core::option::Option<QueueLimits>,
 }
 impl ::prost::Name for Broker {
     const NAME: &'static str = "Broker";

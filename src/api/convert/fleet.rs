@@ -5,7 +5,7 @@ use std::sync::Arc;
 use pb::fleet_object::Object;
 use rookery_engine::domain::catalog::{
     Broker, Device, NewCertificate, NewPassword, PutAttributes, PutCredentials, PutEntity, Registry,
-    RegistryReference, RegistryStatus,
+    RegistryReference, RegistryStatus, SessionSettingsPatch,
 };
 use rookery_engine::domain::credential::{Certificate, CertificateDigest, Fingerprint, Password};
 use rookery_engine::domain::id::{self, FolderId, PasswordId, RegistryId};
@@ -22,7 +22,7 @@ use smol_str::SmolStr;
 
 use super::attributes::{labels, labels_to_pb, topic_aliases, topic_aliases_to_pb};
 use super::rule::{rule, rules_of_request};
-use super::settings::{refused_publish, refused_publish_to_pb};
+use super::settings::{limits_to_pb, refused_publish, refused_publish_to_pb, sessions_patch};
 use super::timestamp;
 use crate::api::credential::read_certificate;
 use crate::api::validate::FieldViolation;
@@ -58,6 +58,7 @@ struct ObjectFields<'a> {
     certificates: Vec<pb::Certificate>,
     passwords: Vec<pb::Password>,
     refused_publish: Option<RefusedPublish>,
+    sessions: SessionSettingsPatch,
 }
 
 impl Context {
@@ -96,6 +97,11 @@ impl Context {
             certificates: registry.certificates,
             passwords: registry.passwords,
             refused_publish: refused_publish(registry.refused_publish)?,
+            sessions: sessions_patch(
+                registry.session_expiry_s,
+                registry.device_queue,
+                registry.backend_queue,
+            )?,
         })?;
         Ok((
             attributes,
@@ -121,6 +127,7 @@ impl Context {
             certificates: device.certificates,
             passwords: device.passwords,
             refused_publish: None,
+            sessions: SessionSettingsPatch::default(),
         })?;
         let topic_aliases = device.topic_aliases.map(|aliases| topic_aliases(aliases.pairs));
         Ok((attributes, credentials, PutEntity::Device { registry, topic_aliases }))
@@ -138,6 +145,7 @@ impl Context {
             certificates: broker.certificates,
             passwords: broker.passwords,
             refused_publish: refused_publish(broker.refused_publish)?,
+            sessions: sessions_patch(broker.session_expiry_s, broker.device_queue, broker.backend_queue)?,
         })?;
         Ok((attributes, credentials, PutEntity::Broker { folder_id, log_options, retained: broker.retained }))
     }
@@ -164,6 +172,7 @@ impl Context {
             certificates,
             passwords,
             refused_publish,
+            sessions,
         } = common;
         if id.is_empty() && name.is_empty() {
             return Err(FieldViolation::new("name", "must not be empty, unless there is an id"));
@@ -189,6 +198,7 @@ impl Context {
             labels: pairs.map(|pairs| labels(&pairs.pairs)).transpose()?,
             created_at: created_at.map(time).transpose()?,
             refused_publish,
+            sessions,
             ..PutAttributes::default()
         };
         let credentials = PutCredentials {
@@ -273,6 +283,9 @@ pub fn registry_to_pb(registry: &Registry, rules: &[Rule], credentials: Credenti
         disabled: (registry.status == RegistryStatus::Disabled).then_some(true),
         log: log_to_pb(&registry.attributes.log_options, &registry.attributes.folder_id),
         refused_publish: refused_publish_to_pb(registry.attributes.refused_publish),
+        session_expiry_s: Some(registry.attributes.sessions.expiry_s),
+        device_queue: Some(limits_to_pb(registry.attributes.sessions.device_queue)),
+        backend_queue: Some(limits_to_pb(registry.attributes.sessions.backend_queue)),
         rules: (!rules.is_empty()).then(|| pb::RuleList { rules: rules.iter().map(rule).collect() }),
     };
     pb::FleetObject { object: Some(Object::Registry(registry)) }
@@ -310,6 +323,9 @@ pub fn broker_to_pb(broker: &Broker, credentials: Credentials) -> pb::FleetObjec
         created_at: Some(timestamp(broker.attributes.created_at)),
         log: log_to_pb(&broker.attributes.log_options, &broker.attributes.folder_id),
         refused_publish: refused_publish_to_pb(broker.attributes.refused_publish),
+        session_expiry_s: Some(broker.attributes.sessions.expiry_s),
+        device_queue: Some(limits_to_pb(broker.attributes.sessions.device_queue)),
+        backend_queue: Some(limits_to_pb(broker.attributes.sessions.backend_queue)),
         retained: Some(broker.retained),
     };
     pb::FleetObject { object: Some(Object::Broker(broker)) }

@@ -1,5 +1,7 @@
 //! Settings of registries and brokers.
 
+use rookery_engine::domain::catalog::{QueueLimitsPatch, SessionSettingsPatch};
+use rookery_engine::domain::queue::QueueLimits;
 use rookery_engine::domain::refused_publish::RefusedPublish;
 use rookery_proto::rookery::fleet::v1 as pb;
 
@@ -25,5 +27,43 @@ pub fn refused_publish_to_pb(refused_publish: RefusedPublish) -> i32 {
     match refused_publish {
         RefusedPublish::Disconnect => pb::RefusedPublish::Disconnect.into(),
         RefusedPublish::Drop => pb::RefusedPublish::Drop.into(),
+    }
+}
+
+/// The settings of persistent sessions that a request gives.
+///
+/// # Errors
+/// A violation of a limit's field.
+pub fn sessions_patch(
+    expiry_s: Option<u32>,
+    device_queue: Option<pb::QueueLimits>,
+    backend_queue: Option<pb::QueueLimits>,
+) -> Result<SessionSettingsPatch, FieldViolation> {
+    Ok(SessionSettingsPatch {
+        expiry_s,
+        device_queue: limits_patch("device_queue", device_queue.unwrap_or_default())?,
+        backend_queue: limits_patch("backend_queue", backend_queue.unwrap_or_default())?,
+    })
+}
+
+fn limits_patch(field: &str, limits: pb::QueueLimits) -> Result<QueueLimitsPatch, FieldViolation> {
+    let zero = |limit| Err(FieldViolation::new(format!("{field}.{limit}"), "must be at least 1 (got 0)"));
+    match limits {
+        pb::QueueLimits { bytes: Some(0), .. } => zero("bytes"),
+        pb::QueueLimits { age_s: Some(0), .. } => zero("age_s"),
+        pb::QueueLimits { messages, bytes, age_s } => Ok(QueueLimitsPatch {
+            messages_max: messages.map(|count| (count > 0).then_some(count)),
+            bytes_max: bytes,
+            age_max_s: age_s,
+        }),
+    }
+}
+
+/// The limits in an answer.
+pub fn limits_to_pb(limits: QueueLimits) -> pb::QueueLimits {
+    pb::QueueLimits {
+        messages: Some(limits.messages_max.unwrap_or(0)),
+        bytes: Some(limits.bytes_max),
+        age_s: Some(limits.age_max_s),
     }
 }

@@ -2,12 +2,11 @@
 
 use rookery_engine::domain::catalog::{AttributesPatch, Change, UpdateBroker, UpdateRegistry};
 use rookery_engine::domain::principal::SpaceId;
-use rookery_engine::domain::refused_publish::RefusedPublish;
 use rookery_proto::rookery::fleet::v1::{self as pb, settings_service_server::SettingsService};
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
-use crate::api::convert::settings::{refused_publish, refused_publish_to_pb};
+use crate::api::convert::settings::{limits_to_pb, refused_publish, refused_publish_to_pb, sessions_patch};
 use crate::api::error::ApiError;
 
 /// The service.
@@ -21,10 +20,18 @@ impl SettingsApi {
         Self { backend }
     }
 
-    fn find(&self, id: &str) -> Result<(SpaceId, RefusedPublish), Status> {
+    fn find(&self, id: &str) -> Result<(SpaceId, pb::Settings), Status> {
         let found = self.backend.catalog.read(|catalog| {
             let space = catalog.principal(id).filter(|found| found.device().is_none())?.space();
-            catalog.refused_publish(&space).map(|refused_publish| (space, refused_publish))
+            let sessions = catalog.session_settings(&space)?;
+            let settings = pb::Settings {
+                space_id: id.to_owned(),
+                refused_publish: refused_publish_to_pb(catalog.refused_publish(&space)?),
+                session_expiry_s: Some(sessions.expiry_s),
+                device_queue: Some(limits_to_pb(sessions.device_queue)),
+                backend_queue: Some(limits_to_pb(sessions.backend_queue)),
+            };
+            Some((space, settings))
         });
         found.ok_or_else(|| Status::not_found(format!("registry or broker {id:?} not found")))
     }
@@ -36,8 +43,7 @@ impl SettingsService for SettingsApi {
         request: Request<pb::GetSettingsRequest>,
     ) -> Result<Response<pb::Settings>, Status> {
         let (_, pb::GetSettingsRequest { space_id }) = accept(request)?;
-        let (_, present) = self.find(&space_id)?;
-        Ok(Response::new(pb::Settings { space_id, refused_publish: refused_publish_to_pb(present) }))
+        Ok(Response::new(self.find(&space_id)?.1))
     }
 
     async fn update_settings(
@@ -46,11 +52,13 @@ impl SettingsService for SettingsApi {
     ) -> Result<Response<pb::Settings>, Status> {
         let (call, request) = accept(request)?;
         let wanted = refused_publish(request.refused_publish).map_err(ApiError::from)?;
+        let sessions = sessions_patch(request.session_expiry_s, request.device_queue, request.backend_queue)
+            .map_err(ApiError::from)?;
         if self.find(&request.space_id).is_err() {
             // Another node may just have created it.
             self.backend.catalog.catch_up(None).await.map_err(ApiError::from)?;
         }
-        let attributes = AttributesPatch { refused_publish: wanted, ..AttributesPatch::default() };
+        let attributes = AttributesPatch { refused_publish: wanted, sessions, ..AttributesPatch::default() };
         let change = match self.find(&request.space_id)?.0 {
             SpaceId::Registry(id) => {
                 Change::UpdateRegistry(UpdateRegistry { id, attributes, log_options: None })
@@ -60,7 +68,6 @@ impl SettingsService for SettingsApi {
             }
         };
         self.backend.mutate(call, change).await?;
-        let (_, present) = self.find(&request.space_id)?;
-        Ok(Response::new(pb::Settings { refused_publish: refused_publish_to_pb(present), ..request }))
+        Ok(Response::new(self.find(&request.space_id)?.1))
     }
 }

@@ -24,7 +24,7 @@ pub enum BrokerCommand {
     /// Create a broker
     #[command(after_help = "Example:\n  rookery broker create bus --generate-password")]
     Create(CreateResource),
-    /// Change name, description, labels, logging, or what becomes of retained and refused messages
+    /// Change name, description, labels, logging, persistent sessions, or what becomes of retained and refused messages
     Update(UpdateBrokerArguments),
     /// Show brokers
     #[command(visible_aliases = ["describe", "show"])]

@@ -8,6 +8,7 @@ use super::logs::LogsArguments;
 use super::rule::RuleCommand;
 use super::target::{RegistryOwner, Target, Targets};
 use super::{AsyncArgument, LimitArgument};
+use crate::session_settings::GivenSessionSettings;
 
 /// Registries: sets of devices that exchange messages with one back end
 #[derive(Subcommand, Clone, Debug)]
@@ -17,7 +18,7 @@ pub enum RegistryCommand {
         after_help = "Example:\n  rookery registry create plant-7 --labels site=north --generate-password"
     )]
     Create(CreateResource),
-    /// Change name, description, labels, logging, or what becomes of refused messages
+    /// Change name, description, labels, logging, persistent sessions, or what becomes of refused messages
     Update(UpdateResource),
     /// Show registries
     #[command(visible_aliases = ["describe", "show"])]
@@ -59,6 +60,7 @@ pub enum RegistryCommand {
 
 /// A new registry or broker.
 #[derive(Args, Clone, Debug)]
+#[command(mut_group("GivenSessionSettings", |settings| settings.conflicts_with("no_wait")))]
 pub struct CreateResource {
     /// Name
     #[arg(value_name = "NAME", conflicts_with = "name")]
@@ -77,6 +79,8 @@ pub struct CreateResource {
     pub refused_publish: Option<RefusedPublishArgument>,
     #[command(flatten)]
     pub credentials: CredentialArguments,
+    #[command(flatten)]
+    pub sessions: GivenSessionSettings,
     #[command(flatten)]
     pub log: LogArguments,
     #[command(flatten)]
@@ -100,6 +104,8 @@ pub struct UpdateResource {
     /// What a forbidden message does to a client that cannot be told the reason (MQTT 3.1.1, or QoS 0)
     #[arg(long, value_enum, value_name = "ACTION")]
     pub refused_publish: Option<RefusedPublishArgument>,
+    #[command(flatten)]
+    pub sessions: GivenSessionSettings,
     #[command(flatten)]
     pub log: LogArguments,
     #[command(flatten)]

@@ -241,10 +241,10 @@ impl CommandContext {
         kind: &'static ResourceKind,
         arguments: &UpdateResource,
     ) -> Result<(), CliError> {
-        const FLAGS: &str = "--new-name, --description, --labels, --refused-publish, --no-logging, --log-group-id, \
-                             --log-folder-id, --min-log-level";
-        const BROKER_FLAGS: &str = "--new-name, --description, --labels, --retained, --refused-publish, --no-logging, \
-                                    --log-group-id, --log-folder-id, --min-log-level";
+        const FLAGS: &str = "--new-name, --description, --labels, --refused-publish, --session-expiry, --device-queue, \
+                             --backend-queue, --no-logging, --log-group-id, --log-folder-id, --min-log-level";
+        const BROKER_FLAGS: &str = "--new-name, --description, --labels, --retained, --refused-publish, --session-expiry, \
+                                    --device-queue, --no-logging, --log-group-id, --log-folder-id, --min-log-level";
         let flags = if kind.id_field == "broker_id" { BROKER_FLAGS } else { FLAGS };
         let changes = folder_changes(arguments)?;
         self.update(kind, &arguments.target.reference(), changes, flags, arguments.wait.no_wait).await

@@ -1,6 +1,7 @@
 //! `create`, `get` and `update` of registries and brokers, with the settings that the published API has no field for.
 
 use prost_reflect::DynamicMessage;
+use rookery_proto::rookery::fleet::v1 as pb;
 use serde_json::{Value as Json, json};
 use tonic::Code;
 
@@ -11,7 +12,8 @@ use crate::arguments::target::Reference;
 use crate::error::CliError;
 use crate::output::print_object;
 use crate::output::value::{Spelling, Value};
-use crate::resource::{BROKER, ResourceKind, id_in};
+use crate::resource::{BROKER, ResourceKind, id_in, typed};
+use crate::session_settings::GivenSessionSettings;
 
 const RETAINED: &str = "rookery.fleet.v1.RetainedService";
 const SETTINGS: &str = "rookery.fleet.v1.SettingsService";
@@ -24,11 +26,10 @@ impl CommandContext {
         arguments: &CreateResource,
     ) -> Result<(), CliError> {
         let created = self.create_in_folder(kind, arguments).await?;
-        match arguments.refused_publish {
-            Some(choice @ RefusedPublishArgument::Drop) => {
-                self.set_refused_publish(&id_in(&created)?, choice).await
-            }
-            Some(RefusedPublishArgument::Disconnect) | None => Ok(()),
+        let refused_publish = arguments.refused_publish.filter(|it| *it == RefusedPublishArgument::Drop);
+        match settings_request(refused_publish, arguments.sessions) {
+            Some(request) => self.update_settings(&id_in(&created)?, request).await,
+            None => Ok(()),
         }
     }
 
@@ -56,16 +57,17 @@ impl CommandContext {
         arguments: &UpdateResource,
         retained: Option<bool>,
     ) -> Result<(), CliError> {
-        if retained.is_none() && arguments.refused_publish.is_none() {
+        let settings = settings_request(arguments.refused_publish, arguments.sessions);
+        if retained.is_none() && settings.is_none() {
             return self.update_in_folder(kind, arguments).await;
         }
         let id = kind.id_of(&mut self.client, &arguments.target.reference()).await?;
         // Before anything is changed: a mistake in another flag must leave all as it was.
         let has_others = !folder_changes(arguments)?.is_empty();
-        if let Some(choice) = arguments.refused_publish {
+        if let Some(request) = settings {
             // An id that is given as such may be that of another kind.
             kind.find(&mut self.client, &Reference::Id(id.clone())).await?;
-            self.set_refused_publish(&id, choice).await?;
+            self.update_settings(&id, request).await?;
         }
         if let Some(enabled) = retained {
             self.client.call(RETAINED, "SetRetained", json!({ "broker_id": id, "enabled": enabled })).await?;
@@ -76,20 +78,12 @@ impl CommandContext {
         self.get_spaces(kind, &[Reference::Id(id)]).await
     }
 
-    async fn set_refused_publish(
-        &mut self,
-        id: &str,
-        choice: RefusedPublishArgument,
-    ) -> Result<(), CliError> {
-        let choice = match choice {
-            RefusedPublishArgument::Disconnect => "DISCONNECT",
-            RefusedPublishArgument::Drop => "DROP",
-        };
-        let request = json!({ "space_id": id, "refused_publish": choice });
+    async fn update_settings(&mut self, id: &str, mut request: Json) -> Result<(), CliError> {
+        request["space_id"] = json!(id);
         self.client.call(SETTINGS, "UpdateSettings", request).await.map(drop)
     }
 
-    /// As in a fleet file, `refused_publish` is there unless it has its default.
+    /// As in a fleet file, settings are there unless they have their defaults.
     async fn with_settings(
         &mut self,
         kind: &ResourceKind,
@@ -100,13 +94,20 @@ impl CommandContext {
         if kind.word == BROKER.word
             && let Some(answer) = self.setting(RETAINED, "GetRetained", BROKER.by_id(&id)).await?
         {
+            let answer = Value::facts(&answer, Spelling::Snake)?;
             space.push("retained", answer.get("enabled").cloned().unwrap_or(Value::Bool(false)));
         }
-        let settings = self.setting(SETTINGS, "GetSettings", json!({ "space_id": id })).await?;
-        if settings.is_some_and(|settings| settings.text("refused_publish").eq_ignore_ascii_case("drop")) {
+        let Some(settings) = self.setting(SETTINGS, "GetSettings", json!({ "space_id": id })).await? else {
+            return Ok(space);
+        };
+        let settings: pb::Settings = typed(&settings)?;
+        if settings.refused_publish() == pb::RefusedPublish::Drop {
             let name = if matches!(spelling, Spelling::Snake) { "refused_publish" } else { "refusedPublish" };
             space.push_text(name, "drop");
         }
+        let pb::Settings { session_expiry_s: expiry_s, device_queue, backend_queue, .. } = settings;
+        let sessions = GivenSessionSettings { expiry_s, device_queue, backend_queue };
+        sessions.without_defaults().fields(spelling).for_each(|(name, value)| space.push(&name, value));
         Ok(space)
     }
 
@@ -116,11 +117,31 @@ impl CommandContext {
         service: &str,
         method: &str,
         request: Json,
-    ) -> Result<Option<Value>, CliError> {
+    ) -> Result<Option<DynamicMessage>, CliError> {
         match self.client.call(service, method, request).await {
-            Ok(answer) => Value::facts(&answer, Spelling::Snake).map(Some),
+            Ok(answer) => Ok(Some(answer)),
             Err(CliError::Refused { code: Code::Unimplemented | Code::PermissionDenied, .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }
+}
+
+/// `UpdateSettings` without its `space_id`; `None` if it would change nothing.
+fn settings_request(
+    refused_publish: Option<RefusedPublishArgument>,
+    sessions: GivenSessionSettings,
+) -> Option<Json> {
+    let limits = |limits: Option<pb::QueueLimits>| {
+        limits.map(|it| json!({ "messages": it.messages, "bytes": it.bytes, "age_s": it.age_s }))
+    };
+    let request = json!({
+        "refused_publish": refused_publish.map(|choice| match choice {
+            RefusedPublishArgument::Disconnect => "DISCONNECT",
+            RefusedPublishArgument::Drop => "DROP",
+        }),
+        "session_expiry_s": sessions.expiry_s,
+        "device_queue": limits(sessions.device_queue),
+        "backend_queue": limits(sessions.backend_queue),
+    });
+    (refused_publish.is_some() || sessions != GivenSessionSettings::default()).then_some(request)
 }

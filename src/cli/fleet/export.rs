@@ -14,8 +14,9 @@ use crate::arguments::Format;
 use crate::arguments::fleet::ExportArguments;
 use crate::commands::CommandContext;
 use crate::error::CliError;
-use crate::output::value::Value;
+use crate::output::value::{Spelling, Value};
 use crate::output::{json, write_bytes, yaml};
+use crate::session_settings::GivenSessionSettings;
 
 /// Bytes that are written at once.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -194,8 +195,9 @@ fn registry_value(registry: pb::Registry) -> Value {
         registry.disabled.filter(|disabled| *disabled).map(|_| ("disabled".to_owned(), Value::Bool(true))),
         registry.log.map(log),
         refused_publish(registry.refused_publish),
-        registry.rules.map(rules),
     ];
+    fields.extend(sessions(registry.session_expiry_s, registry.device_queue, registry.backend_queue));
+    fields.push(registry.rules.map(rules));
     fields.extend(credentials(registry.certificates, registry.passwords));
     Value::Object(fields.into_iter().flatten().collect())
 }
@@ -226,6 +228,7 @@ fn broker_value(broker: pb::Broker) -> Value {
         // New brokers keep retained messages, so only `false` is written.
         broker.retained.filter(|retained| !retained).map(|_| ("retained".to_owned(), Value::Bool(false))),
     ];
+    fields.extend(sessions(broker.session_expiry_s, broker.device_queue, broker.backend_queue));
     fields.extend(credentials(broker.certificates, broker.passwords));
     Value::Object(fields.into_iter().flatten().collect())
 }
@@ -246,6 +249,16 @@ fn pairs(name: &str, pairs: Option<pb::Pairs>) -> Field {
 /// The default is not written.
 fn refused_publish(value: i32) -> Field {
     text("refused_publish", "drop".to_owned()).filter(|_| value == i32::from(pb::RefusedPublish::Drop))
+}
+
+/// What new registries and brokers have is not written, so an expiry of 0 is.
+fn sessions(
+    expiry_s: Option<u32>,
+    device_queue: Option<pb::QueueLimits>,
+    backend_queue: Option<pb::QueueLimits>,
+) -> impl Iterator<Item = Field> {
+    let settings = GivenSessionSettings { expiry_s, device_queue, backend_queue };
+    settings.without_defaults().fields(Spelling::Snake).map(Some)
 }
 
 fn time(at: Option<prost_types::Timestamp>) -> Field {

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::names::digest;
-use crate::output::value::Value;
+use crate::output::value::{Spelling, Value};
+use crate::session_settings::GivenSessionSettings;
 use crate::source::{ImportSource, PASSWORD_DIGITS, PASSWORD_NAME, RULE_NOTE};
 
 /// What a folder for `rookery apply` says.
@@ -55,6 +56,8 @@ pub struct ImportedSpace {
     pub log_group: String,
     /// The folder whose log group it goes to; may be empty.
     pub log_folder: String,
+    /// What the source says about persistent sessions.
+    pub sessions: GivenSessionSettings,
     /// Certificates of its own login, the back end.
     pub certificates: Vec<ImportedCertificate>,
     /// Passwords of its own login.
@@ -206,6 +209,7 @@ impl ImportedSpace {
         fields.text("id", &self.id).text("name", &self.name).text("folder", &self.folder);
         fields.text("description", &self.description).map("labels", &self.labels);
         fields.text("created_at", &self.created_at).flag("disabled", self.disabled);
+        fields.0.extend(self.sessions.fields(Spelling::Snake));
         let mut log = WrittenFields::default();
         log.text("level", &self.log_level).flag("off", self.log_off);
         log.text("group", &self.log_group).text("folder", &self.log_folder);

@@ -15,17 +15,19 @@ import { failure, section } from '../parts/notice.js';
 import { labels } from '../parts/pairs.js';
 import { publish } from '../parts/publish.js';
 import { rules } from '../parts/rules.js';
+import { sessionSettings } from '../parts/session_settings.js';
 import { facts } from '../parts/table.js';
 import { link, show } from '../router.js';
 
 export async function spacePage(kind, { id, signal }) {
   const entity = await get(pathOf(kind, id), {}, signal);
   const isRegistry = kind === 'registry';
-  const [access, log, special, refusals] = await Promise.all([
+  const [access, log, special, refusals, persistent] = await Promise.all([
     section(credentials(kind, entity, signal)),
     section(connectionLog(id, signal)),
     section(isRegistry ? rules(id, signal) : retained(id, signal)),
     section(refusedPublish(id, signal)),
+    section(sessionSettings(kind, id, signal)),
   ]);
   const isDisabled = entity.status === 'DISABLED';
   return make(
@@ -48,7 +50,7 @@ export async function spacePage(kind, { id, signal }) {
         ),
     ),
     isDisabled && make('p.failure', t('registry.disabled_text')),
-    make('div.columns.main', make('div', special, refusals, log), make('div', about(kind, entity), access)),
+    make('div.columns.main', make('div', special, persistent, refusals, log), make('div', about(kind, entity), access)),
   );
 }
 

@@ -6,6 +6,7 @@ mod again;
 mod aws;
 mod aws_evaluator;
 mod mosquitto;
+mod sessions;
 
 use std::ops::Range;
 use std::sync::OnceLock;

@@ -4,11 +4,13 @@
 //! known without the server is checked here, by the rules of the domain. An object goes on without its wrong values, so
 //! that the server's dry run finds the other mistakes in the same run.
 //!
-//! [`credentials`] reads certificates and passwords, [`source`] what an import has left, [`rules`] topic rules.
+//! [`credentials`] reads certificates and passwords, [`source`] what an import has left, [`rules`] topic rules,
+//! [`sessions`] the settings of persistent sessions.
 
 mod credentials;
 mod files;
 mod rules;
+mod sessions;
 mod source;
 mod table;
 
@@ -32,7 +34,7 @@ use crate::source::ImportSource;
 pub use crate::tree::location::{Location, Mistakes, Path};
 use crate::tree::node::{self, Fields, Node};
 
-const REGISTRY_KEYS: [&str; 15] = [
+const REGISTRY_KEYS: [&str; 18] = [
     "id",
     "name",
     "folder",
@@ -47,11 +49,14 @@ const REGISTRY_KEYS: [&str; 15] = [
     "devices",
     "devices_from",
     "refused_publish",
+    "session_expiry",
+    "device_queue",
+    "backend_queue",
     "source",
 ];
 const DEVICE_KEYS: [&str; 8] =
     ["id", "name", "description", "labels", "topic_aliases", "certificates", "passwords", "created_at"];
-const BROKER_KEYS: [&str; 11] = [
+const BROKER_KEYS: [&str; 14] = [
     "id",
     "name",
     "folder",
@@ -63,6 +68,9 @@ const BROKER_KEYS: [&str; 11] = [
     "passwords",
     "retained",
     "refused_publish",
+    "session_expiry",
+    "device_queue",
+    "backend_queue",
 ];
 const LOG_KEYS: [&str; 4] = ["level", "off", "group", "folder"];
 const LOG_LEVELS: [&str; 6] = ["trace", "debug", "info", "warn", "error", "fatal"];
@@ -167,6 +175,7 @@ impl FleetFile {
         let folder_id = self.text(&mut fields, "folder", path).unwrap_or_default();
         let log = self.log(&mut fields, path);
         let refused_publish = self.refused_publish(&mut fields, path).unwrap_or_default().into();
+        let sessions = sessions::settings(&mut fields, path, &mut self.mistakes);
         let disabled = fields.take("disabled");
         let disabled =
             disabled.and_then(|node| node.into_flag(&Path::Key(path, "disabled"), &mut self.mistakes));
@@ -190,6 +199,9 @@ impl FleetFile {
             disabled,
             log,
             refused_publish,
+            session_expiry_s: sessions.expiry_s,
+            device_queue: sessions.device_queue,
+            backend_queue: sessions.backend_queue,
             rules: rules.map(|rules| pb::RuleList { rules }),
         });
         if is_identified {
@@ -198,13 +210,18 @@ impl FleetFile {
 
         self.registries += 1;
         let parent = Parent { word, scope: format!("device of registry {}", self.registries), is_identified };
+        self.devices(&mut fields, directory, path, &parent);
+    }
+
+    /// The devices of a registry: its own list, then its files.
+    fn devices(&mut self, fields: &mut Fields, directory: &FilePath, path: &Path<'_>, parent: &Parent) {
         let devices = Path::Key(path, "devices");
         let nodes = fields
             .take("devices")
             .map(|node| node.into_list(&devices, &mut self.mistakes))
             .unwrap_or_default();
         for (index, node) in nodes.into_iter().enumerate() {
-            self.device(node, directory, &Path::Index(&devices, index), &parent);
+            self.device(node, directory, &Path::Index(&devices, index), parent);
         }
         let from = Path::Key(path, "devices_from");
         let nodes = fields
@@ -221,7 +238,7 @@ impl FleetFile {
                 Vec::new()
             });
             for node in nodes {
-                self.device(node, file.parent().unwrap_or(FilePath::new("")), &Path::Root, &parent);
+                self.device(node, file.parent().unwrap_or(FilePath::new("")), &Path::Root, parent);
             }
         }
     }
@@ -258,6 +275,7 @@ impl FleetFile {
         let folder_id = self.text(&mut fields, "folder", path).unwrap_or_default();
         let log = self.log(&mut fields, path);
         let refused_publish = self.refused_publish(&mut fields, path).unwrap_or_default().into();
+        let sessions = sessions::settings(&mut fields, path, &mut self.mistakes);
         let retained = fields.take("retained");
         let retained =
             retained.and_then(|node| node.into_flag(&Path::Key(path, "retained"), &mut self.mistakes));
@@ -276,6 +294,9 @@ impl FleetFile {
             log,
             retained,
             refused_publish,
+            session_expiry_s: sessions.expiry_s,
+            device_queue: sessions.device_queue,
+            backend_queue: sessions.backend_queue,
         });
         if is_identified {
             self.push(location, title, locations, message, sources);

@@ -25,10 +25,14 @@ use super::rights::{self, SourceRights};
 use super::{registry_of, source_of};
 use crate::arguments::import::AwsArguments;
 use crate::error::CliError;
+use crate::session_settings::GivenSessionSettings;
 use crate::source::SourcePart;
 
 const ONE_CERTIFICATE: &str =
     "not every certificate of the thing has this right, and here they all have the same";
+
+/// How long AWS keeps a session unless the quota of the account was raised, which no export shows.
+const SESSION_EXPIRY_S: u32 = 3600;
 
 /// The fleet of an account, and the report on it.
 ///
@@ -49,6 +53,12 @@ pub fn import(arguments: &AwsArguments) -> Result<(ImportedFleet, ImportReport),
         )));
     }
     registry.devices = devices(&export, &mut report);
+    registry.space.sessions = GivenSessionSettings::expiring(SESSION_EXPIRY_S);
+    report.took(
+        "persistent sessions that expire after an hour, the default of AWS. If the account had a longer time, change \
+         `session_expiry` in `fleet.yaml`"
+            .to_owned(),
+    );
     let attachments = Attachments::new(&export, &mut report);
     let mut logins =
         ThingLogins { export: &export, attachments, owners: HashMap::new(), notes: LoginNotes::default() };

@@ -1,4 +1,4 @@
-//! `mosquitto.conf`: which files decide about logins and rights.
+//! `mosquitto.conf`: which files decide about logins and rights, and what waits for clients that are away.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use rookery_engine::input::document::{self, TextEncoding};
 use rookery_engine::input::file;
 
+use super::sessions::SessionOptions;
 use crate::import::files::FILE_BYTES_MAX;
 use crate::import::mistakes::{FileLine, ImportMistakes};
 use crate::import::report::code;
@@ -40,6 +41,7 @@ struct ConfigurationReader<'a> {
     is_per_listener: bool,
     /// Those of each listener, or one for all.
     listeners: Vec<SecurityFiles>,
+    sessions: &'a mut SessionOptions,
     not_taken: &'a mut Vec<String>,
     mistakes: &'a mut ImportMistakes,
 }
@@ -48,13 +50,21 @@ struct ConfigurationReader<'a> {
 pub(super) fn read(
     path: &Path,
     encoding: Option<TextEncoding>,
+    sessions: &mut SessionOptions,
     not_taken: &mut Vec<String>,
     mistakes: &mut ImportMistakes,
 ) -> SecurityFiles {
     let path = file::expand(path);
     let (folder, listeners) = (path.parent().unwrap_or(Path::new("")), vec![SecurityFiles::default()]);
-    let mut reader =
-        ConfigurationReader { folder, encoding, is_per_listener: false, listeners, not_taken, mistakes };
+    let mut reader = ConfigurationReader {
+        folder,
+        encoding,
+        is_per_listener: false,
+        listeners,
+        sessions,
+        not_taken,
+        mistakes,
+    };
     let is_read = reader.file(&path, true);
     let location = FileLine::file(path.display().to_string());
     let mut listeners = reader.listeners.into_iter().filter(|files| *files != SecurityFiles::default());
@@ -118,7 +128,11 @@ impl ConfigurationReader<'_> {
             _ if NOT_TAKEN.contains(&option) && value != "false" => {
                 self.not_taken.push(format!("{}: {}", code(&location.to_string()), code(option)));
             }
-            _ => {}
+            _ => {
+                if let Err(rule) = self.sessions.read(option, value) {
+                    self.mistakes.add(location, format!("{option} {rule}"));
+                }
+            }
         }
     }
 

@@ -2,13 +2,14 @@
 //!
 //! [`configuration`] finds the files. [`passwords`] and [`access_list`] read those of the broker itself, [`dynamic`]
 //! that of its plugin for dynamic security. Both kinds of lists give a user a row of [`entry`] items, which decide its
-//! rights.
+//! rights. [`sessions`] takes the limits of persistent sessions.
 
 mod access_list;
 mod configuration;
 mod dynamic;
 mod entry;
 mod passwords;
+mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -21,6 +22,7 @@ use self::access_list::AccessList;
 use self::configuration::SecurityFiles;
 use self::dynamic::{DynamicSecurity, PluginAction, PluginClient};
 use self::entry::{MosquittoLogin, first_match};
+use self::sessions::SessionOptions;
 use super::files::FILE_BYTES_MAX;
 use super::fleet::{ImportedDevice, ImportedFleet, ImportedPassword, ImportedRegistry};
 use super::mistakes::{FileLine, ImportMistakes};
@@ -52,14 +54,17 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportRe
     registry.drops_refused = true;
     let (mut mistakes, mut report) = (ImportMistakes::default(), ImportReport::new("Mosquitto"));
     let MosquittoArguments { passwords, acl, dynsec, .. } = arguments.clone();
-    let mut not_taken = Vec::new();
+    let (mut sessions, mut not_taken) = (SessionOptions::default(), Vec::new());
     let files = match &arguments.conf {
-        Some(path) => configuration::read(path, arguments.text.encoding, &mut not_taken, &mut mistakes),
+        Some(path) => {
+            configuration::read(path, arguments.text.encoding, &mut sessions, &mut not_taken, &mut mistakes)
+        }
         None => SecurityFiles { passwords, acl, dynsec },
     };
     let users = MosquittoUsers::read(&files, arguments.text.encoding, &mut mistakes, &mut report);
     mistakes.check()?;
     if arguments.conf.is_some() {
+        registry.space.sessions = sessions.settings(&mut report);
         for path in files.passwords.iter().chain(&files.acl).chain(&files.dynsec) {
             report.took(format!("the file {}", code(&path.display().to_string())));
         }

@@ -17,6 +17,7 @@ use super::mistakes::ImportMistakes;
 use super::report::{ImportReport, code, codes};
 use crate::arguments::import::YandexArguments;
 use crate::error::CliError;
+use crate::session_settings::GivenSessionSettings;
 
 /// The fleet of an export, and the report on it.
 ///
@@ -43,6 +44,7 @@ pub fn import(arguments: &YandexArguments) -> Result<(ImportedFleet, ImportRepor
     assign_aliases(&mut export, &mut report);
     mistakes.check()?;
     report_rest(&export, foreign, &mut report);
+    keep_sessions_clean(&mut spaces, &mut report);
     let fleet = fleet(export, spaces);
     if fleet.registries.is_empty() && fleet.brokers.is_empty() {
         return Err(CliError::NotDone(format!(
@@ -239,6 +241,19 @@ fn report_rest(export: &YandexExport, foreign: Vec<String>, report: &mut ImportR
             export.passwords.len()
         ));
     }
+}
+
+/// These fleets never had queues, and a command that arrives days later may do harm.
+fn keep_sessions_clean(spaces: &mut ImportedSpaces, report: &mut ImportReport) {
+    for space in spaces.registries.values_mut().chain(spaces.brokers.values_mut()) {
+        space.sessions = GivenSessionSettings::expiring(0);
+    }
+    report.took(
+        "no persistent sessions, as in the service: nothing waits for a client that is away. To switch them on, \
+         change `session_expiry: 0` in `fleet.yaml` to a time such as `7d` and apply it, or run `rookery registry update \
+         NAME --session-expiry 7d`. Back ends that share a login then need client identifiers of their own"
+            .to_owned(),
+    );
 }
 
 fn fleet(export: YandexExport, spaces: ImportedSpaces) -> ImportedFleet {

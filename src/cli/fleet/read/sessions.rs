@@ -1,0 +1,43 @@
+//! The keys `session_expiry`, `device_queue` and `backend_queue` of a registry or broker.
+
+use rookery_proto::rookery::fleet::v1 as pb;
+
+use crate::session_settings::{GivenSessionSettings, LIMIT_KEYS, SettingError, seconds, set_limit};
+use crate::tree::location::{Mistakes, Path};
+use crate::tree::node::Fields;
+
+/// Those that are given and have no mistakes.
+pub(super) fn settings(space: &mut Fields, path: &Path<'_>, mistakes: &mut Mistakes) -> GivenSessionSettings {
+    GivenSessionSettings {
+        expiry_s: value(space, "session_expiry", path, mistakes, seconds),
+        device_queue: limits(space, "device_queue", path, mistakes),
+        backend_queue: limits(space, "backend_queue", path, mistakes),
+    }
+}
+
+fn limits(
+    space: &mut Fields,
+    key: &str,
+    path: &Path<'_>,
+    mistakes: &mut Mistakes,
+) -> Option<pb::QueueLimits> {
+    let path = Path::Key(path, key);
+    let mut fields = space.take(key)?.into_fields(&LIMIT_KEYS, &path, mistakes);
+    let mut limits = pb::QueueLimits::default();
+    for key in LIMIT_KEYS {
+        value(&mut fields, key, &path, mistakes, |text| set_limit(&mut limits, key, text));
+    }
+    Some(limits)
+}
+
+fn value<T>(
+    fields: &mut Fields,
+    key: &str,
+    path: &Path<'_>,
+    mistakes: &mut Mistakes,
+    read: impl FnOnce(&str) -> Result<T, SettingError>,
+) -> Option<T> {
+    let (node, path) = (fields.take(key)?, Path::Key(path, key));
+    let location = node.location;
+    read(&node.into_text(&path, mistakes)?).map_err(|error| mistakes.add(location, &path, error)).ok()
+}

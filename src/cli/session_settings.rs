@@ -1,0 +1,192 @@
+//! `session_expiry`, `device_queue` and `backend_queue` of a registry or broker, as flags and fleet files write them.
+
+use clap::Args;
+use rookery_engine::domain::queue::{QueueLimits, WEEK_S};
+use rookery_engine::input::amount::{self, BYTE_UNITS};
+use rookery_proto::rookery::fleet::v1 as pb;
+
+use crate::output::value::{Spelling, Value};
+
+/// The keys of a queue's limits.
+pub const LIMIT_KEYS: [&str; 3] = ["messages", "bytes", "age"];
+
+/// The time that is never over, as in MQTT 5.
+pub const FOREVER_S: u32 = u32::MAX;
+
+const UNLIMITED: &str = "unlimited";
+
+const TIME_UNITS: [(&str, u64); 5] = [("s", 1), ("m", 60), ("min", 60), ("h", 3600), ("d", 86_400)];
+
+/// Those of the settings that are given.
+#[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GivenSessionSettings {
+    /// How long a session and its queue are kept at most after its client has left, such as 12h or 7d (as new
+    /// registries and brokers have). 0 keeps none, and ends those that are kept
+    #[arg(help_heading = "Persistent sessions", long = "session-expiry", value_name = "TIME", value_parser = seconds)]
+    pub expiry_s: Option<u32>,
+    /// What may wait for a session of a device or of a broker's client before the oldest is dropped: any of
+    /// messages=65536,bytes=16MiB,age=7d
+    #[arg(help_heading = "Persistent sessions", long, value_name = "KEY=VALUE,...", value_parser = limits)]
+    pub device_queue: Option<pb::QueueLimits>,
+    /// The same for a session of a registry's own login: any of messages=unlimited,bytes=1GiB,age=7d
+    #[arg(help_heading = "Persistent sessions", long, value_name = "KEY=VALUE,...", value_parser = limits)]
+    pub backend_queue: Option<pb::QueueLimits>,
+}
+
+/// Why a text is no value of these settings.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SettingError {
+    /// Of `session_expiry`.
+    #[error("must be a whole number of s, m, h or d such as 12h or 7d, or 0, or unlimited")]
+    Expiry,
+    /// Of the key `age`.
+    #[error("must be a whole number of s, m, h or d such as 12h or 7d, at least 1s, or unlimited")]
+    Age,
+    /// Of the key `bytes`.
+    #[error("must be a whole number of bytes, KiB, MiB or GiB such as 16MiB, at least 1")]
+    Bytes,
+    /// Of the key `messages`.
+    #[error("must be a whole number from 1, or unlimited")]
+    Messages,
+    /// Of a flag.
+    #[error("must be some of messages, bytes and age, each once, such as messages=1000,bytes=16MiB,age=7d")]
+    Keys,
+    /// Of one part of a flag.
+    #[error("{0} {1}")]
+    Part(String, Box<Self>),
+}
+
+/// A time such as `7d`.
+///
+/// # Errors
+/// [`SettingError::Expiry`].
+pub fn seconds(text: &str) -> Result<u32, SettingError> {
+    if text.trim().eq_ignore_ascii_case(UNLIMITED) {
+        return Ok(FOREVER_S);
+    }
+    amount::parse(text, &TIME_UNITS, 1)
+        .and_then(|seconds| seconds.try_into().ok())
+        .ok_or(SettingError::Expiry)
+}
+
+/// Sets the limit with one of the [`LIMIT_KEYS`].
+///
+/// # Errors
+/// The rule of that key.
+pub fn set_limit(limits: &mut pb::QueueLimits, key: &str, text: &str) -> Result<(), SettingError> {
+    // Some take 0 for "nothing", others for "no limit".
+    let positive = |units| amount::parse(text, units, 1).filter(|number| *number > 0);
+    match key {
+        "messages" if limits.messages.is_none() => {
+            let unlimited = text.trim().eq_ignore_ascii_case(UNLIMITED).then_some(0);
+            limits.messages = Some(unlimited.or_else(|| positive(&[])).ok_or(SettingError::Messages)?);
+        }
+        "bytes" if limits.bytes.is_none() => {
+            limits.bytes = Some(positive(&BYTE_UNITS).ok_or(SettingError::Bytes)?);
+        }
+        "age" if limits.age_s.is_none() => {
+            limits.age_s = Some(seconds(text).ok().filter(|age| *age > 0).ok_or(SettingError::Age)?);
+        }
+        _ => return Err(SettingError::Keys),
+    }
+    Ok(())
+}
+
+fn limits(text: &str) -> Result<pb::QueueLimits, SettingError> {
+    let mut limits = pb::QueueLimits::default();
+    for part in text.split(',') {
+        let (key, value) = part.split_once('=').ok_or(SettingError::Keys)?;
+        set_limit(&mut limits, key.trim(), value).map_err(|error| match error {
+            SettingError::Keys => error,
+            _ => SettingError::Part(key.trim().to_owned(), Box::new(error)),
+        })?;
+    }
+    Ok(limits)
+}
+
+/// A time as [`seconds`] reads it.
+pub fn time_text(seconds: u32) -> String {
+    if seconds == FOREVER_S { UNLIMITED.to_owned() } else { amount::text(seconds.into(), &TIME_UNITS) }
+}
+
+impl GivenSessionSettings {
+    /// Only the expiry.
+    pub fn expiring(expiry_s: u32) -> Self {
+        Self { expiry_s: Some(expiry_s), ..Self::default() }
+    }
+
+    /// Without what a new registry or broker has anyway.
+    #[must_use]
+    pub fn without_defaults(self) -> Self {
+        let differing = |given: Option<pb::QueueLimits>, usual: QueueLimits| {
+            let limits = pb::QueueLimits {
+                messages: given?.messages.filter(|it| *it != usual.messages_max.unwrap_or(0)),
+                bytes: given?.bytes.filter(|it| *it != usual.bytes_max),
+                age_s: given?.age_s.filter(|it| *it != usual.age_max_s),
+            };
+            (limits != pb::QueueLimits::default()).then_some(limits)
+        };
+        Self {
+            expiry_s: self.expiry_s.filter(|it| *it != WEEK_S),
+            device_queue: differing(self.device_queue, QueueLimits::DEVICE),
+            backend_queue: differing(self.backend_queue, QueueLimits::BACKEND),
+        }
+    }
+
+    /// As the keys of a fleet file.
+    pub fn fields(self, spelling: Spelling) -> impl Iterator<Item = (String, Value)> {
+        let names = match spelling {
+            Spelling::Snake => ["session_expiry", "device_queue", "backend_queue"],
+            Spelling::Camel => ["sessionExpiry", "deviceQueue", "backendQueue"],
+        };
+        let expiry = self.expiry_s.map(|seconds| match seconds {
+            0 => Value::Number(0.into()),
+            _ => Value::Text(time_text(seconds)),
+        });
+        given(names, [expiry, self.device_queue.map(limits_value), self.backend_queue.map(limits_value)])
+    }
+}
+
+fn limits_value(limits: pb::QueueLimits) -> Value {
+    let messages = limits.messages.map(|count| match count {
+        0 => Value::Text(UNLIMITED.to_owned()),
+        _ => Value::Number(count.into()),
+    });
+    let bytes = limits.bytes.map(|bytes| Value::Text(amount::text(bytes, &BYTE_UNITS)));
+    let age = limits.age_s.map(|seconds| Value::Text(time_text(seconds)));
+    Value::Object(given(LIMIT_KEYS, [messages, bytes, age]).collect())
+}
+
+fn given(names: [&'static str; 3], values: [Option<Value>; 3]) -> impl Iterator<Item = (String, Value)> {
+    names.into_iter().zip(values).filter_map(|(name, value)| Some((name.to_owned(), value?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_reads_back_as_it_was_written() {
+        for text in ["0", "1s", "90s", "30m", "36h", "7d", "unlimited"] {
+            assert_eq!(time_text(seconds(text).unwrap()), text);
+        }
+        assert_eq!(["3600", " 60 min ", "1H"].map(|text| seconds(text).unwrap()), [3600; 3]);
+        for wrong in ["", "d", "-1", "1.5h", "1,5h", "7 days", "1d12h", "500ms", "49711d", "неделя"] {
+            assert_eq!(seconds(wrong), Err(SettingError::Expiry), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn limits_are_any_of_three_keys() {
+        let all = pb::QueueLimits { messages: Some(0), bytes: Some(16 << 20), age_s: Some(43_200) };
+        assert_eq!(limits("messages=unlimited, bytes=16 MiB,age=12h"), Ok(all));
+        assert_eq!(limits("messages=5"), Ok(pb::QueueLimits { messages: Some(5), ..Default::default() }));
+        for wrong in ["", "100", "size=1", "age=1s,age=2s", "messages=65,536"] {
+            assert_eq!(limits(wrong), Err(SettingError::Keys), "{wrong}");
+        }
+        for wrong in ["messages=0", "messages=1k", "bytes=0", "bytes=16MB", "bytes=unlimited", "age=0"] {
+            let key = wrong.split('=').next().unwrap();
+            assert!(limits(wrong).unwrap_err().to_string().starts_with(&format!("{key} must be")), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Numbers as people write them: `65,536`, `16 MiB`, `30s`.
+
+/// Units of sizes. `MB` is not among them: it means 1000² to some and 1024² to others.
+pub const BYTE_UNITS: [(&str, u64); 9] = [
+    ("B", 1),
+    ("KiB", 1 << 10),
+    ("MiB", 1 << 20),
+    ("GiB", 1 << 30),
+    ("TiB", 1 << 40),
+    ("Ki", 1 << 10),
+    ("Mi", 1 << 20),
+    ("Gi", 1 << 30),
+    ("Ti", 1 << 40),
+];
+
+/// A whole number of `own`, from a text that may end with one of `units`, in either case. Both are multiples of the
+/// same base; a text without a unit counts in `own`.
+pub fn parse(text: &str, units: &[(&str, u64)], own: u64) -> Option<u64> {
+    let text = text.trim();
+    let (digits, word) =
+        text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != ',').unwrap_or(text.len()));
+    // `1,5` is one and a half in half of the world.
+    if digits.starts_with(',') || digits.split(',').skip(1).any(|group| group.len() != 3) {
+        return None;
+    }
+    let number: u64 = digits.replace(',', "").parse().ok()?;
+    if word.is_empty() {
+        return Some(number);
+    }
+    let (_, factor) = units.iter().find(|(name, _)| name.eq_ignore_ascii_case(word.trim_start()))?;
+    number.checked_mul(*factor).filter(|all| all.is_multiple_of(own)).map(|all| all / own)
+}
+
+/// A number in the largest of `units` that it is a multiple of; of equal units the first.
+pub fn text(number: u64, units: &[(&str, u64)]) -> String {
+    let fitting = units.iter().rev().filter(|(_, factor)| number > 0 && number.is_multiple_of(*factor));
+    match fitting.max_by_key(|(_, factor)| *factor) {
+        Some((unit, factor)) => format!("{}{unit}", number / factor),
+        None => number.to_string(),
+    }
+}
