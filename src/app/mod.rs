@@ -196,7 +196,7 @@ pub async fn start(config: &Config, release: &Release) -> Result<RunningNode, No
         foundation,
         StorageHandles { catalog, lease: store.lease(), barrier: store.barrier() },
         authenticator,
-        connection_settings(&config.limits),
+        connection_settings(&config.limits, config.partitions),
         subscriptions,
         connection_log,
     ));
@@ -351,7 +351,7 @@ fn outbox_limits(limits: &Limits, shards: usize) -> OutboxLimits {
 /// What one connection may hold while the total of the node's outboxes is above its limit.
 const OVERLOADED_BYTES_MAX: usize = 64 * 1024;
 
-fn connection_settings(limits: &Limits) -> ConnectionSettings {
+fn connection_settings(limits: &Limits, partitions: u16) -> ConnectionSettings {
     ConnectionSettings {
         connect_timeout: limits.connect_timeout(),
         connect_bytes_max: limits.connect_bytes_max,
@@ -360,6 +360,7 @@ fn connection_settings(limits: &Limits) -> ConnectionSettings {
         storing_messages_max: limits.storing_messages_max,
         device_rate: limits.device_rate(),
         broker_rate: limits.broker_rate(),
+        partitions,
     }
 }
 

@@ -90,6 +90,8 @@ pub struct Config {
     pub cluster: Cluster,
     /// Limits of the catalog; replicated, so that every node decides alike.
     pub quotas: CatalogLimits,
+    /// The number of partitions, if a client of this node opens the first persistent session of the cluster.
+    pub partitions: u16,
     /// How it logs.
     pub log: Log,
     /// Probable mistakes, for the log.

@@ -6,6 +6,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use rookery_engine::domain::placement::{PARTITIONS, PARTITIONS_MAX};
 use rookery_engine::domain::quota::CatalogLimits;
 use rookery_engine::domain::rate::Rate;
 use serde::{Deserialize, Serialize};
@@ -198,6 +199,12 @@ settings! {
         operations_max: u64 = CatalogLimits::default().operations_max, POSITIVE;
     }
 
+    /// The queues of persistent sessions.
+    RawQueues "queues" {
+        /// Their number, for tests and measurements. Counts for the first persistent session of a cluster only.
+        partitions: u16 = PARTITIONS, 1..=PARTITIONS_MAX as u64;
+    }
+
     /// How the node belongs to a cluster.
     RawCluster "cluster" {
         /// Where other nodes reach it. None: the address of its listener.
@@ -259,6 +266,7 @@ pub struct Raw {
     pub security: RawSecurity,
     pub limits: Limits,
     pub quotas: RawQuotas,
+    pub queues: RawQueues,
     pub cluster: RawCluster,
     pub log: RawLog,
 }
@@ -272,6 +280,7 @@ impl Raw {
             self.security.check(),
             self.limits.check(),
             self.quotas.check(),
+            self.queues.check(),
             self.cluster.check(),
             self.log.check(),
         ]

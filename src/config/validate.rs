@@ -29,6 +29,7 @@ pub fn validate(raw: &Raw) -> Result<Config, Problems> {
         security: found.security(raw),
         limits: found.limits(&raw.limits),
         quotas: quotas(&raw.quotas),
+        partitions: raw.queues.partitions,
         log: Log { format: found.log_format(&raw.log.format), filter: found.log_filter(&raw.log.filter) },
         notes: Vec::new(),
     };

@@ -16,7 +16,7 @@ use crate::entries::nodes::FOUNDER_NODE_ID;
 use crate::entries::raft::LogId;
 use crate::interface::disk_space::StatvfsProbe;
 use crate::interface::error::ClusterStartError;
-use crate::interface::replica::RestoreError;
+use crate::interface::replica::{RestoreError, SnapshotView};
 use crate::recovery::recover::{Copied, Recovered, unsafe_new_cluster};
 use crate::storage::disk::DiskGuard;
 use crate::storage::files::{io_error, sync_parent};
@@ -95,12 +95,14 @@ pub struct RestoreTarget<'a> {
 /// none of the nodes of the old cluster. If interrupted, it leaves the directory as it was; the partial result lies
 /// beside it, unreadable for other users, and the next attempt removes it.
 ///
+/// `content` reads what the backup holds, and may return a state that takes its place.
+///
 /// # Errors
 /// [`BackupError`]; the directory is as it was.
 pub fn restore(
     target: RestoreTarget<'_>,
     backup: &Path,
-    content: impl FnOnce(&mut dyn Read) -> Result<(), RestoreError>,
+    content: impl FnOnce(&mut dyn Read) -> Result<Option<Box<dyn SnapshotView>>, RestoreError>,
 ) -> Result<Recovered, BackupError> {
     let RestoreTarget { storage, owner, aside } = target;
     // It may be a link to a larger disk, and is to stay one.
@@ -120,16 +122,17 @@ pub fn restore(
     // A node that runs must not lose its directory.
     let _old = aside.as_ref().map(|_| DataDir::lock(storage)).transpose()?;
     let verified = open(backup)?;
-    read(backup, &verified, content)?;
+    let replaced = read(backup, &verified, content)?;
     let unfinished = storage.with_extension("restoring");
     remove(&unfinished)?;
-    let made = imitate_member(&unfinished, backup, &verified)
-        .and_then(|()| Ok(unsafe_new_cluster(&unfinished, owner)?))
-        .and_then(|recovered| {
-            put_in_place(&unfinished, storage, aside.as_deref())
-                .map_err(io_error("put in place", &unfinished))?;
-            Ok(recovered)
-        });
+    let made =
+        imitate_member(&unfinished, backup, &verified, replaced.as_deref().unwrap_or(&Copied(&verified)))
+            .and_then(|()| Ok(unsafe_new_cluster(&unfinished, owner)?))
+            .and_then(|recovered| {
+                put_in_place(&unfinished, storage, aside.as_deref())
+                    .map_err(io_error("put in place", &unfinished))?;
+                Ok(recovered)
+            });
     if made.is_err() {
         // Removes the partial result, so that a full disk is no fuller than before.
         let _next_attempt_does_it = remove(&unfinished);
@@ -168,17 +171,22 @@ fn open(path: &Path) -> Result<Verified, BackupError> {
         .map_err(|error| BackupError::Invalid { path: path.to_owned(), rule: error.to_string() })
 }
 
-fn read(
+fn read<T>(
     path: &Path,
     verified: &Verified,
-    content: impl FnOnce(&mut dyn Read) -> Result<(), RestoreError>,
-) -> Result<(), BackupError> {
+    content: impl FnOnce(&mut dyn Read) -> Result<T, RestoreError>,
+) -> Result<T, BackupError> {
     let mut body = verified.body().map_err(io_error("read", path))?;
     content(&mut body).map_err(|error| BackupError::Content { path: path.to_owned(), error })
 }
 
 /// The directory of a member of the old cluster that has received the snapshot and nothing after it.
-fn imitate_member(directory: &Path, backup: &Path, verified: &Verified) -> Result<(), BackupError> {
+fn imitate_member(
+    directory: &Path,
+    backup: &Path,
+    verified: &Verified,
+    state: &dyn SnapshotView,
+) -> Result<(), BackupError> {
     let header = &verified.header;
     let invalid = |rule: String| BackupError::Invalid { path: backup.to_owned(), rule };
     let covered = header.last_log_id.map(LogId::from);
@@ -192,7 +200,7 @@ fn imitate_member(directory: &Path, backup: &Path, verified: &Verified) -> Resul
     let guard = DiskGuard::new(Arc::new(StatvfsProbe), directory, None)
         .map_err(io_error("measure free space of", directory))?;
     let snapshots = SnapshotStore::for_cluster(directory, &header.cluster_id, node_id, Arc::new(guard))?;
-    snapshots.build(header.clone(), &Copied(verified)).map_err(|error| invalid(error.to_string()))?;
+    snapshots.build(header.clone(), state).map_err(|error| invalid(error.to_string()))?;
     OfflineLog::open(&directory.join("log"), Some(&covered))?;
     let mut identity = NodeIdentity::new(&header.cluster_id, node_id);
     identity.initialized = true;

@@ -2375,7 +2375,7 @@ impl ::prost::Name for PutBroker {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -2434,6 +2434,9 @@ pub mod snapshot_item {
         Will(super::PendingWill),
         #[prost(message, tag = "24")]
         Spooled(super::SpoolEntry),
+        /// The index of the entry that last published a will.
+        #[prost(uint64, tag = "25")]
+        LastWill(u64),
     }
 }
 impl ::prost::Name for SnapshotItem {

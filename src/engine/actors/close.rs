@@ -70,11 +70,10 @@ pub enum CloseReason {
     /// The node stops or drains.
     #[error("server is shutting down")]
     ShuttingDown,
-    /// The cluster has evicted this node, ending all its sessions. The node may not publish then, so the wills of its
-    /// clients are lost, as they are when it loses power (MQTT-3.1.2-8 permits it for a failure of the server).
+    /// The cluster has evicted this node, ending all its sessions.
     #[error("server was evicted by its cluster")]
     NodeGone,
-    /// The node has not heard from a quorum for too long. It may not publish, so wills are lost.
+    /// The node has not heard from a quorum for too long.
     #[error("server has lost its cluster")]
     Fenced,
     /// The node was so far behind its cluster that it was sent a snapshot, and the session may have missed messages or
@@ -165,17 +164,18 @@ impl CloseReason {
         self.fires_will() && !matches!(self, Self::ShuttingDown)
     }
 
-    /// Whether the will is published: on every end but the client's DISCONNECT (MQTT-3.1.2-8, MQTT-3.14.4-3), and not
-    /// for a client whose access was revoked. A node without a lease publishes none at all.
+    /// Whether the connection publishes a will that the catalog does not keep. A node without a lease publishes none
+    /// (MQTT-3.1.2-8 permits it for a failure of the server).
     pub fn fires_will(&self) -> bool {
+        self.leaves_will() && !matches!(self, Self::NodeGone | Self::Fenced)
+    }
+
+    /// Whether the will is to be published: on every end but the client's DISCONNECT (MQTT-3.1.2-8, MQTT-3.14.4-3), and
+    /// not for a client whose access was revoked.
+    pub fn leaves_will(&self) -> bool {
         !matches!(
             self,
-            Self::Disconnected
-                | Self::Refused { .. }
-                | Self::ConnectTimeout
-                | Self::CredentialsRevoked
-                | Self::NodeGone
-                | Self::Fenced
+            Self::Disconnected | Self::Refused { .. } | Self::ConnectTimeout | Self::CredentialsRevoked
         )
     }
 }

@@ -43,6 +43,8 @@ pub struct ConnectionSettings {
     pub device_rate: Option<Rate>,
     /// How often the clients of a broker together may publish on this node.
     pub broker_rate: Option<Rate>,
+    /// The number of partitions, if the cluster has none yet.
+    pub partitions: u16,
 }
 
 /// The parts that exist before the storage is opened: opening it applies entries, which the [`Observer`] follows.

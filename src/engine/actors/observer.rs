@@ -29,7 +29,7 @@ use crate::actors::space::Space;
 use crate::actors::space::namesakes::is_shared;
 use crate::actors::space::table::Spaces;
 use crate::actors::space_actor::SpaceActors;
-use crate::actors::space_actor::messages::{DeviceDeleted, MonitoringStored};
+use crate::actors::space_actor::messages::{DeviceDeleted, MonitoringStored, WillEnded};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::{Catalog, PendingWill, WillFate};
@@ -46,7 +46,7 @@ use crate::store::replica::ApplyObserver;
 /// Up to this many sessions are updated to new rules under the lock of the catalog: about a millisecond of work.
 const INLINE_SESSIONS_MAX: u64 = 128;
 
-/// Keeps the indices, delivers permanent messages to the sessions of this node, and closes its connections whose
+/// Keeps the indices, delivers stored messages and wills to the connections of this node, and closes those whose
 /// session has ended.
 pub struct Observer {
     /// Which node this is.
@@ -126,6 +126,7 @@ impl ApplyObserver for Observer {
 
     fn restored(&self, catalog: &Catalog) {
         self.spaces.note_end(catalog.applied_index());
+        self.spaces.note_will(None, catalog.last_will_index());
         self.rebuild(catalog);
         self.close_what_has_ended(catalog);
     }
@@ -160,8 +161,21 @@ impl Observer {
         fan_out::deliver_on_this_node(&self.shards, &route, message);
     }
 
-    fn will_ended(&self, catalog: &Catalog, pending: &PendingWill, fate: &WillFate) {
+    fn will_ended(&self, catalog: &Catalog, pending: &Arc<PendingWill>, fate: &WillFate) {
+        // One node reports: that of the connection, or the first that serves if that one is gone.
+        let (connection, epoch) = pending.key;
+        let has_lasted = catalog.epoch_of_node(connection.node) == Some(epoch);
+        let reporter =
+            if has_lasted { Some(connection.node) } else { catalog.epochs().next().map(|(node, _)| node) };
+        if *fate != WillFate::Withdrawn && reporter.is_some() && reporter == self.own_node.get() {
+            self.shards[usize::from(connection.shard) % self.shards.len()]
+                .control(Control::CountWill(Box::new(fate.clone())));
+            if let Some(actor) = self.space_actors.find(&pending.principal.space()) {
+                post_always(&actor, WillEnded { will: Arc::clone(pending), fate: fate.clone() });
+            }
+        }
         if let WillFate::Published { topic, retain, .. } = fate {
+            self.spaces.note_will(Some(&pending.client()), catalog.applied_index());
             let will = &pending.will;
             let message =
                 OutgoingMessage::new(&will.payload, Properties::from_checked(&will.properties), will.qos);
@@ -305,11 +319,14 @@ impl Observer {
     /// they missed, and a session must get everything while it lasts.
     fn close_what_has_ended(&self, catalog: &Catalog) {
         let Some(own_node) = self.own_node.get() else { return };
+        // A will may go to any topic.
+        let hides_will = catalog.last_will_index() > self.effects.effective();
         let is_kept = |session: &Session| {
             let retains = catalog.keeps_retained(&session.principal.space());
             let mut interests = session.subscriptions.iter();
             !interests.any(|(filter, _)| {
-                retains && !filter.starts_with('$')
+                hides_will
+                    || retains && !filter.starts_with('$')
                     || self
                         .interest(&session.principal, filter)
                         .is_some_and(|interest| interest.covers_permanent())

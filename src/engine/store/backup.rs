@@ -6,11 +6,12 @@ use std::path::Path;
 
 pub use rookery_cluster::recovery::backup::BackupError;
 use rookery_cluster::recovery::backup::{self, BackupFacts, RestoreTarget};
-use rookery_cluster::{ClusterStartError, FileOwner, Formats, NodeSnapshotError, Recovered, RestoreError};
+use rookery_cluster::{ClusterStartError, FileOwner, Formats, NodeSnapshotError, Recovered, SnapshotView};
 
 use super::departure;
 use super::open::{STORAGE_DIRECTORY, Store};
-use super::replica::{read_catalog, state_hash};
+use super::replica::{View, read_catalog, state_hash};
+use super::wire::SESSIONS_FORMAT;
 use crate::domain::catalog::Catalog;
 
 impl Store {
@@ -71,7 +72,13 @@ pub fn restore(
     let storage = data_dir.join(STORAGE_DIRECTORY);
     let using = |source| ClusterStartError::Io { action: "use", path: data_dir.to_owned(), source };
     let owner = FileOwner::of_node(data_dir, &storage).map_err(using)?;
-    let check = |body: &mut dyn Read| -> Result<(), RestoreError> { read_catalog(body, formats).map(drop) };
+    let check = |body: &mut dyn Read| {
+        let catalog = read_catalog(body, formats)?;
+        // The queues are not in a backup, and wills would tell of connections that ended long ago.
+        let is_copied = catalog.partition_count() == 0 && !catalog.has_wills();
+        let rest = || Box::new(View { catalog: catalog.without_sessions(), format: SESSIONS_FORMAT });
+        Ok((!is_copied).then(|| rest() as Box<dyn SnapshotView>))
+    };
     let target = RestoreTarget { storage: &storage, owner, aside };
     // Remove the mark first: it would make the next start empty the restored directory.
     let mark = departure::lift(data_dir).map_err(using)?;

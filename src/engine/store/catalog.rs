@@ -11,6 +11,7 @@ use tracing::Instrument as _;
 use super::duty;
 use super::error::StoreError;
 use super::replica::{CatalogReplica, state_hash};
+use super::waits::Waits;
 use super::wire;
 use crate::clock;
 use crate::domain::catalog::{
@@ -115,6 +116,10 @@ impl CatalogHandle {
 
     pub(super) fn proposer(&self) -> &Proposer<CatalogReplica> {
         &self.proposer
+    }
+
+    pub(super) fn waits(&self) -> &Waits {
+        &self.replica.waits
     }
 
     /// Waits until what is read here afterwards holds everything that was acknowledged before this call, by whichever

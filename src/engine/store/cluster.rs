@@ -44,11 +44,12 @@ impl Store {
         self.node.ask(node_id, question).await
     }
 
-    /// Removes a node for good.
+    /// Removes a node for good, after its replicas have moved if partitions need them.
     ///
     /// # Errors
     /// [`MembershipError`], which names the rule.
     pub async fn remove_node(&self, node_id: u64) -> Result<ChangeReport, MembershipError> {
+        self.make_dispensable(node_id).await?;
         self.node.remove(node_id).await
     }
 

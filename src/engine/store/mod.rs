@@ -6,6 +6,7 @@
 //! Reading order: [`replica`] is the catalog as a replicated machine, [`catalog`] the handle to it, with [`sessions`],
 //! [`fleet`] and [`cluster`] as further parts, and [`error`]; [`formats`] says which commands need a newer format.
 //! [`duty`] makes the changes due after a start, such as [`limits`] and [`certificates`]. [`backup`] reads backups.
+//! [`waits`] tells of what was applied, [`leading`] proposes ticks and placements, [`evacuation`] precedes a removal.
 //! [`departure`] and [`rejoin`] mark a data directory for its next start; [`astray`] notices one of another cluster.
 //!
 //! Invariants: the storage's wire types stay in [`wire`]; nothing of Raft is visible above this module; it knows
@@ -19,13 +20,16 @@ mod cluster;
 pub mod departure;
 mod duty;
 pub mod error;
+mod evacuation;
 mod fleet;
 mod formats;
+mod leading;
 mod limits;
 pub mod open;
 pub mod rejoin;
 pub mod replica;
 pub mod sessions;
+mod waits;
 pub mod wire;
 
 pub use catalog::{CatalogHandle, MutationContext, fresh_id};

@@ -13,6 +13,7 @@ use super::catalog::CatalogHandle;
 use super::certificates;
 use super::duty::Background;
 use super::error::OpenError;
+use super::leading::Leading;
 use super::limits::ConfiguredLimits;
 use super::replica::{ApplyObserver, CatalogReplica};
 use crate::domain::quota::CatalogLimits;
@@ -53,6 +54,7 @@ pub struct Store {
     sync_times: Arc<Histogram>,
     limits: ConfiguredLimits,
     _certificates: Option<Background>,
+    _leading: Background,
 }
 
 /// Opens a data directory, or makes one, and reads everything that was ever acknowledged and is known to be committed.
@@ -76,8 +78,22 @@ pub async fn open(
     let catalog = CatalogHandle::new(replica, node.proposer(), node.reader(), node.lease());
     let limits = ConfiguredLimits::put(&catalog, node.lease(), options.limits, node.lease().is_valid()).await;
     let certificates = certificates::start_cleaning(&catalog, node.status());
+    let leading = Leading {
+        catalog: catalog.clone(),
+        lease: node.lease(),
+        status: node.status(),
+        members: node.members(),
+    };
     let sync_times = options.sync_times;
-    Ok(Store { node, catalog, effects, sync_times, limits, _certificates: certificates })
+    Ok(Store {
+        node,
+        catalog,
+        effects,
+        sync_times,
+        limits,
+        _certificates: certificates,
+        _leading: leading.start(),
+    })
 }
 
 impl Store {

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockWriteGuard};
 use rookery_cluster::{Formats, NodeChange, Replica, RestoreError, SnapshotView};
 use sha2::{Digest as _, Sha256};
 
+use super::waits::Waits;
 use super::wire::{self, SnapshotError};
 use crate::domain::catalog::{Catalog, Event, LogPosition, Outcome, Rejection};
 
@@ -31,15 +32,32 @@ pub struct CatalogReplica {
     formats: Formats,
     /// Of the entry that is being applied.
     term: AtomicU64,
+    pub(super) waits: Waits,
 }
 
 impl CatalogReplica {
     pub(super) fn new(observer: Arc<dyn ApplyObserver>, formats: Formats) -> Self {
-        Self { catalog: RwLock::new(Catalog::new()), observer, formats, term: AtomicU64::new(0) }
+        Self {
+            catalog: RwLock::new(Catalog::new()),
+            observer,
+            formats,
+            term: AtomicU64::new(0),
+            waits: Waits::default(),
+        }
     }
 
     pub(super) fn read<T>(&self, read: impl FnOnce(&Catalog) -> T) -> T {
         read(&self.catalog.read())
+    }
+
+    /// Tells of what was just applied: the observer under the lock, and those who wait without it.
+    fn announce(&self, catalog: RwLockWriteGuard<'_, Catalog>, events: &[Event]) {
+        for event in events {
+            self.observer.applied(&catalog, catalog.applied_index(), event);
+        }
+        let over = self.waits.applied(&catalog, events);
+        drop(catalog);
+        over.into_iter().for_each(|done| done());
     }
 
     fn apply_one(&self, position: LogPosition, bytes: &Bytes) -> Result<Outcome, Rejection> {
@@ -55,10 +73,7 @@ impl CatalogReplica {
         let mut catalog = self.catalog.write();
         catalog.enter(self.term.load(Ordering::Relaxed), index);
         let result = catalog.apply(position, command, &mut events);
-        for event in &events {
-            self.observer.applied(&catalog, index, event);
-        }
-        drop(catalog);
+        self.announce(catalog, &events);
         match result {
             Ok(Outcome::Parts(parts)) => self.apply_one(position, &parts.concat().into()),
             result => result,
@@ -91,9 +106,7 @@ impl Replica for CatalogReplica {
         let mut catalog = self.catalog.write();
         catalog.enter(self.term.load(Ordering::Relaxed), index);
         catalog.node_changed(index, node, epoch, &mut events);
-        for event in &events {
-            self.observer.applied(&catalog, index, event);
-        }
+        self.announce(catalog, &events);
     }
 
     fn view(&self, format: u32) -> Box<dyn SnapshotView> {
@@ -105,6 +118,9 @@ impl Replica for CatalogReplica {
         let mut catalog = self.catalog.write();
         *catalog = restored;
         self.observer.restored(&catalog);
+        let over = self.waits.restored(&catalog);
+        drop(catalog);
+        over.into_iter().for_each(|done| done());
         Ok(())
     }
 }
@@ -127,9 +143,9 @@ fn restore_error(error: SnapshotError) -> RestoreError {
     }
 }
 
-struct View {
-    catalog: Catalog,
-    format: u32,
+pub(super) struct View {
+    pub(super) catalog: Catalog,
+    pub(super) format: u32,
 }
 
 impl SnapshotView for View {

@@ -155,6 +155,7 @@ fn connection_settings() -> ConnectionSettings {
         storing_messages_max: 1000,
         device_rate: None,
         broker_rate: None,
+        partitions: 1,
     }
 }
 

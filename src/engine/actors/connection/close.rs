@@ -11,11 +11,12 @@ use super::{ConnectionActor, Flow, LiveSession, Phase};
 use crate::actors::address::post::post_always;
 use crate::actors::close::CloseReason;
 use crate::actors::session::event_log;
-use crate::actors::session::lease::SessionLease;
+use crate::actors::session::lease::{Parting, SessionLease};
 use crate::actors::shard::link::Link;
 use crate::actors::shard::wills::SentWill;
 use crate::actors::shard::{self, ShardState, flusher};
 use crate::actors::space_actor::messages::DeviceDisconnected;
+use crate::domain::catalog::{Catalog, WillStage};
 use crate::domain::plain_text;
 use crate::mqtt::characters::is_sendable_character;
 use crate::mqtt::frame::{FrameLimits, next_frame};
@@ -92,9 +93,14 @@ impl ConnectionActor {
                     None
                 });
                 self.environment.event_log.disconnected(&session.identity, reason);
-                match sent {
-                    Some(sent) => after_will = Some((sent, self.leave_later(&session.session_lease))),
-                    None => self.leave(&session.session_lease),
+                let publishes_will = reason.leaves_will() && self.has_will_in_log(&session.session_lease);
+                let parting = Parting { publishes_will, expiry_s: session.parting_expiry_s };
+                let earlier = || shard.await_earlier_messages(self.slot, &self.environment.forwarding);
+                match sent.or(publishes_will.then(earlier).flatten()) {
+                    Some(sent) => {
+                        after_will = Some((sent, self.leave_later(&session.session_lease, parting)))
+                    }
+                    None => self.leave(&session.session_lease, parting),
                 }
                 session.space.forget_snapshot(session.session_lease.id);
                 if let Some(device) = session.identity.principal.device().cloned() {
@@ -103,7 +109,7 @@ impl ConnectionActor {
             }
             Phase::Connecting(connecting) => {
                 if let Some(session_lease) = &connecting.session_lease {
-                    self.leave(session_lease);
+                    self.leave(session_lease, Parting::default());
                 }
                 event_log::ended_before_connect(self.peer, reason);
                 if reason.sends_away() {
@@ -136,21 +142,35 @@ impl ConnectionActor {
         shard.send_control(self.slot, |out| encode_disconnect(out, code, text));
     }
 
-    /// Ends the session in the log, unless the log itself has ended it.
-    fn leave(&self, session_lease: &SessionLease) {
-        if !self.link.is_ended.get() {
-            self.environment.session_leases.leave(session_lease);
+    /// Whether the catalog has a will that waits for the end of this connection.
+    fn has_will_in_log(&self, session_lease: &SessionLease) -> bool {
+        let key = (session_lease.id, session_lease.epoch);
+        let waits =
+            |catalog: &Catalog| catalog.pending_will(key).is_some_and(|it| it.stage == WillStage::Connected);
+        self.environment.catalog.read(waits)
+    }
+
+    /// Whether the log has to hear of the end: it may have ended the session itself.
+    fn has_to_report(&self, session_lease: &SessionLease) -> bool {
+        !self.link.is_ended.get() || self.has_will_in_log(session_lease)
+    }
+
+    /// Ends the session in the log.
+    fn leave(&self, session_lease: &SessionLease, parting: Parting) {
+        if self.has_to_report(session_lease) {
+            self.environment.session_leases.leave(session_lease, parting);
         }
     }
 
     /// Like [`Self::leave`], but deferred until the returned function is called.
-    fn leave_later(&self, session_lease: &SessionLease) -> Box<dyn FnOnce()> {
-        if self.link.is_ended.get() {
+    fn leave_later(&self, session_lease: &SessionLease, parting: Parting) -> Box<dyn FnOnce()> {
+        if !self.has_to_report(session_lease) {
             return Box::new(|| {});
         }
-        Box::new(self.environment.session_leases.leave_later(session_lease))
+        Box::new(self.environment.session_leases.leave_later(session_lease, parting))
     }
 
+    /// Publishes a will that the catalog does not keep.
     fn fire_will(
         &self,
         session: &mut LiveSession,
@@ -170,7 +190,9 @@ impl ConnectionActor {
 }
 
 /// The reason that a client gives with its DISCONNECT.
-pub(super) fn by_client(packet: &DisconnectRef, session: &LiveSession) -> CloseReason {
+pub(super) fn by_client(packet: &DisconnectRef, session: &mut LiveSession) -> CloseReason {
+    session.parting_expiry_s =
+        packet.session_expiry_s.filter(|_| session.persistent.is_some() && session.is_to_be_kept);
     match packet.reason {
         _ if packet.session_expiry_s.is_some_and(|it| it > 0) && !session.is_to_be_kept => {
             CloseReason::Violation(Violation::SessionExpiryRaised)

@@ -1,22 +1,24 @@
 //! CONNECT: from the packet to CONNACK.
 //!
 //! The decision has four stages: the authenticator (who is the client), the actor of its topic space (does it take over
-//! too often), the log (the session begins, and an older one may end), and the answer. Nothing is read from the client
-//! meanwhile; packets that it has sent ahead wait. While the node has no lease, the decision waits before each stage.
-//! If waiting is pointless or the time is up, the answer is code 3, so that the client tries another node.
+//! too often), the log (the session begins or is resumed, and an older one may end), and the answer, which follows the
+//! client's earlier will. Nothing is read from the client meanwhile; packets that it has sent ahead wait. While the node
+//! has no lease, the decision waits before each stage. If waiting is pointless or the time is up, the answer is code 3,
+//! so that the client tries another node.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::WrapFuture;
 use actix::prelude::{ActorFutureExt, Addr, AsyncContext, Context};
+use bytes::Bytes;
 use smol_str::SmolStr;
 use tracing::Span;
 use zeroize::Zeroizing;
 
 use super::publish::receive_maximum;
 use super::refuse::{announced_packet_bytes, is_bridge_state};
-use super::session::{LiveSession, Will};
+use super::session::{LiveSession, PersistentAttachment};
 use super::topic_aliases::TOPIC_ALIAS_MAX;
 use super::{ConnectionActor, Flow, Phase};
 use crate::actors::address::post::offer;
@@ -34,12 +36,13 @@ use crate::actors::space::Space;
 use crate::actors::space::traffic::Presence;
 use crate::actors::space_actor::SpaceActor;
 use crate::actors::space_actor::messages::{Attach, Attached, NotAttached};
-use crate::domain::catalog::Catalog;
+use crate::domain::catalog::{Catalog, SessionRequest};
+use crate::domain::queue::{QueueAddress, QueueId};
 use crate::domain::resolve;
-use crate::domain::session::SessionId;
+use crate::domain::session::{ClientName, SessionId, Will};
 use crate::mqtt::frame::Frame;
 use crate::mqtt::packet::connect::{
-    ConnackProperties, ConnectRef, ConnectReturnCode, announced_version, announces_bridge,
+    ConnackProperties, ConnectRef, ConnectReturnCode, WillRef, announced_version, announces_bridge,
     check_client_identifier, decode_first, encode_connack,
 };
 use crate::mqtt::reason::Reason;
@@ -53,9 +56,14 @@ pub struct Connecting {
     /// The user name, to explain a refusal.
     login: SmolStr,
     keep_alive_s: u16,
+    clean_start: bool,
     /// How long the client wants its session to be kept.
     session_expiry_s: u32,
+    /// The queue that a new persistent session gets.
+    queue: QueueId,
     will: Option<Will>,
+    /// Whether the log was given the will and the wish for a persistent session; it takes them from format 3 on.
+    is_all_logged: bool,
     is_bridge: bool,
     /// The size of the CONNECT packet.
     bytes: usize,
@@ -65,6 +73,27 @@ pub struct Connecting {
     pub(super) session_lease: Option<Arc<SessionLease>>,
     /// The actor that was asked for the session.
     space_actor: Option<Addr<SpaceActor>>,
+}
+
+/// What the log has given a connection.
+struct Granted {
+    client_id: SmolStr,
+    persistent: Option<PersistentAttachment>,
+    expiry_s: u32,
+}
+
+impl Granted {
+    /// `None` if the session has ended again.
+    fn find(catalog: &Catalog, lease: &SessionLease) -> Option<Self> {
+        let connection = catalog.session(lease.id).filter(|session| session.epoch == lease.epoch)?;
+        let found =
+            catalog.persistent_session_of(lease.id).and_then(|id| Some((id, catalog.persistence(id)?)));
+        Some(Self {
+            client_id: connection.client_id.clone(),
+            persistent: found.map(|(session, it)| PersistentAttachment { session, attached: it.attached }),
+            expiry_s: found.map_or(0, |(_, it)| it.expiry_s),
+        })
+    }
 }
 
 /// The next stage of a CONNECT, run as soon as the node serves.
@@ -85,10 +114,10 @@ const CLIENT_IDENTIFIER: &str = "client identifier";
 /// Size in bytes of an MQTT 5 CONNACK with the properties that every client gets.
 const CONNACK_BYTES: u32 = 18;
 
-/// Extra bytes for a client that wants its session to be kept.
+/// Extra bytes for a client that wants its session to be kept: it may be granted less.
 const SESSION_EXPIRY_BYTES: u32 = 5;
 
-/// Extra bytes for a client without an identifier: the session's identifier and the property header.
+/// Extra bytes for a client without an identifier: the longest that is assigned, and the property header.
 const ASSIGNED_CLIENT_ID_BYTES: u32 = 31;
 
 /// Bytes of a packet beside its payload, topic and properties, at most (U-M10: packet limit = payload limit + topic +
@@ -158,8 +187,11 @@ impl ConnectionActor {
             client_id: packet.client_id.into(),
             login: username.unwrap_or_default().into(),
             keep_alive_s: packet.keep_alive_s,
-            session_expiry_s: packet.properties.session_expiry_s,
-            will: packet.will.as_ref().map(Will::from),
+            clean_start: packet.clean_session,
+            session_expiry_s: asked_expiry_s(packet),
+            queue: QueueId(0),
+            will: packet.will.as_ref().map(will_of),
+            is_all_logged: false,
             is_bridge: announces_bridge(frame),
             bytes: frame.len,
             identity: None,
@@ -296,12 +328,22 @@ impl ConnectionActor {
         let space = environment.spaces.space(&identity.principal.space());
         let space_actor = environment.space_actors.get_or_start(space, &environment.space_services);
         self.link.epoch.set(session_lease.epoch);
+        connecting.is_all_logged = environment.catalog.writes_sessions();
+        let request = connecting.request(environment.settings.partitions);
+        if request.is_some() {
+            // QoS 0 finds the connection of a resumed session before its CONNACK is written.
+            shard.hold(self.slot.into());
+        }
+        let will =
+            connecting.will.as_ref().filter(|will| connecting.is_all_logged && !is_bridge_state(&will.topic));
         let attach = Attach {
             session_lease: Arc::clone(&session_lease),
             client_id: connecting.client_id.clone(),
             identity: identity.clone(),
             version: self.link.version.get(),
             peer: self.peer,
+            request,
+            will: will.cloned(),
             reply: Reply::new(context.address().recipient(), shard.shards(), self.slot),
         };
         connecting.identity = Some(identity);
@@ -320,7 +362,16 @@ impl ConnectionActor {
         let Phase::Connecting(connecting) = &mut self.phase else { return };
         let shard = shard::current();
         let flow = match result {
-            Ok(space) => self.proceed(&mut shard.borrow_mut(), ConnectStage::Begin(space), context),
+            Ok(space) => {
+                let client = connecting
+                    .identity
+                    .as_ref()
+                    .map(|it| ClientName::new(&it.principal, &connecting.client_id));
+                match client.and_then(|client| self.environment.session_leases.earlier_wills(client)) {
+                    Some(wills) => return self.proceed_after(wills, ConnectStage::Begin(space), context),
+                    None => self.proceed(&mut shard.borrow_mut(), ConnectStage::Begin(space), context),
+                }
+            }
             Err(NotAttached::NoLeader) => {
                 connecting.session_lease = None;
                 if let Some(identity) = connecting.identity.take() {
@@ -354,16 +405,22 @@ impl ConnectionActor {
             unreachable!("a session is asked for only with an identity")
         };
         // Since the session was opened, a snapshot may have removed it, and the node may have begun another epoch.
-        let session = self.environment.catalog.session(session_lease.id);
-        let lasts = session.is_some_and(|session| session.epoch == session_lease.epoch);
-        if !lasts || epoch != session_lease.epoch {
+        let granted = self.environment.catalog.read(|catalog| Granted::find(catalog, &session_lease));
+        let Some(granted) = granted.filter(|_| epoch == session_lease.epoch) else {
             self.phase =
                 Phase::Connecting(Box::new(Connecting { session_lease: Some(session_lease), ..*connecting }));
             return self.refuse(shard, Reason::ServerUnavailable, None);
-        }
+        };
         // By now the will of the previous session, if any, is in this shard's inbox or already delivered.
         flusher::take_in(shard);
-        self.environment.event_log.connected(&identity, self.peer, &connecting.client_id);
+        self.environment.event_log.connected(&identity, self.peer, &granted.client_id);
+        if connecting.session_expiry_s > 0 && granted.persistent.is_none() && self.token.is_none() {
+            self.environment.event_log.session_not_kept(
+                &identity.principal,
+                self.peer.ip(),
+                connecting.is_all_logged,
+            );
+        }
         if let Some(will) = connecting.will.as_ref().filter(|will| !is_bridge_state(&will.topic)) {
             self.check_will(&identity, &will.topic);
         }
@@ -379,10 +436,14 @@ impl ConnectionActor {
             outbox.presence = Some(Presence::new(&space.traffic));
         }
         shard.handle().counters.connects_accepted.add(1);
-        self.accept(shard, &connecting, session_lease.id);
-        let Connecting { client_id, session_expiry_s, will, is_bridge, span, .. } = *connecting;
+        self.accept(shard, &connecting, session_lease.id, &granted);
+        shard.release(self.slot.into());
+        let Connecting { session_expiry_s, will, is_all_logged, is_bridge, span, .. } = *connecting;
         traces::connected(&span, ConnectReturnCode::Accepted as u8);
-        let mut session = LiveSession::new(identity, session_lease, client_id, space, space_actor, will);
+        let will = will.filter(|_| !is_all_logged);
+        let mut session =
+            LiveSession::new(identity, session_lease, granted.client_id, space, space_actor, will);
+        session.persistent = granted.persistent;
         session.is_to_be_kept = session_expiry_s > 0;
         session.is_bridge = is_bridge;
         self.phase = Phase::Live(Box::new(session));
@@ -390,12 +451,14 @@ impl ConnectionActor {
     }
 
     /// Sends CONNACK 0, which announces the server's capabilities (MQTT5-3.2.2.3).
-    fn accept(&self, shard: &mut ShardState, connecting: &Connecting, session: SessionId) {
-        // Without an identifier the client is known by that of its session.
-        let assigned = connecting.client_id.is_empty().then(|| session.to_string());
+    fn accept(&self, shard: &mut ShardState, connecting: &Connecting, session: SessionId, granted: &Granted) {
+        // Without an identifier the client is known by that of its session, unless the log has assigned one.
+        let assigned = connecting.client_id.is_empty().then(|| match granted.persistent {
+            Some(_) => granted.client_id.to_string(),
+            None => session.to_string(),
+        });
         let properties = ConnackProperties {
-            // A session lasts as long as its connection (U-M5).
-            session_expiry_s: (connecting.session_expiry_s > 0).then_some(0),
+            session_expiry_s: Some(granted.expiry_s).filter(|it| *it != connecting.session_expiry_s),
             receive_maximum: Some(receive_maximum(&self.environment)),
             packet_bytes_max: u32::try_from(announced_packet_bytes(&self.environment.settings)).ok(),
             assigned_client_id: assigned.as_deref(),
@@ -404,8 +467,11 @@ impl ConnectionActor {
             ..ConnackProperties::default()
         };
         let version = self.link.version.get();
+        let queue = granted.persistent.and_then(|it| QueueAddress::of(it.session));
+        // MQTT 3.1 has no flag for it.
+        let is_present = version != Version::V3_1 && queue.is_some_and(|it| it.queue != connecting.queue);
         shard.send_control(self.slot, |out| {
-            encode_connack(out, version, false, Reason::Success, &properties);
+            encode_connack(out, version, is_present, Reason::Success, &properties);
         });
     }
 
@@ -455,12 +521,34 @@ impl ConnectionActor {
 }
 
 impl Connecting {
+    /// What the log is told, if the client may resume or get a persistent session.
+    fn request(&mut self, partitions: u16) -> Option<SessionRequest> {
+        let (clean_start, expiry_s) = (self.clean_start, self.session_expiry_s);
+        (self.is_all_logged && (!clean_start || expiry_s > 0)).then(|| {
+            self.queue = QueueId(rand::random());
+            SessionRequest { clean_start, expiry_s, queue: self.queue, partitions }
+        })
+    }
+
     /// The decision takes too long, or the node ends before it.
     pub(super) fn send_away(&self, shard: &mut ShardState, slot: OutboxSlot) {
         let reason = Reason::ServerUnavailable;
         traces::connected(&self.span, reason.return_code() as u8);
         send_refusal(shard, slot, reason, None);
     }
+}
+
+/// Before MQTT 5, a session that is not clean is to be kept for as long as the server allows.
+fn asked_expiry_s(packet: &ConnectRef<'_>) -> u32 {
+    let is_for_ever = !packet.version.has_properties() && !packet.clean_session;
+    if is_for_ever { u32::MAX } else { packet.properties.session_expiry_s }
+}
+
+fn will_of(will: &WillRef<'_>) -> Will {
+    let properties = will.properties.without_unsendable().unwrap_or_else(|| will.properties.to_vec());
+    let (topic, payload, properties) =
+        (will.topic.into(), Bytes::copy_from_slice(will.payload), properties.into());
+    Will { topic, payload, properties, qos: will.qos, retain: will.retain, delay_s: will.delay_s }
 }
 
 /// The device SDKs of AWS append `?SDK=…&Version=…` to the user name by default. No id has a question mark.

@@ -2,7 +2,8 @@
 //!
 //! A retained message goes through the log, any other straight to its subscribers, which is faster. MQTT wants the
 //! messages of a client to one topic in their order (MQTT-4.6.0-6). So one that follows a retained message of the same
-//! topic is handled when that has reached every node. Few clients change the flag on one topic, and only they wait.
+//! topic is handled when that has reached every node and every queue. Few clients change the flag on one topic, and
+//! only they wait.
 //!
 //! The log can be the faster way too, on a busy machine. So a retained message that follows others is handled when
 //! those have reached the other threads and nodes.
@@ -14,9 +15,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::forward::Forwarding;
+use crate::actors::routing::dispatcher::Dispatcher;
 use crate::actors::shard::inbox::ShardHandle;
 use crate::actors::shard::{Control, ShardState};
 use crate::domain::address::CanonicalTopic;
+use crate::domain::principal::SpaceId;
 
 /// Maximum number of topics tracked individually; a client with more at once waits for all its retained messages.
 const TOPICS_MAX: usize = 1_000;
@@ -42,11 +45,24 @@ struct Count {
     is_awaited: AtomicBool,
 }
 
-/// A retained message in flight. Dropped when every node has it, or when it is lost.
+/// A retained message in flight. Dropped when every node and every queue has it, or when it is lost.
 pub struct RetainedInFlight {
     count: Arc<Count>,
     shard: Arc<ShardHandle>,
     target: LocalSlot,
+}
+
+impl RetainedInFlight {
+    /// The log has answered. The message is not in flight any more when other nodes and the queues have it, too.
+    pub fn applied(self, dispatcher: &Dispatcher, space: &SpaceId) {
+        let catalog = &dispatcher.catalog;
+        let spooled = catalog.read(|it| it.newest_spooled().filter(|_| it.has_persistent_sessions(space)));
+        let Some(stamp) = spooled else { return dispatcher.when_everywhere(move || drop(self)) };
+        let shared = Arc::new(self);
+        let other = Arc::clone(&shared);
+        dispatcher.when_everywhere(move || drop(shared));
+        catalog.when_spool_taken(stamp, move || drop(other));
+    }
 }
 
 impl Drop for RetainedInFlight {

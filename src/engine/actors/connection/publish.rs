@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::Flow;
 use super::refuse::{is_bridge_state, version};
-use super::session::{LiveSession, Will};
+use super::session::LiveSession;
 use crate::actors::address::slot::{OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::environment::Environment;
@@ -22,6 +22,7 @@ use crate::actors::shard::wills::SentWill;
 use crate::actors::shard::{Control, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::domain::resolve::PublishRefusal;
+use crate::domain::session::Will;
 use crate::mqtt::frame::FrameLimits;
 use crate::mqtt::packet::burst::{Burst, BurstPattern};
 use crate::mqtt::packet::publish::PublishRef;
@@ -217,8 +218,8 @@ impl LiveSession {
         let handle = Arc::clone(&environment.shards[usize::from(slot.shard)]);
         // All messages of a permanent topic take this path, so only those of free topics can overtake.
         let on_its_way = route.topic.is_free().then(|| self.logged.add(&route.topic, &handle, slot));
-        let out = Arc::clone(dispatcher);
-        let arrived = move || on_its_way.map_or((), |it| out.when_everywhere(move || drop(it)));
+        let on_its_way = on_its_way.map(|it| (it, Arc::clone(dispatcher), Arc::clone(&self.space)));
+        let arrived = move || on_its_way.map_or((), |(it, out, space)| it.applied(&out, &space.id));
         let Some(packet_identifier) = packet.packet_identifier else {
             let done = move |_tickets| arrived();
             dispatcher.store_or_deliver(&self.space, publisher, &route.topic, message, done);
@@ -249,7 +250,7 @@ impl LiveSession {
         let Ok(route) = self.route(environment, shard, &will.topic) else {
             if !is_bridge_state(&will.topic) {
                 shard.handle().counters.wills_refused.add(1);
-                environment.event_log.will_refused(&self.identity, &will.topic);
+                environment.event_log.will_refused(&self.identity.principal, &will.topic);
             }
             return None;
         };
@@ -263,7 +264,7 @@ impl LiveSession {
             fan_out::deliver(shard, &route, &message, Some(pending))
         };
         shard.handle().counters.wills_published.add(1);
-        Some(SentWill { pending, missing })
+        Some(SentWill { pending, missing, holds_entries: true })
     }
 
     fn store_will(&self, environment: &Environment, route: &Route, will: &Will, pending: PendingSlot) {

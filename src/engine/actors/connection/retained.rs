@@ -98,11 +98,14 @@ impl LiveSession {
     ) {
         let Some(catch_up) = &mut self.catch_up else { return };
         catch_up.has_used_window |= message.stored.iter().any(|stored| stored.qos != QoS::AtMostOnce);
+        let is_persistent = self.persistent.is_some();
         let asked = message.requests.iter().zip(&message.decisions);
         let granted = asked.filter_map(|(asked, decision)| {
             let is_wanted = asked.retain_handling != RetainHandling::DoNotSend;
             let options = SubscriptionOptions { qos: (*decision).ok()?, ..asked.options };
-            (is_wanted && !asked.filter.starts_with('$')).then_some((&asked.filter, options))
+            // The queue of a persistent session brings them for a subscription with QoS 1.
+            let is_queued = is_persistent && options.qos != QoS::AtMostOnce;
+            (is_wanted && !is_queued && !asked.filter.starts_with('$')).then_some((&asked.filter, options))
         });
         let mut granted = granted.peekable();
         if granted.peek().is_none() || !environment.catalog.read(|it| it.may_have_retained(&self.space.id)) {

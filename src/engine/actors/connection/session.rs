@@ -21,34 +21,20 @@ use crate::actors::space_actor::SpaceActor;
 use crate::actors::space_actor::activity::{Activity, Reporter};
 use crate::domain::principal::Principal;
 use crate::domain::rate::Rate;
-use crate::mqtt::packet::connect::WillRef;
-use crate::mqtt::qos::QoS;
+use crate::domain::session::{SessionId, Will};
+use crate::domain::stamp::Stamp;
 use crate::store::now_ns;
 
-/// The will of a session (U-M9). Its topic is checked when it fires.
-#[derive(Clone)]
-pub struct Will {
-    /// The topic as the client wrote it.
-    pub topic: Box<str>,
-    /// The message.
-    pub payload: Box<[u8]>,
-    /// Its properties, in the encoding of MQTT 5.
-    pub properties: Box<[u8]>,
-    /// Its QoS.
-    pub qos: QoS,
-    /// Whether it is stored, if its topic is a free one.
-    pub retain: bool,
+/// The persistent session of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PersistentAttachment {
+    /// The session, which names its queue.
+    pub session: SessionId,
+    /// When the connection began. Its queue obeys the newest.
+    pub attached: Stamp,
 }
 
-impl From<&WillRef<'_>> for Will {
-    fn from(will: &WillRef<'_>) -> Self {
-        let properties = will.properties.without_unsendable().unwrap_or_else(|| will.properties.to_vec());
-        let (topic, payload, properties) = (will.topic.into(), will.payload.into(), properties.into());
-        Self { topic, payload, properties, qos: will.qos, retain: will.retain }
-    }
-}
-
-/// A live session. It lives as long as its connection (U-M5).
+/// A live session. It lives as long as its connection, and may be attached to a persistent one.
 pub struct LiveSession {
     /// Who it is.
     pub identity: ClientIdentity,
@@ -60,10 +46,14 @@ pub struct LiveSession {
     pub space: Arc<Space>,
     /// The actor of its space.
     pub space_actor: Addr<SpaceActor>,
-    /// Published if the session ends without DISCONNECT.
+    /// Its persistent session, if it has one.
+    pub persistent: Option<PersistentAttachment>,
+    /// Its will, if the catalog cannot keep that yet. Published if the session ends without DISCONNECT.
     pub will: Option<Will>,
-    /// Whether the client wanted its session to be kept after the connection. It is not (U-M5), as its CONNACK said.
+    /// Whether the client wanted its session to be kept after the connection.
     pub is_to_be_kept: bool,
+    /// The expiry that the client has asked for in its DISCONNECT, in seconds.
+    pub(super) parting_expiry_s: Option<u32>,
     /// Whether it is a bridge of MQTT 3.1 or 3.1.1, which cannot ask for the options that it needs.
     pub is_bridge: bool,
     /// The route of the last publish: most clients publish to one topic.
@@ -100,7 +90,9 @@ impl LiveSession {
             space,
             space_actor,
             will,
+            persistent: None,
             is_to_be_kept: false,
+            parting_expiry_s: None,
             is_bridge: false,
             last_route: None,
             logged: Logged::default(),

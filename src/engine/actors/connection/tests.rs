@@ -105,6 +105,7 @@ impl World {
             storing_messages_max: 10,
             device_rate: None,
             broker_rate: None,
+            partitions: 1,
         };
         let subscriptions = SubscriptionSettings {
             subscriptions_max: 10,

@@ -188,6 +188,29 @@ impl EventLog {
         self.keep(Level::Warn, entity, message.into());
     }
 
+    /// A client has asked for a persistent session and got none. Most libraries do not warn, and ask on each connection.
+    pub fn session_not_kept(&self, principal: &Principal, address: IpAddr, is_writable: bool) {
+        let remedy = match is_writable {
+            true => {
+                "session_expiry of its registry or broker is 0; set it to keep sessions and their messages"
+            }
+            false => {
+                "the cluster does not write format 3 yet; upgrade all its nodes, then set session_expiry"
+            }
+        };
+        let cause =
+            Cause { problem: "the client asks for a persistent session and gets none", remedy, code: "" };
+        let (now, entity) = (clock::monotonic(), principal.id());
+        if !self.repeats.lock().is_due(now, entity, remedy) {
+            return;
+        }
+        let message = format!("{}: {remedy}", cause.problem);
+        if refusals::is_due(now, address, cause).is_some() {
+            tracing::warn!(target: TARGET, entity, "{message}");
+        }
+        self.keep(Level::Warn, entity, message.into());
+    }
+
     /// Stored messages did not fit into the queue of a session that subscribed to them.
     pub fn stored_messages_left_out(&self, identity: &ClientIdentity, count: usize) {
         let message = format!("{count} stored messages left out: the queue is full");
@@ -204,9 +227,9 @@ impl EventLog {
     }
 
     /// A will was dropped because its topic is not allowed.
-    pub fn will_refused(&self, identity: &ClientIdentity, topic: &str) {
+    pub fn will_refused(&self, principal: &Principal, topic: &str) {
         let message = format!("will dropped: publish to topic \"{}\" not allowed", one_line(topic));
-        self.note(Level::Warn, identity.principal.id(), message);
+        self.note(Level::Warn, principal.id(), message);
     }
 
     /// CONNECT was refused because the node takes no clients. Not in the node's log: a whole fleet may be trying.

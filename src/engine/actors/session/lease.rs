@@ -11,12 +11,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_background::Backoff;
+use tokio::sync::oneshot;
 
 use crate::actors::session::takeovers::Takeovers;
 use crate::actors::space::table::Spaces;
 use crate::clock;
+use crate::domain::catalog::Catalog;
 use crate::domain::catalog::command::{CloseSession, OpenSession};
-use crate::domain::session::SessionId;
+use crate::domain::session::{ClientName, SessionId};
 use crate::store::{Barrier, CatalogHandle, Lease, LeaseState, StoreError};
 
 const LOG_TARGET: &str = "rookery::actors::session_lease";
@@ -26,6 +28,18 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_s
 
 /// Maximum number of sessions retried at a time.
 const RETRY_SESSIONS_MAX: usize = 1000;
+
+/// How long the CONNACK of a client that comes back waits for its will, which may need a partition that is down.
+const WILL_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// What the log is told with the end of a connection.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Parting {
+    /// Whether the will that the catalog keeps is published.
+    pub publishes_will: bool,
+    /// The new expiry of the persistent session, in seconds.
+    pub expiry_s: Option<u32>,
+}
 
 /// A session that a connection has asked for, shared by the connection and the command that opens it.
 #[derive(Debug)]
@@ -71,6 +85,7 @@ pub struct SessionLeases {
 #[derive(Debug, Clone, Copy)]
 struct Closing {
     epoch: u64,
+    parting: Parting,
     /// The log refused it; it must be retried.
     is_refused: bool,
 }
@@ -100,16 +115,11 @@ impl SessionLeases {
                     .compare_exchange(ASKED, OPEN, Ordering::AcqRel, Ordering::Acquire)
                     .is_err()
                 {
-                    this.close(session_lease.id, session_lease.epoch);
+                    this.close(session_lease.id, session_lease.epoch, Parting::default());
                 } else {
-                    // An older session may have been ended by another entry than this session's: its successor may have
-                    // ended meanwhile, before the oldest connection was known to be closed.
-                    let after = match takes_over {
-                        true => this.spaces.last_end(),
-                        // From then on the older session of a registry or broker publishes no will.
-                        false if this.catalog.read(|it| it.has_namesake(session_lease.id)) => opened.index,
-                        false => 0,
-                    };
+                    let takes_over = takes_over || opened.replaced.is_some();
+                    let after =
+                        this.catalog.read(|it| this.awaited(it, session_lease.id, opened.index, takes_over));
                     this.barrier.wait(after, move || done(Ok(())));
                 }
             }
@@ -117,28 +127,71 @@ impl SessionLeases {
                 session_lease.stage.store(OVER, Ordering::Release);
                 // If the session is opened after all, its end follows it in the log.
                 if error.may_have_applied() {
-                    this.close(session_lease.id, session_lease.epoch);
+                    this.close(session_lease.id, session_lease.epoch, Parting::default());
                 }
                 done(Err(error));
             }
         });
     }
 
+    /// The entry that has to be in effect everywhere before a session that was opened at `index` begins.
+    fn awaited(&self, catalog: &Catalog, id: SessionId, index: u64, takes_over: bool) -> u64 {
+        let persistent = catalog.persistent_session_of(id).and_then(|id| catalog.session(id));
+        // An older session may have been ended by another entry than this session's: its successor may have ended
+        // meanwhile, before the oldest connection was known to be closed.
+        let last_end = if takes_over || persistent.is_some() { self.spaces.last_end() } else { 0 };
+        // From then on QoS 0 finds the new connection of a persistent session, and the older namesake of a registry or
+        // broker publishes no will.
+        let is_news = persistent
+            .map_or_else(|| !takes_over && catalog.has_namesake(id), |it| !it.subscriptions.is_empty());
+        if is_news { last_end.max(index) } else { last_end }
+    }
+
+    /// The wait until every subscriber and every queue has the wills of a client that has come back, so that none
+    /// follows what it publishes next. `None` if there is nothing to wait for.
+    pub fn earlier_wills(self: &Arc<Self>, client: ClientName) -> Option<impl Future<Output = ()> + use<>> {
+        let is_under_way =
+            |it: &Catalog| it.earlier_will(&client).is_some() || it.spooled_will(&client).is_some();
+        if client.client_id.is_empty()
+            || !self.catalog.read(is_under_way) && self.spaces.last_will(&client) == 0
+        {
+            return None;
+        }
+        let this = Arc::clone(self);
+        let wait = async move {
+            let catalog = &this.catalog;
+            while let Some(key) = catalog.read(|it| it.earlier_will(&client)) {
+                catalog.until_will_ended(key).await;
+            }
+            let (done, is_everywhere) = oneshot::channel::<()>();
+            this.barrier.wait(this.spaces.last_will(&client), move || drop(done));
+            let _is_over = is_everywhere.await;
+            if let Some(stamp) = catalog.read(|it| it.spooled_will(&client)) {
+                catalog.until_spool_taken(stamp).await;
+            }
+        };
+        Some(async move { tokio::time::timeout(WILL_WAIT_MAX, wait).await.unwrap_or_default() })
+    }
+
     /// The connection of a session has ended.
-    pub fn leave(self: &Arc<Self>, session_lease: &SessionLease) {
+    pub fn leave(self: &Arc<Self>, session_lease: &SessionLease, parting: Parting) {
         // A session that is still being opened is closed by `open`.
         if session_lease.stage.swap(OVER, Ordering::AcqRel) == OPEN {
-            self.close(session_lease.id, session_lease.epoch);
+            self.close(session_lease.id, session_lease.epoch, parting);
         }
     }
 
     /// The connection of an open session has ended, and its will is in flight. The session leaves the log when the
     /// returned function is called. A client that reconnects earlier takes the session over, and so waits for the will.
-    pub fn leave_later(self: &Arc<Self>, session_lease: &SessionLease) -> impl FnOnce() + use<> {
+    pub fn leave_later(
+        self: &Arc<Self>,
+        session_lease: &SessionLease,
+        parting: Parting,
+    ) -> impl FnOnce() + use<> {
         session_lease.stage.store(OVER, Ordering::Release);
         let (this, id, epoch) = (Arc::clone(self), session_lease.id, session_lease.epoch);
-        self.closing.lock().insert(id, Closing { epoch, is_refused: false });
-        move || this.close(id, epoch)
+        self.closing.lock().insert(id, Closing { epoch, parting, is_refused: false });
+        move || this.close(id, epoch, parting)
     }
 
     /// Whether the command that ends the session is pending.
@@ -151,10 +204,11 @@ impl SessionLeases {
         self.closing.lock().len()
     }
 
-    fn close(self: &Arc<Self>, id: SessionId, epoch: u64) {
-        self.closing.lock().insert(id, Closing { epoch, is_refused: false });
+    fn close(self: &Arc<Self>, id: SessionId, epoch: u64, parting: Parting) {
+        self.closing.lock().insert(id, Closing { epoch, parting, is_refused: false });
         let this = Arc::clone(self);
-        let command = CloseSession { id, epoch, at: clock::now(), publishes_will: false, expiry_s: None };
+        let Parting { publishes_will, expiry_s } = parting;
+        let command = CloseSession { id, epoch, at: clock::now(), publishes_will, expiry_s };
         self.catalog.close_session_async(command, move |result| {
             let mut closing = this.closing.lock();
             match result {
@@ -183,19 +237,19 @@ impl SessionLeases {
                 backoff.reset();
             }
             before = left;
-            for (id, epoch) in refused {
-                self.close(id, epoch);
+            for (id, Closing { epoch, parting, .. }) in refused {
+                self.close(id, epoch, parting);
             }
         }
     }
 
     /// The sessions to try again. Those of an earlier epoch have ended with it.
-    fn take_refused(&self) -> Vec<(SessionId, u64)> {
+    fn take_refused(&self) -> Vec<(SessionId, Closing)> {
         let mut closing = self.closing.lock();
         if let LeaseState::Serving { epoch: current } = &*self.lease.state().borrow() {
             closing.retain(|_, entry| entry.epoch == *current);
         }
         let refused = closing.iter().filter(|(_, entry)| entry.is_refused);
-        refused.map(|(id, entry)| (*id, entry.epoch)).take(RETRY_SESSIONS_MAX).collect()
+        refused.map(|(id, entry)| (*id, *entry)).take(RETRY_SESSIONS_MAX).collect()
     }
 }

@@ -1,10 +1,8 @@
 //! Keeps a client that repeats a mistake from filling the logs.
 
 use std::collections::HashMap;
-use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::time::{Duration, Instant};
-
-use crate::domain::session::SessionId;
 
 /// The same mistake of a session is logged once in this time.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -19,22 +17,22 @@ const SESSIONS_MAX: usize = 100_000;
 #[derive(Debug, Default)]
 pub struct Repeats {
     since: Option<Instant>,
-    /// Hashes of the mistakes.
-    logged: HashMap<SessionId, Vec<u64>>,
+    /// Hashes of the mistakes, by the hash of who made them.
+    logged: HashMap<u64, Vec<u64>>,
 }
 
 impl Repeats {
-    /// Whether this mistake of a session is to be logged.
-    pub fn is_due(&mut self, now: Instant, session: SessionId, mistake: impl Hash) -> bool {
+    /// Whether this mistake of a session, or of a login in all its sessions, is to be logged.
+    pub fn is_due(&mut self, now: Instant, who: impl Hash, mistake: impl Hash) -> bool {
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let session = hasher.hash_one(who);
         if self.since.is_none_or(|since| now.saturating_duration_since(since) >= PERIOD) {
             *self = Self { since: Some(now), logged: HashMap::new() };
         }
         if self.logged.len() >= SESSIONS_MAX && !self.logged.contains_key(&session) {
             return false;
         }
-        let mut hasher = DefaultHasher::new();
-        mistake.hash(&mut hasher);
-        let (hash, logged) = (hasher.finish(), self.logged.entry(session).or_default());
+        let (hash, logged) = (hasher.hash_one(mistake), self.logged.entry(session).or_default());
         let is_due = logged.len() < MISTAKES_MAX && !logged.contains(&hash);
         logged.extend(is_due.then_some(hash));
         is_due
@@ -44,6 +42,7 @@ impl Repeats {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::domain::session::SessionId;
 
     #[test]
     fn a_session_is_logged_once_for_each_of_a_few_mistakes_in_a_period() {

@@ -1,7 +1,7 @@
 //! How often clients may take over from each other: two clients with one identifier that both reconnect at once when
 //! they are disconnected would otherwise keep the log of the whole cluster busy.
 //!
-//! Each device and client identifier has a bucket of [`BURST`] takeovers that refills by one every [`REFILL`]. Further
+//! Each login and client identifier has a bucket of [`BURST`] takeovers that refills by one every [`REFILL`]. Further
 //! takeovers are refused, so the existing session lives on. Each node counts for itself.
 
 use std::collections::HashMap;
@@ -9,9 +9,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use smol_str::SmolStr;
 
-use crate::domain::id::DeviceId;
+use crate::domain::session::ClientName;
 
 /// The size of a bucket, in takeovers.
 pub const BURST: u32 = 20;
@@ -23,12 +22,10 @@ pub const REFILL: Duration = Duration::from_millis(500);
 /// limit a takeover is refused, and a session without a rival is admitted without being remembered.
 const CLIENTS_MAX: usize = 65_536;
 
-type Client = (DeviceId, SmolStr);
-
 /// The buckets.
 #[derive(Debug, Default)]
 pub struct Takeovers {
-    buckets: Mutex<HashMap<Client, Bucket>>,
+    buckets: Mutex<HashMap<ClientName, Bucket>>,
 }
 
 #[derive(Debug)]
@@ -59,7 +56,7 @@ impl Bucket {
 #[derive(Debug)]
 pub struct TakeoverPermit {
     /// Whose bucket counts it.
-    counted: Option<(Arc<Takeovers>, Client)>,
+    counted: Option<(Arc<Takeovers>, ClientName)>,
 }
 
 /// Sessions of this client take over from each other too often.
@@ -67,18 +64,16 @@ pub struct TakeoverPermit {
 pub struct TooMany;
 
 impl Takeovers {
-    /// Admits a session of a device with a client identifier that is not empty; `has_rival` if there is one already.
+    /// Admits a session that would take over one of the same client; `has_rival` if there is one already.
     ///
     /// # Errors
     /// [`TooMany`].
     pub fn admit(
         self: &Arc<Self>,
-        device: &DeviceId,
-        client_id: &str,
+        client: ClientName,
         has_rival: bool,
         now: Instant,
     ) -> Result<TakeoverPermit, TooMany> {
-        let client = (device.clone(), SmolStr::new(client_id));
         let mut buckets = self.buckets.lock();
         if buckets.len() >= CLIENTS_MAX && !buckets.contains_key(&client) {
             buckets.retain(|_, bucket| !bucket.is_idle(now));
@@ -112,8 +107,12 @@ impl Drop for TakeoverPermit {
 mod tests {
     use super::*;
 
+    fn client(client_id: &str) -> ClientName {
+        ClientName { login: "device".into(), client_id: client_id.into() }
+    }
+
     fn admitted(takeovers: &Arc<Takeovers>, client_id: &str, has_rival: bool, now: Instant) -> bool {
-        takeovers.admit(&DeviceId::new("device"), client_id, has_rival, now).is_ok()
+        takeovers.admit(client(client_id), has_rival, now).is_ok()
     }
 
     #[test]
@@ -131,9 +130,8 @@ mod tests {
     #[test]
     fn those_that_are_not_open_yet_are_rivals_too() {
         let (takeovers, now) = (Arc::new(Takeovers::default()), crate::clock::monotonic());
-        let device = DeviceId::new("device");
         let opening: Vec<_> =
-            (0..100).filter_map(|_| takeovers.admit(&device, "storm", false, now).ok()).collect();
+            (0..100).filter_map(|_| takeovers.admit(client("storm"), false, now).ok()).collect();
         assert_eq!(opening.len(), usize::try_from(BURST).expect("small") + 1);
         drop(opening);
         assert!(admitted(&takeovers, "storm", false, now), "nobody is left to take over from");

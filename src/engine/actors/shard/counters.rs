@@ -127,7 +127,7 @@ counters! {
     counter wills_published,
     /// Wills to forbidden topics.
     counter wills_refused,
-    /// Wills lost because the node had no lease.
+    /// Wills that queues missed because the spool was full, or that a node without a lease lost during an upgrade.
     counter wills_lost,
     /// CONNECTs refused for too many takeovers.
     counter takeovers_refused,

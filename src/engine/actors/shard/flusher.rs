@@ -128,6 +128,7 @@ fn apply(shard: &mut ShardState, control: Control) {
             shard.refuse(pending, reason);
         }
         Control::AwaitWill(target, guard) => shard.hold_for_will(target, guard.into()),
+        Control::CountWill(fate) => shard.count_will(&fate),
         Control::CloseAll(reason) => {
             for target in shard.targets() {
                 apply(shard, Control::Close(target, reason.clone()));

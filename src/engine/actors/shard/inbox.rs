@@ -16,6 +16,7 @@ use super::frame::{AcknowledgedFrame, SharedPayload};
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::forward::Ticket;
+use crate::domain::catalog::WillFate;
 use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::reason::Reason;
 use crate::observe::histogram::Histogram;
@@ -159,6 +160,8 @@ pub enum Control {
     /// A newer session has the login and client identifier of a connection. If that has just ended, the entry takes
     /// effect when its will is out.
     AwaitWill(LocalSlot, EffectGuard),
+    /// The catalog is done with a will that this node has to count.
+    CountWill(Box<WillFate>),
     /// What the connection did not handle yet can be handled now.
     GoOn(LocalSlot),
     /// Asks what waits for a client; there is no answer if its connection has ended.

@@ -13,8 +13,9 @@ use crate::actors::session::authenticator::{ClientIdentity, LoginRefusal};
 use crate::actors::session::lease::SessionLease;
 use crate::actors::session::reply::Reply;
 use crate::actors::space::Space;
-use crate::domain::catalog::LogPosition;
+use crate::domain::catalog::{LogPosition, PendingWill, SessionRequest, WillFate};
 use crate::domain::id::DeviceId;
+use crate::domain::session::Will;
 use crate::domain::subscription::SubscriptionOptions;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::packet::subscribe::RetainHandling;
@@ -34,6 +35,10 @@ pub struct Attach {
     pub version: Version,
     /// Where it comes from.
     pub peer: SocketAddr,
+    /// What it asks of a persistent session.
+    pub request: Option<SessionRequest>,
+    /// Its will, for the catalog.
+    pub will: Option<Will>,
     /// Where the answer goes.
     pub reply: Reply<Attached>,
 }
@@ -84,6 +89,18 @@ pub struct DeviceDisconnected {
 }
 
 impl Message for DeviceDisconnected {
+    type Result = ();
+}
+
+/// The catalog is done with a will that this node has to report.
+pub struct WillEnded {
+    /// The will.
+    pub will: Arc<PendingWill>,
+    /// What became of it.
+    pub fate: WillFate,
+}
+
+impl Message for WillEnded {
     type Result = ();
 }
 

@@ -1,30 +1,33 @@
 //! CONNECT: the session is opened in the log, which ends the older one of the same client (U-M6).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use actix::prelude::{AsyncContext, Context, Handler};
 
 use super::SpaceActor;
-use super::messages::{Attach, Attached, DeviceConnected, DeviceDisconnected, NotAttached};
+use super::messages::{Attach, Attached, DeviceConnected, DeviceDisconnected, NotAttached, WillEnded};
 use crate::actors::address::post::post_always;
 use crate::actors::session::authenticator::{ClientIdentity, LoginRefusal};
 use crate::actors::session::takeovers::{TakeoverPermit, TooMany};
 use crate::clock;
 use crate::domain::catalog::command::OpenSession;
-use crate::domain::catalog::{Limit, Rejection};
+use crate::domain::catalog::{Catalog, Limit, Rejection, SessionRequest, WillFate};
 use crate::domain::connection_event::Refusal;
+use crate::domain::session::ClientName;
 use crate::mqtt::reason::Reason;
 use crate::store::StoreError;
 
 impl SpaceActor {
     fn attach(&self, attach: Attach, context: &Context<Self>) {
-        let Attach { session_lease, client_id, identity, version, peer, reply } = attach;
+        let Attach { session_lease, client_id, identity, version, peer, request, will, reply } = attach;
         if session_lease.is_over() {
             // The connection is gone, and must not end an older session.
             return reply.release();
         }
         let actor = context.address();
-        let admitted = match self.admit(&identity, &client_id) {
+        let admitted = match self.admit(&identity, ClientName::new(&identity.principal, &client_id), request)
+        {
             Ok(admitted) => admitted,
             Err(TooMany) => {
                 let reason = "sessions with this client identifier take over from each other too often";
@@ -42,8 +45,8 @@ impl SpaceActor {
             peer: Some(peer.ip().to_canonical()),
             at: clock::now(),
             version,
-            request: None,
-            will: None,
+            request,
+            will,
         };
         let space = Arc::clone(&self.space);
         self.services.session_leases.open(&session_lease, command, move |result| {
@@ -62,17 +65,27 @@ impl SpaceActor {
     }
 
     /// Whether the client may open a session, if that takes over from another.
-    fn admit(&self, identity: &ClientIdentity, client_id: &str) -> Result<Option<TakeoverPermit>, TooMany> {
-        let Some(device) = identity.principal.device().filter(|_| !client_id.is_empty()) else {
-            return Ok(None);
-        };
+    fn admit(
+        &self,
+        identity: &ClientIdentity,
+        client: ClientName,
+        request: Option<SessionRequest>,
+    ) -> Result<Option<TakeoverPermit>, TooMany> {
+        let (principal, client_id) = (&identity.principal, client.client_id.as_str());
         let (catalog, session_leases) = (&self.services.catalog, &self.services.session_leases);
-        let rival = catalog.read(|catalog| {
-            catalog.session_of_client(&identity.principal, client_id).map(|session| session.id)
-        });
+        let find = |catalog: &Catalog| {
+            let known = catalog.persistent_session_of_client(principal, client_id);
+            let is_kept =
+                || request.is_some_and(|it| catalog.granted_expiry_s(&self.space.id, it.expiry_s) > 0);
+            let takes_over =
+                !client_id.is_empty() && (principal.device().is_some() || known.is_some() || is_kept());
+            let of_device = catalog.session_of_client(principal, client_id).map(|session| session.id);
+            (takes_over, of_device.or_else(|| catalog.persistence(known?)?.connection))
+        };
+        let (true, rival) = catalog.read(find) else { return Ok(None) };
         // A client that has left is not a rival, though the log may not know that yet.
         let has_rival = rival.is_some_and(|rival| !session_leases.is_closing(rival));
-        session_leases.takeovers.admit(device, client_id, has_rival, clock::monotonic()).map(Some)
+        session_leases.takeovers.admit(client, has_rival, clock::monotonic()).map(Some)
     }
 }
 
@@ -94,6 +107,14 @@ fn not_opened(identity: &ClientIdentity, error: &StoreError) -> NotAttached {
         StoreError::Rejected(Rejection::TooMany { limit: Limit::ClientsPerBroker, .. }) => {
             unavailable(identity, "the broker has as many clients as its quota allows")
         }
+        StoreError::Rejected(Rejection::TooMany { limit: Limit::SessionsPerDevice, .. }) => unavailable(
+            identity,
+            "all persistent sessions that quotas.sessions_per_device_max allows are connected",
+        ),
+        StoreError::Rejected(Rejection::TooMany { limit: Limit::SessionsPerLogin, .. }) => unavailable(
+            identity,
+            "all persistent sessions that quotas.sessions_per_login_max allows are connected",
+        ),
         StoreError::Overloaded { .. } => unavailable(identity, "too many changes wait for the log"),
         StoreError::StorageFull { .. } => unavailable(identity, "the disk is full"),
         _ => unavailable(identity, "no session could be opened in the log"),
@@ -105,6 +126,20 @@ impl Handler<Attach> for SpaceActor {
 
     fn handle(&mut self, message: Attach, context: &mut Self::Context) {
         self.attach(message, context);
+    }
+}
+
+impl Handler<WillEnded> for SpaceActor {
+    type Result = ();
+
+    fn handle(&mut self, WillEnded { will, fate }: WillEnded, _context: &mut Self::Context) {
+        match fate {
+            WillFate::Refused => self.services.event_log.will_refused(&will.principal, &will.will.topic),
+            WillFate::Published { topic, retain, is_stored: false, .. } if retain || topic.is_permanent() => {
+                self.services.dispatcher.messages_not_stored.fetch_add(1, Ordering::Relaxed);
+            }
+            WillFate::Published { .. } | WillFate::Withdrawn => {}
+        }
     }
 }
 

@@ -7,10 +7,14 @@
 //! snapshot, as a live one if it is newer. The connection holds live ones back until the stored ones are sent.
 //!
 //! Retained messages of free topics can be many more: the connection reads them by itself (`connection::retained`).
+//!
+//! A persistent subscription with QoS 1 gets both kinds through its queue, by an item in the spool. Its SUBACK waits
+//! until that is taken, so that the stored messages are queued before those that are published afterwards.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::prelude::{AsyncContext, Context, Handler, Message};
 
@@ -18,6 +22,7 @@ use super::SpaceActor;
 use super::messages::{StoredDelivery, Subscribe, Subscribed, Unsubscribe, Unsubscribed};
 use crate::actors::address::post::post_always;
 use crate::actors::close::CloseReason;
+use crate::actors::session::lease::SessionLease;
 use crate::actors::session::reply::Reply;
 use crate::actors::space::SnapshotOfChange;
 use crate::clock;
@@ -27,6 +32,7 @@ use crate::domain::catalog::{Catalog, LogPosition};
 use crate::domain::interest::Interest;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::resolve;
+use crate::domain::session::Session;
 use crate::mqtt::packet::subscribe::{RetainHandling, SubackCode};
 use crate::mqtt::qos::QoS;
 use crate::mqtt::reason::Reason;
@@ -36,9 +42,13 @@ use crate::store::{ChangedSubscriptions, StoreError};
 /// packet may hold many thousands.
 const LOCKED_FILTER_BYTES_MAX: usize = 256;
 
+/// How long a SUBACK waits for the spool: a partition that is down must not stop clients.
+const SPOOL_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// The result of a [`Subscribe`] in the log.
 pub struct SubscriptionsApplied {
-    principal: Principal,
+    /// The session that holds the subscriptions, as it was before.
+    session: Arc<Session>,
     request: Subscribe,
     /// For each request, why it was not proposed, if it was not.
     refused: Vec<Option<Reason>>,
@@ -120,14 +130,32 @@ impl SpaceActor {
         interests
     }
 
+    /// The session that holds the subscriptions of a connection, while that lasts.
+    fn subscriber(&self, connection: &SessionLease) -> Option<Arc<Session>> {
+        self.services.catalog.read(|catalog| {
+            catalog.session(connection.id).filter(|it| it.epoch == connection.epoch)?;
+            catalog.subscriber_of(connection.id).cloned()
+        })
+    }
+
+    /// For each valid filter, whether it is to get stored messages and can select some.
+    fn wants_stored(&self, request: &Subscribe, interests: &[Result<Interest, Reason>]) -> Vec<bool> {
+        let retains = self.services.catalog.read(|catalog| catalog.keeps_retained(&self.space.id));
+        let valid =
+            request.requests.iter().zip(interests).filter_map(|(asked, it)| Some((asked, it.as_ref().ok()?)));
+        let wants = valid.map(|(asked, interest)| {
+            let selects = interest.stored().is_some() || retains && !asked.filter.starts_with('$');
+            selects && asked.retain_handling != RetainHandling::DoNotSend
+        });
+        wants.collect()
+    }
+
     fn subscribe(&self, mut request: Subscribe, context: &Context<Self>) {
         let (services, id) = (&self.services, request.session_lease.id);
-        let Some(session) = services.catalog.session(id).filter(|it| it.epoch == request.session_lease.epoch)
-        else {
+        let Some(session) = self.subscriber(&request.session_lease) else {
             // Its connection is being closed for the actual reason, unless that is lost.
             return request.reply.close(CloseReason::NodeGone);
         };
-        let principal = session.principal.clone();
         for asked in &mut request.requests {
             if asked.retain_handling == RetainHandling::SendIfNew
                 && session.subscriptions.get(&asked.filter).is_some()
@@ -135,7 +163,7 @@ impl SpaceActor {
                 asked.retain_handling = RetainHandling::DoNotSend;
             }
         }
-        let interests = self.interests(&principal, session.peer, &request);
+        let interests = self.interests(&session.principal, session.peer, &request);
         let selects_stored = interests.iter().flatten().any(|interest| interest.stored().is_some());
         let refused: Vec<Option<Reason>> =
             interests.iter().map(|interest| interest.as_ref().err().copied()).collect();
@@ -148,19 +176,19 @@ impl SpaceActor {
             id,
             epoch: request.session_lease.epoch,
             added: added.map(|(asked, _)| (asked.filter.clone(), asked.options)).collect(),
-            wants_stored: Vec::new(),
+            wants_stored: if session.id == id { Vec::new() } else { self.wants_stored(&request, &interests) },
             removed: Vec::new(),
             subscriptions_max: u32::try_from(services.settings.subscriptions_max).unwrap_or(u32::MAX),
         };
         let snapshot = selects_stored.then(|| self.space.snapshot_at_change(id));
         let actor = context.address();
         services.catalog.change_subscriptions_async(command, move |result| {
-            post_always(&actor, SubscriptionsApplied { principal, request, refused, snapshot, result });
+            post_always(&actor, SubscriptionsApplied { session, request, refused, snapshot, result });
         });
     }
 
     fn changed(&mut self, message: SubscriptionsApplied) {
-        let SubscriptionsApplied { principal, request, refused, snapshot, result } = message;
+        let SubscriptionsApplied { session, request, refused, snapshot, result } = message;
         self.space.forget_snapshot(request.session_lease.id);
         let changed = match result {
             Ok(changed) => changed,
@@ -182,21 +210,29 @@ impl SpaceActor {
         };
         let decisions: Vec<Result<QoS, Reason>> = refused.into_iter().map(decide).collect();
         let at_change = snapshot.as_ref().and_then(|snapshot| snapshot.get()?.as_deref());
-        let stored = self.stored_for(&principal, &request, &decisions, at_change);
+        let stored = self.stored_for(&session, &request, &decisions, at_change);
         let position = changed.position;
-        self.services.barrier.wait(position.index, move || answer(request, decisions, stored, position));
+        let answer = move || answer(request, decisions, stored, position);
+        let Some(stamp) = changed.spooled else { return self.services.barrier.wait(position.index, answer) };
+        let services = Arc::clone(&self.services);
+        actix_rt::spawn(async move {
+            let _is_late =
+                tokio::time::timeout(SPOOL_WAIT_MAX, services.catalog.until_spool_taken(stamp)).await;
+            services.barrier.wait(position.index, answer);
+        });
     }
 
     /// What new subscriptions are sent at once.
     fn stored_for(
         &mut self,
-        principal: &Principal,
+        session: &Session,
         request: &Subscribe,
         decisions: &[Result<QoS, Reason>],
         at_change: Option<&Catalog>,
     ) -> Vec<StoredDelivery> {
         let services = Arc::clone(&self.services);
-        let settings = &services.settings;
+        let (settings, principal) = (&services.settings, &session.principal);
+        let is_persistent = session.id != request.session_lease.id;
         let mut stored: Vec<StoredDelivery> = Vec::new();
         let mut monitoring = Vec::new();
         for (asked, decision) in request.requests.iter().zip(decisions) {
@@ -204,7 +240,7 @@ impl SpaceActor {
             if asked.retain_handling == RetainHandling::DoNotSend {
                 continue;
             }
-            if let Some(catalog) = at_change
+            if let Some(catalog) = at_change.filter(|_| !is_persistent || *granted == QoS::AtMostOnce)
                 && let Ok(interest) = resolve::filter(principal, filter, catalog, settings.topics)
             {
                 let room = settings.stored_messages_per_subscribe_max.saturating_sub(stored.len());
@@ -228,8 +264,7 @@ impl SpaceActor {
     fn unsubscribe(&self, request: Unsubscribe) {
         let Unsubscribe { session_lease, packet_identifier, filters, reply } = request;
         let catalog = &self.services.catalog;
-        let Some(session) = catalog.session(session_lease.id).filter(|it| it.epoch == session_lease.epoch)
-        else {
+        let Some(session) = self.subscriber(&session_lease) else {
             return reply.close(CloseReason::NodeGone);
         };
         // Each once, found in one pass: a packet may name a hundred thousand.

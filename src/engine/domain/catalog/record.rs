@@ -110,6 +110,8 @@ pub enum Record {
     },
     /// A will.
     Will(Arc<PendingWill>),
+    /// The index of the entry that last published a will.
+    LastWill(u64),
     /// An item of the spool.
     Spooled {
         /// Its stamp.
@@ -191,6 +193,7 @@ impl Catalog {
             .chain(self.evacuations().map(|(node, until)| Record::Evacuation { node, until }))
             .chain(sessions)
             .chain(self.wills.iter().cloned().map(Record::Will))
+            .chain(Some(self.wills.last_index).filter(|index| *index > 0).map(Record::LastWill))
             .chain(spooled.map(|(stamp, entry)| Record::Spooled { stamp: *stamp, entry: entry.clone() }))
     }
 
@@ -270,6 +273,7 @@ impl Catalog {
             }
             Record::Evacuation { node, until } => drop(self.evacuations.insert(node, until)),
             Record::PersistentSession { session, state } => self.insert_persistent(session, state)?,
+            Record::LastWill(index) => self.wills.last_index = index,
             Record::Will(will) => self.wills.insert(will),
             Record::Spooled { stamp, entry } => self.spool.insert(stamp, entry),
         }

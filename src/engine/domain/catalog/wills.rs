@@ -95,6 +95,8 @@ pub(super) struct WillTable {
     /// Those with a client identifier.
     by_client: OrdSet<(ClientName, WillKey)>,
     due: OrdSet<(Timestamp, WillKey)>,
+    /// See [`Catalog::last_will_index`].
+    pub(super) last_index: u64,
 }
 
 impl WillTable {
@@ -148,6 +150,11 @@ impl Catalog {
     /// A will of an ended connection of this client that is not published yet.
     pub fn earlier_will(&self, client: &ClientName) -> Option<WillKey> {
         self.wills.of_client(client).iter().map(|will| will.key).find(|key| !self.is_connected(*key))
+    }
+
+    /// The entry that last published a will; 0 if none has. A node that skips it has clients that missed the will.
+    pub fn last_will_index(&self) -> u64 {
+        self.wills.last_index
     }
 
     /// Whether any will is pending.
@@ -269,6 +276,7 @@ impl Catalog {
         events: &mut Vec<Event>,
     ) -> WillFate {
         let (will, space) = (&pending.will, pending.principal.space());
+        self.wills.last_index = position.index;
         let retain = will.retain && topic.is_free() && self.keeps_retained(&space);
         let message = SetPermanent {
             space,

@@ -249,6 +249,7 @@ fn record_to_wire(record: &Record) -> Item {
         Record::PersistentSession { session, state } => {
             Item::PersistentSession(persistent_to_wire(session, state))
         }
+        Record::LastWill(index) => Item::LastWill(*index),
         Record::Will(will) => Item::Will(pending_will_to_wire(will)),
         Record::Spooled { stamp, entry } => Item::Spooled(spooled_to_wire(*stamp, entry)),
     }
@@ -297,6 +298,7 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
             Record::Evacuation { node: it.node, until: time(required(it.until, "until")?) }
         }
         Item::PersistentSession(session) => persistent_from_wire(session)?,
+        Item::LastWill(index) => Record::LastWill(index),
         Item::Will(will) => Record::Will(Arc::new(pending_will_from_wire(will)?)),
         Item::Spooled(entry) => spooled_from_wire(entry)?,
     })

@@ -1,0 +1,154 @@
+//! Waiting for the catalog: until the spool is taken past a stamp, or a will has left.
+
+use std::collections::BTreeMap;
+use std::ops::RangeBounds;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::{oneshot, watch};
+
+use super::catalog::CatalogHandle;
+use crate::domain::catalog::{Catalog, Event, WillKey};
+use crate::domain::stamp::Stamp;
+use crate::domain::timestamp::Timestamp;
+
+type Done = Box<dyn FnOnce() + Send>;
+
+/// Everyone who waits. They are entered under the catalog's read lock, so none misses its event.
+#[derive(Default)]
+pub(super) struct Waits {
+    spool: Arc<Callbacks<Stamp>>,
+    wills: Arc<Callbacks<WillKey>>,
+    /// When the next tick has work.
+    pub(super) due: watch::Sender<Option<Timestamp>>,
+    /// Changes when the placement may have to.
+    pub(super) placement: watch::Sender<()>,
+}
+
+impl Waits {
+    /// Takes out those whom the events of a command concern. They are to be called when the catalog is unlocked.
+    pub(super) fn applied(&self, catalog: &Catalog, events: &[Event]) -> Vec<Done> {
+        let mut over = Vec::new();
+        for event in events {
+            match event {
+                Event::SpoolTaken => self.take_spool(catalog, &mut over),
+                Event::WillEnded { will, .. } => {
+                    self.wills.take((will.key, 0)..=(will.key, u64::MAX), &mut over)
+                }
+                Event::PlacementChanged => self.placement.send_replace(()),
+                _ => {}
+            }
+        }
+        self.note_due(catalog);
+        over
+    }
+
+    /// As [`Self::applied`], for a snapshot. Who waits for a will looks again.
+    pub(super) fn restored(&self, catalog: &Catalog) -> Vec<Done> {
+        let mut over = Vec::new();
+        self.take_spool(catalog, &mut over);
+        self.wills.take(.., &mut over);
+        self.placement.send_replace(());
+        self.note_due(catalog);
+        over
+    }
+
+    fn take_spool(&self, catalog: &Catalog, over: &mut Vec<Done>) {
+        match catalog.oldest_spooled() {
+            Some(oldest) => self.spool.take(..(oldest, 0), over),
+            None => self.spool.take(.., over),
+        }
+    }
+
+    fn note_due(&self, catalog: &Catalog) {
+        let due = catalog.next_due();
+        if *self.due.borrow() != due {
+            self.due.send_replace(due);
+        }
+    }
+}
+
+/// Callbacks by what they wait for, each with a number of its own.
+struct Callbacks<Key>(Mutex<Numbered<Key>>);
+
+struct Numbered<Key> {
+    last: u64,
+    waiting: BTreeMap<(Key, u64), Done>,
+}
+
+impl<Key> Default for Callbacks<Key> {
+    fn default() -> Self {
+        Self(Mutex::new(Numbered { last: 0, waiting: BTreeMap::new() }))
+    }
+}
+
+impl<Key: Ord + Copy> Callbacks<Key> {
+    fn add(&self, key: Key, done: Done) -> (Key, u64) {
+        let Numbered { last, waiting } = &mut *self.0.lock();
+        *last += 1;
+        waiting.insert((key, *last), done);
+        (key, *last)
+    }
+
+    fn take(&self, range: impl RangeBounds<(Key, u64)>, over: &mut Vec<Done>) {
+        let waiting = &mut self.0.lock().waiting;
+        let keys: Vec<_> = waiting.range(range).map(|(key, _)| *key).collect();
+        over.extend(keys.iter().filter_map(|key| waiting.remove(key)));
+    }
+
+    /// Enters a callback now, and returns the wait for it. Giving that up takes the callback out.
+    fn wait(self: &Arc<Self>, key: Key) -> impl Future<Output = ()> + use<Key> {
+        let (done, called) = oneshot::channel::<()>();
+        let entered = Entered(Arc::clone(self), self.add(key, Box::new(move || drop(done))));
+        async move {
+            let _is_over = called.await;
+            drop(entered);
+        }
+    }
+}
+
+struct Entered<Key: Ord>(Arc<Callbacks<Key>>, (Key, u64));
+
+impl<Key: Ord> Drop for Entered<Key> {
+    fn drop(&mut self) {
+        self.0.0.lock().waiting.remove(&self.1);
+    }
+}
+
+fn is_spooled(catalog: &Catalog, stamp: Stamp) -> bool {
+    catalog.oldest_spooled().is_some_and(|oldest| oldest <= stamp)
+}
+
+impl CatalogHandle {
+    /// Calls `done` when every partition has taken the spool up to `stamp`: on the thread that applies commands, or at
+    /// once. There is no time limit, so a caller waits at most once for each item that it has put there.
+    pub fn when_spool_taken(&self, stamp: Stamp, done: impl FnOnce() + Send + 'static) {
+        let is_over = self.read(|catalog| {
+            if !is_spooled(catalog, stamp) {
+                return Some(done);
+            }
+            self.waits().spool.add(stamp, Box::new(done));
+            None
+        });
+        if let Some(done) = is_over {
+            done();
+        }
+    }
+
+    /// Waits for the same. It lasts as long as a partition has no majority, so callers give it a time limit.
+    pub async fn until_spool_taken(&self, stamp: Stamp) {
+        let wait = self.read(|catalog| is_spooled(catalog, stamp).then(|| self.waits().spool.wait(stamp)));
+        if let Some(wait) = wait {
+            wait.await;
+        }
+    }
+
+    /// Waits until a will is published or withdrawn.
+    pub async fn until_will_ended(&self, key: WillKey) {
+        while let Some(wait) =
+            self.read(|catalog| catalog.pending_will(key).map(|_| self.waits().wills.wait(key)))
+        {
+            wait.await;
+        }
+    }
+}
