@@ -62,7 +62,7 @@ pub struct PlacementChange {
 
 /// A member of the cluster, as placing sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Host {
+pub struct ReplicaHost {
     /// Its Raft identifier in the catalog.
     pub node: u32,
     /// Whether it is to hold replicas.
@@ -120,10 +120,10 @@ fn has_majority(replicas: &[u64], is_left: impl Fn(u32) -> bool) -> bool {
 pub fn plan(
     present: &[Placement],
     count: u16,
-    hosts: &[Host],
+    hosts: &[ReplicaHost],
     mut random: impl FnMut() -> u32,
 ) -> Vec<PlacementChange> {
-    let candidates: Vec<Host> = hosts.iter().copied().filter(|host| host.is_candidate).collect();
+    let candidates: Vec<ReplicaHost> = hosts.iter().copied().filter(|host| host.is_candidate).collect();
     let is_member = |node| hosts.iter().any(|host| host.node == node);
     let unplaced = Placement::default();
     let of = |partition: u16| present.get(usize::from(partition)).unwrap_or(&unplaced);
@@ -154,14 +154,14 @@ pub fn plan(
 
 /// A plan in the making.
 struct Layout<'a> {
-    candidates: &'a [Host],
+    candidates: &'a [ReplicaHost],
     /// By partition.
     nodes: Vec<Vec<u32>>,
 }
 
 impl<'a> Layout<'a> {
     /// The wanted replicas that can stay.
-    fn kept(before: &[&Placement], candidates: &'a [Host]) -> Self {
+    fn kept(before: &[&Placement], candidates: &'a [ReplicaHost]) -> Self {
         let kept = |placement: &&Placement| {
             let may_stay = |node: &u32| {
                 candidates.iter().any(|it| it.node == *node && (it.serves || placement.has_voter_on(*node)))
@@ -253,3 +253,7 @@ impl<'a> Layout<'a> {
         None
     }
 }
+
+#[cfg(test)]
+#[path = "placement_tests.rs"]
+mod tests;

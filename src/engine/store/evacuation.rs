@@ -11,8 +11,8 @@ use crate::clock;
 use crate::domain::catalog::{Catalog, Command};
 use crate::domain::placement::{Placement, node_of};
 
-/// How long a removal waits for replicas to move.
-const EVACUATION_MAX: Duration = Duration::from_secs(30);
+/// How long a removal waits for replicas to move: its caller must get the reason within the 30 s of an API call.
+const EVACUATION_MAX: Duration = Duration::from_secs(25);
 
 /// How long the node stays without replicas if it is not removed after all, in seconds: the removal needs time, too.
 const EVACUATED_S: u64 = 90;

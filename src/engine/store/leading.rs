@@ -16,7 +16,7 @@ use super::duty::Background;
 use super::error::StoreError;
 use crate::clock;
 use crate::domain::catalog::{Catalog, Command};
-use crate::domain::placement::{Host, plan};
+use crate::domain::placement::{ReplicaHost, plan};
 
 const LOG_TARGET: &str = "rookery::store::leading";
 
@@ -30,14 +30,14 @@ const PAUSE: Duration = Duration::from_millis(20);
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 
 /// The duties of one node.
-pub(super) struct Leading {
+pub(super) struct LeaderDuties {
     pub(super) catalog: CatalogHandle,
     pub(super) lease: Lease,
     pub(super) status: watch::Receiver<NodeStatus>,
     pub(super) members: watch::Receiver<Arc<Vec<ClusterMember>>>,
 }
 
-impl Leading {
+impl LeaderDuties {
     pub(super) fn start(self) -> Background {
         Background(tokio::spawn(task::essential("duties of the leader", async move {
             tokio::join!(self.tick(), self.place());
@@ -126,13 +126,13 @@ fn next_command(catalog: &Catalog, members: &[ClusterMember]) -> Option<Command>
     // The list of members may lag behind the catalog, and a node that serves is one in any case.
     let unlisted = catalog.epochs().map(|(node, _)| node).filter(|node| member(*node).is_none());
     let listed = members.iter().filter_map(|member| u32::try_from(member.node_id).ok());
-    let host = |node| Host {
+    let host = |node| ReplicaHost {
         node,
         is_candidate: member(node).is_some_and(|member| member.role == MemberRole::Voter)
             && catalog.evacuations().all(|(evacuated, _)| evacuated != node),
         serves: catalog.epoch_of_node(node).is_some(),
     };
-    let hosts: Vec<Host> = listed.chain(unlisted).map(host).collect();
+    let hosts: Vec<ReplicaHost> = listed.chain(unlisted).map(host).collect();
     let changes = plan(catalog.placements(), catalog.partition_count(), &hosts, rand::random);
     (!changes.is_empty()).then_some(Command::Place(changes))
 }

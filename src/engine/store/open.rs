@@ -13,7 +13,7 @@ use super::catalog::CatalogHandle;
 use super::certificates;
 use super::duty::Background;
 use super::error::OpenError;
-use super::leading::Leading;
+use super::leading::LeaderDuties;
 use super::limits::ConfiguredLimits;
 use super::replica::{ApplyObserver, CatalogReplica};
 use crate::domain::quota::CatalogLimits;
@@ -78,7 +78,7 @@ pub async fn open(
     let catalog = CatalogHandle::new(replica, node.proposer(), node.reader(), node.lease());
     let limits = ConfiguredLimits::put(&catalog, node.lease(), options.limits, node.lease().is_valid()).await;
     let certificates = certificates::start_cleaning(&catalog, node.status());
-    let leading = Leading {
+    let leading = LeaderDuties {
         catalog: catalog.clone(),
         lease: node.lease(),
         status: node.status(),

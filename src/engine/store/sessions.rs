@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::catalog::{CatalogHandle, unexpected};
 use super::error::StoreError;
 use crate::domain::catalog::{
-    ChangeSubscriptions, CloseSession, Command, LogPosition, OpenSession, Outcome, Page, PageRequest,
+    Catalog, WillKey, ChangeSubscriptions, CloseSession, Command, LogPosition, OpenSession, Outcome, Page, PageRequest,
     SessionFilter,
 };
 use crate::domain::session::{Session, SessionId};
@@ -136,4 +136,41 @@ impl CatalogHandle {
     pub fn sessions_of_node_count(&self, node: u32) -> u64 {
         self.read(|catalog| catalog.sessions_of_node_count(node))
     }
+
+    /// Calls `done` when every partition has taken the spool up to `stamp`: on the thread that applies commands, or at
+    /// once. There is no time limit, so a caller waits at most once for each item that it has put there.
+    pub fn when_spool_taken(&self, stamp: Stamp, done: impl FnOnce() + Send + 'static) {
+        let is_over = self.read(|catalog| {
+            if !is_spooled(catalog, stamp) {
+                return Some(done);
+            }
+            self.waits().spool.add(stamp, Box::new(done));
+            None
+        });
+        if let Some(done) = is_over {
+            done();
+        }
+    }
+
+    /// Waits for the same. It lasts as long as a partition has no majority, so callers give it a time limit.
+    pub async fn until_spool_taken(&self, stamp: Stamp) {
+        let wait = self.read(|catalog| is_spooled(catalog, stamp).then(|| self.waits().spool.wait(stamp)));
+        if let Some(wait) = wait {
+            wait.await;
+        }
+    }
+
+    /// Waits until a will is published or withdrawn.
+    pub async fn until_will_ended(&self, key: WillKey) {
+        while let Some(wait) =
+            self.read(|catalog| catalog.pending_will(key).map(|_| self.waits().wills.wait(key)))
+        {
+            wait.await;
+        }
+    }
 }
+
+fn is_spooled(catalog: &Catalog, stamp: Stamp) -> bool {
+    catalog.oldest_spooled().is_some_and(|oldest| oldest <= stamp)
+}
+

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use super::catalog::CatalogHandle;
 use crate::domain::catalog::{Catalog, Event, WillKey};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
@@ -17,8 +16,8 @@ type Done = Box<dyn FnOnce() + Send>;
 /// Everyone who waits. They are entered under the catalog's read lock, so none misses its event.
 #[derive(Default)]
 pub(super) struct Waits {
-    spool: Arc<Callbacks<Stamp>>,
-    wills: Arc<Callbacks<WillKey>>,
+    pub(super) spool: Arc<Callbacks<Stamp>>,
+    pub(super) wills: Arc<Callbacks<WillKey>>,
     /// When the next tick has work.
     pub(super) due: watch::Sender<Option<Timestamp>>,
     /// Changes when the placement may have to.
@@ -69,7 +68,7 @@ impl Waits {
 }
 
 /// Callbacks by what they wait for, each with a number of its own.
-struct Callbacks<Key>(Mutex<Numbered<Key>>);
+pub(super) struct Callbacks<Key>(Mutex<Numbered<Key>>);
 
 struct Numbered<Key> {
     last: u64,
@@ -83,7 +82,7 @@ impl<Key> Default for Callbacks<Key> {
 }
 
 impl<Key: Ord + Copy> Callbacks<Key> {
-    fn add(&self, key: Key, done: Done) -> (Key, u64) {
+    pub(super) fn add(&self, key: Key, done: Done) -> (Key, u64) {
         let Numbered { last, waiting } = &mut *self.0.lock();
         *last += 1;
         waiting.insert((key, *last), done);
@@ -97,7 +96,7 @@ impl<Key: Ord + Copy> Callbacks<Key> {
     }
 
     /// Enters a callback now, and returns the wait for it. Giving that up takes the callback out.
-    fn wait(self: &Arc<Self>, key: Key) -> impl Future<Output = ()> + use<Key> {
+    pub(super) fn wait(self: &Arc<Self>, key: Key) -> impl Future<Output = ()> + use<Key> {
         let (done, called) = oneshot::channel::<()>();
         let entered = Entered(Arc::clone(self), self.add(key, Box::new(move || drop(done))));
         async move {
@@ -115,40 +114,3 @@ impl<Key: Ord> Drop for Entered<Key> {
     }
 }
 
-fn is_spooled(catalog: &Catalog, stamp: Stamp) -> bool {
-    catalog.oldest_spooled().is_some_and(|oldest| oldest <= stamp)
-}
-
-impl CatalogHandle {
-    /// Calls `done` when every partition has taken the spool up to `stamp`: on the thread that applies commands, or at
-    /// once. There is no time limit, so a caller waits at most once for each item that it has put there.
-    pub fn when_spool_taken(&self, stamp: Stamp, done: impl FnOnce() + Send + 'static) {
-        let is_over = self.read(|catalog| {
-            if !is_spooled(catalog, stamp) {
-                return Some(done);
-            }
-            self.waits().spool.add(stamp, Box::new(done));
-            None
-        });
-        if let Some(done) = is_over {
-            done();
-        }
-    }
-
-    /// Waits for the same. It lasts as long as a partition has no majority, so callers give it a time limit.
-    pub async fn until_spool_taken(&self, stamp: Stamp) {
-        let wait = self.read(|catalog| is_spooled(catalog, stamp).then(|| self.waits().spool.wait(stamp)));
-        if let Some(wait) = wait {
-            wait.await;
-        }
-    }
-
-    /// Waits until a will is published or withdrawn.
-    pub async fn until_will_ended(&self, key: WillKey) {
-        while let Some(wait) =
-            self.read(|catalog| catalog.pending_will(key).map(|_| self.waits().wills.wait(key)))
-        {
-            wait.await;
-        }
-    }
-}

@@ -2,9 +2,9 @@
 //!
 //! The decision has four stages: the authenticator (who is the client), the actor of its topic space (does it take over
 //! too often), the log (the session begins or is resumed, and an older one may end), and the answer, which follows the
-//! client's earlier will. Nothing is read from the client meanwhile; packets that it has sent ahead wait. While the node
-//! has no lease, the decision waits before each stage. If waiting is pointless or the time is up, the answer is code 3,
-//! so that the client tries another node.
+//! client's earlier will. Nothing is read from the client meanwhile; packets that it has sent ahead wait. While the
+//! node has no lease, the decision waits before each stage. If waiting is pointless or the time is up, the answer is
+//! code 3, so that the client tries another node.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -12,6 +12,7 @@ use crate::store::{self, Lease, StoreOptions};
 
 mod forwarding;
 mod sessions;
+mod wills;
 
 use crate::actors::environment::{ConnectionSettings, Foundation, StorageHandles};
 use crate::actors::forward::BACKLOG_BYTES_MAX;
@@ -62,6 +63,9 @@ struct World {
     _directory: tempfile::TempDir,
 }
 
+/// In it, connections publish their wills themselves.
+const FIRST_FORMAT: store::Formats = store::Formats::new(1, 1);
+
 impl World {
     async fn new() -> Self {
         Self::with_passwords(VerifierSettings::default()).await
@@ -69,14 +73,14 @@ impl World {
 
     /// A node that has lost its cluster.
     async fn fenced() -> Self {
-        Self::with(VerifierSettings::default(), Some(Lease::default())).await
+        Self::with(VerifierSettings::default(), Some(Lease::default()), FIRST_FORMAT).await
     }
 
     async fn with_passwords(passwords: VerifierSettings) -> Self {
-        Self::with(passwords, None).await
+        Self::with(passwords, None, FIRST_FORMAT).await
     }
 
-    async fn with(passwords: VerifierSettings, lease: Option<Lease>) -> Self {
+    async fn with(passwords: VerifierSettings, lease: Option<Lease>, formats: store::Formats) -> Self {
         let temporary = tempfile::tempdir().expect("a temporary directory");
         let shards = shard::shards(1);
         let links = FakeLinks::default();
@@ -85,7 +89,8 @@ impl World {
         let foundation = Foundation::new(shards, forwarding, vec![actix_rt::Arbiter::current()]);
         let effects = store::Effects::new();
         let observer = foundation.observer(&effects, TopicOptions::default());
-        let options = StoreOptions::new(temporary.path().join("raft"), "test".to_owned());
+        let mut options = StoreOptions::new(temporary.path().join("raft"), "test".to_owned());
+        options.node.release.formats = formats;
         let store = store::open(options, Arc::new(observer), effects, Arc::new(store::NoPeers))
             .await
             .expect("an empty store opens");
@@ -174,6 +179,7 @@ fn create_broker(certificate: &PeerCertificate) -> Mutation {
                 password: None,
             },
             retained: false,
+            session_expiry_s: 0,
         }),
     }
 }

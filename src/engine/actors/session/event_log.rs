@@ -188,7 +188,7 @@ impl EventLog {
         self.keep(Level::Warn, entity, message.into());
     }
 
-    /// A client has asked for a persistent session and got none. Most libraries do not warn, and ask on each connection.
+    /// A client has asked for a persistent session and got none. Most libraries do not warn, and ask each time.
     pub fn session_not_kept(&self, principal: &Principal, address: IpAddr, is_writable: bool) {
         let remedy = match is_writable {
             true => {

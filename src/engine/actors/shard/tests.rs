@@ -360,7 +360,11 @@ fn end_with_will(
     let missing = fan_out::deliver(shard, &route, &message, Some(pending));
     let has_left = Rc::new(Cell::new(false));
     let leaving = Rc::clone(&has_left);
-    shard.remove_after_will(slot, SentWill { pending, missing }, Box::new(move || leaving.set(true)));
+    shard.remove_after_will(
+        slot,
+        SentWill { pending, missing, holds_entries: true },
+        Box::new(move || leaving.set(true)),
+    );
     let guard = Arc::new(Effects::new().hold(3));
     shard.hold_for_will(slot.into(), Arc::clone(&guard));
     (has_left, guard)

@@ -1,8 +1,8 @@
 //! Sessions of a registry or broker that have the same client identifier.
 //!
 //! They exist side by side (U-M6), but mostly the older one is what is left of a client that has come back. Its will
-//! would say that a connected client is gone, so only the newest of them publishes one. The catalog sees to that for the
-//! wills that it keeps; this is for those that stay with their connection, below format 3.
+//! would say that a connected client is gone, so only the newest of them publishes one. The catalog sees to that for
+//! the wills that it keeps; this is for those that stay with their connection, below format 3.
 
 use std::collections::HashMap;
 

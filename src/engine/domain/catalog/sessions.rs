@@ -61,13 +61,17 @@ impl Catalog {
         self.check_epoch(input.id, input.epoch)?;
         admitted(self, &input.principal, &input.credential)?;
         // A node that reuses a slot has ended the previous session; if it could not log that, the session ends here.
+        // A request may still be refused afterwards, which must change nothing: its client tries another slot.
+        if input.request.is_some() && self.sessions.get(input.id).is_some() {
+            return Err(Rejection::IdTaken { resource: Resource::Session, id: input.id.to_string().into() });
+        }
         self.end_session(input.id, CloseCause::Closed, Some(input.at), events);
-        self.withdraw_will((input.id, input.epoch), events);
         let Opening { persistent, ended, rivals } = self.plan_opening(&mut input)?;
         self.check_clients(&input.principal, rivals.len())?;
 
         let OpenSession { id, epoch, principal, client_id, credential, peer, at, version, request, will } =
             input;
+        self.withdraw_will((id, epoch), events);
         for rival in &rivals {
             self.end_session(*rival, CloseCause::TakenOver { by: id }, Some(at), events);
         }

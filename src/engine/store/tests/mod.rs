@@ -2,6 +2,7 @@
 
 mod certificates;
 mod commands;
+mod persistent;
 mod restart;
 mod sample;
 mod sessions;

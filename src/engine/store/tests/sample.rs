@@ -76,7 +76,7 @@ fn patch() -> AttributesPatch {
         description: Some("described".into()),
         labels: Some(labels()),
         entries: EntriesPatch::default(),
-        refused_publish: None,
+        ..AttributesPatch::default()
     }
 }
 
@@ -123,6 +123,7 @@ pub(super) fn create_registry(id: &str) -> Change {
         labels: Labels::default(),
         log_options: None,
         credentials: NewCredentials::default(),
+        session_expiry_s: 0,
     })
 }
 
@@ -150,6 +151,7 @@ fn creations() -> Vec<Change> {
             labels: labels(),
             log_options: Some(log_options()),
             credentials: credentials(2),
+            session_expiry_s: 0,
         }),
         create_device("d1", "r1", 1),
         Change::CreateBroker(CreateBroker {
@@ -160,6 +162,7 @@ fn creations() -> Vec<Change> {
             labels: labels(),
             log_options: Some(log_options()),
             credentials: credentials(3),
+            session_expiry_s: 0,
             retained: true,
         }),
         Change::SetRules(SetRules { registry_id: RegistryId::new("r1"), rules: vec![rule()], revision: 0 }),
@@ -331,6 +334,8 @@ pub(super) fn open_session(index: u32, epoch: u64) -> OpenSession {
         peer: Some([192, 0, 2, 45].into()),
         at: at(80),
         version: Version::default(),
+        request: None,
+        will: None,
     }
 }
 
@@ -341,6 +346,7 @@ pub(super) fn subscribe(index: u32, epoch: u64) -> ChangeSubscriptions {
         id: open_session(index, epoch).id,
         epoch,
         added: filters.map(|(filter, qos)| (filter.into(), qos.into())).to_vec(),
+        wants_stored: Vec::new(),
         removed: Vec::new(),
         subscriptions_max: 1_000,
     }
@@ -366,7 +372,7 @@ pub(super) fn sessions(epoch: u64) -> Vec<Command> {
     let with_options =
         ChangeSubscriptions { id: device.id, added: vec![("#".into(), options)], ..subscribe(2, epoch) };
     let closed = OpenSession { peer: None, ..open_session(3, epoch) };
-    let close = CloseSession { id: closed.id, epoch, at: at(81) };
+    let close = CloseSession { id: closed.id, epoch, at: at(81), publishes_will: false, expiry_s: None };
     vec![
         Command::OpenSession(open_session(1, epoch)),
         Command::ChangeSubscriptions(subscribe(1, epoch)),
@@ -408,6 +414,8 @@ pub(super) fn puts() -> [Command; 4] {
         labels: Some(labels()),
         created_at: Some(at(0)),
         refused_publish: Some(RefusedPublish::Drop),
+        new_session_expiry_s: 60,
+        ..PutAttributes::default()
     };
     let aliases = [("a".into(), "$devices/{id}/".into())].into();
     let by_name = RegistryReference::Name(FolderId::new("f"), "plant".into());

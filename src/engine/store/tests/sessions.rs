@@ -44,14 +44,20 @@ async fn subscribe(
 
 async fn close(catalog: &CatalogHandle, session: &OpenSession) -> Result<(), StoreError> {
     let (done, answered) = oneshot::channel();
-    let session = CloseSession { id: session.id, epoch: session.epoch, at: session.at };
+    let session = CloseSession {
+        id: session.id,
+        epoch: session.epoch,
+        at: session.at,
+        publishes_will: false,
+        expiry_s: None,
+    };
     catalog.close_session_async(session, move |result| {
         let _gone = done.send(result);
     });
     answered.await.expect("called once")
 }
 
-fn epoch(store: &Store) -> u64 {
+pub(super) fn epoch(store: &Store) -> u64 {
     match *store.lease().state().borrow() {
         LeaseState::Serving { epoch } => epoch,
         LeaseState::Fenced { .. } => panic!("a node that runs alone serves"),

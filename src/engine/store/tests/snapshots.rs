@@ -117,7 +117,12 @@ fn a_cut_snapshot_is_refused_wherever_it_is_cut() {
 
 #[test]
 fn a_missing_item_is_noticed() {
-    let header = item(pb::snapshot_item::Item::Header(pb::SnapshotHeader { version: 1, applied_index: 5 }));
+    let header = item(pb::snapshot_item::Item::Header(pb::SnapshotHeader {
+        version: 1,
+        applied_index: 5,
+        term: 0,
+        serial: 0,
+    }));
     let end = item(pb::snapshot_item::Item::End(pb::SnapshotEnd { items: 1 }));
     let result = read(&[header.clone(), end].concat());
     assert!(matches!(result, Err(SnapshotError::Incomplete { found: 0, expected: 1 })), "{result:?}");
@@ -128,9 +133,19 @@ fn a_missing_item_is_noticed() {
 #[test]
 fn newer_formats_and_unknown_items_are_refused() {
     // A snapshot of a newer version.
-    let newer = item(pb::snapshot_item::Item::Header(pb::SnapshotHeader { version: 9, applied_index: 0 }));
+    let newer = item(pb::snapshot_item::Item::Header(pb::SnapshotHeader {
+        version: 9,
+        applied_index: 0,
+        term: 0,
+        serial: 0,
+    }));
     assert!(matches!(read(&newer), Err(SnapshotError::UnknownVersion { found: 9, newest_known: 1 })));
-    let header = item(pb::snapshot_item::Item::Header(pb::SnapshotHeader { version: 1, applied_index: 5 }));
+    let header = item(pb::snapshot_item::Item::Header(pb::SnapshotHeader {
+        version: 1,
+        applied_index: 5,
+        term: 0,
+        serial: 0,
+    }));
     // Field 31, which no version wrote so far.
     let unknown = [3, 0xfa, 0x01, 0x00];
     let result = read(&[header.as_slice(), &unknown].concat());
@@ -147,7 +162,12 @@ fn a_length_that_lies_takes_no_memory() {
 
 #[test]
 fn contradictions_are_refused() {
-    let header = item(pb::snapshot_item::Item::Header(pb::SnapshotHeader { version: 1, applied_index: 5 }));
+    let header = item(pb::snapshot_item::Item::Header(pb::SnapshotHeader {
+        version: 1,
+        applied_index: 5,
+        term: 0,
+        serial: 0,
+    }));
     let orphan = pb::Device { id: "d1".into(), registry_id: "nowhere".into(), ..pb::Device::default() };
     let orphan = item(pb::snapshot_item::Item::Device(orphan));
     let end = item(pb::snapshot_item::Item::End(pb::SnapshotEnd { items: 1 }));

@@ -10,7 +10,7 @@ use crate::mqtt::properties::Properties;
 use crate::store::{LinkSource, PeerService};
 
 /// Another node.
-const OTHER: u64 = 7;
+pub(super) const OTHER: u64 = 7;
 
 /// The other node, in its first epoch.
 const SOURCE: LinkSource = LinkSource { node_id: OTHER, epoch: 1 };
@@ -21,7 +21,7 @@ fn broker() -> Principal {
 
 impl World {
     /// A session on another node subscribes.
-    fn subscribe_elsewhere(&self, node: u64, filter: &str, qos: QoS) {
+    pub(super) fn subscribe_elsewhere(&self, node: u64, filter: &str, qos: QoS) {
         let interest = resolve::granted(&broker(), filter, TopicOptions::default()).expect("a filter");
         let node = u32::try_from(node).expect("a small number");
         let session = SessionId { node, shard: 0, index: 0, generation: 0 };
@@ -47,7 +47,7 @@ fn message(topic: &str, qos: QoS, payload: &[u8]) -> (String, QoS, Vec<u8>) {
 }
 
 /// The answer comes at the end of a turn in which everything before was handled and shipped.
-async fn ping(client: &mut DuplexStream) {
+pub(super) async fn ping(client: &mut DuplexStream) {
     client.write_all(&[0xc0, 0]).await.expect("the server reads");
     assert_eq!(read(client, 2).await, [0xd0, 0], "PINGRESP");
 }

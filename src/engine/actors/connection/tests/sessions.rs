@@ -8,7 +8,7 @@ use crate::domain::principal::SpaceId;
 use crate::store::{ApplyObserver as _, Effects, Lease};
 
 /// Waits for a condition, ten seconds at most.
-async fn until(what: &str, condition: impl Fn() -> bool) {
+pub(super) async fn until(what: &str, condition: impl Fn() -> bool) {
     let polling = async {
         while !condition() {
             tokio::task::yield_now().await;
@@ -27,7 +27,7 @@ impl World {
         space.map_or(0, |space| space.subscriptions())
     }
 
-    fn observer(&self) -> Observer {
+    pub(super) fn observer(&self) -> Observer {
         Observer {
             own_node: self.environment.own_node.clone(),
             shards: self.environment.shards.clone(),

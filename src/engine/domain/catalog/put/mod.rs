@@ -60,7 +60,7 @@ pub struct PutAttributes {
     pub refused_publish: Option<RefusedPublish>,
     /// Likewise.
     pub sessions: SessionSettingsPatch,
-    /// The expiry of a registry or broker that is created, unless `sessions` has one. The store sets this, by the format.
+    /// The expiry of a registry or broker that is created, unless `sessions` has one. The store sets this.
     pub new_session_expiry_s: u32,
 }
 

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use proptest::prelude::{ProptestConfig, Strategy, any, prop_assert_eq, prop_oneof, proptest};
 use proptest::sample::select;
 
+use super::persistent::at;
+use super::wills::will;
 use super::{
     Fixture, add_certificate, add_password, aliases, certificate, create_broker, create_registry, device,
     owner, password,
@@ -13,10 +15,12 @@ use super::{
 use crate::domain::catalog::{
     AttributesPatch, Catalog, Change, ChangeSubscriptions, CloseSession, Command, CreateDevice, EntriesPatch,
     Event, IdempotencyKey, Mutation, NewCredentials, OpenSession, Put, PutCredentials, PutEntity,
-    RegistryReference, Rejection, SetRules, UpdateDevice,
+    RegistryReference, Rejection, SessionRequest, SetRules, UpdateDevice,
 };
 use crate::domain::credential::CredentialReference;
 use crate::domain::id::{BrokerId, DeviceId, FolderId, OperationId, PasswordId, RegistryId};
+use crate::domain::placement::{ReplicaHost, plan};
+use crate::domain::queue::QueueId;
 use crate::domain::quota::CatalogLimits;
 use crate::domain::rule::Rule;
 use crate::domain::session::{Session, SessionId};
@@ -104,8 +108,12 @@ enum Step {
     Node(u32, Option<u64>),
     /// A session of an entity with a client identifier, in an epoch, by certificate or password.
     Open(SessionId, u64, &'static str, &'static str, bool),
-    /// Its end.
-    Close(SessionId, u64),
+    /// The same by password in the epoch of its node, with a clean start or not, an expiry, and the delay of a will.
+    Resume(SessionId, &'static str, &'static str, bool, u32, u32),
+    /// The end of a session, with its will or without.
+    Close(SessionId, u64, bool),
+    /// What leaders and operators do, by its number.
+    Duty(u8),
     /// Its subscriptions.
     Subscribe(SessionId, u64, Vec<&'static str>, Vec<&'static str>),
 }
@@ -158,7 +166,12 @@ fn step() -> impl Strategy<Value = Step> {
                 Step::Open(id, epoch, entity, client_id, by_certificate)
             }
         ),
-        2 => (session_id(), 1_u64..3).prop_map(|(id, epoch)| Step::Close(id, epoch)),
+        10 => (session_id(), select(OWNERS), select(&["", "c", "e"][..]), proptest::bool::weighted(0.2), 0_u32..9, 0_u32..3)
+            .prop_map(|(id, entity, client_id, is_clean, expiry_s, delay_s)| {
+                Step::Resume(id, entity, client_id, is_clean, expiry_s, delay_s)
+            }),
+        4 => (session_id(), 1_u64..3, any::<bool>()).prop_map(|(id, epoch, will)| Step::Close(id, epoch, will)),
+        6 => (0_u8..6).prop_map(Step::Duty),
         3 => (session_id(), 1_u64..3, filters(), filters())
             .prop_map(|(id, epoch, added, removed)| Step::Subscribe(id, epoch, added, removed)),
     ]
@@ -180,8 +193,71 @@ fn open(
     };
     let (client_id, at) = (client_id.into(), fixture.now());
     let version = Version::V5;
-    let session = OpenSession { id, epoch, principal, client_id, credential, peer: None, at, version };
+    let session = OpenSession {
+        id,
+        epoch,
+        principal,
+        client_id,
+        credential,
+        peer: None,
+        at,
+        version,
+        request: None,
+        will: None,
+    };
     fixture.apply(Command::OpenSession(session)).map(|_| ())
+}
+
+/// A step about persistent sessions, at a time that follows the log.
+fn persistent_command(catalog: &Catalog, step: &Step) -> Option<Command> {
+    let now = at(u32::try_from(catalog.applied_index()).ok()?);
+    let hosts = |node| [ReplicaHost { node, is_candidate: true, serves: true }];
+    Some(match *step {
+        Step::Resume(id, entity, client_id, clean_start, expiry_s, delay_s) => {
+            Command::OpenSession(OpenSession {
+                id,
+                epoch: catalog.epoch_of_node(id.node)?,
+                principal: catalog.principal(entity)?,
+                client_id: client_id.into(),
+                credential: CredentialReference::Password(PasswordId::new("p")),
+                peer: None,
+                at: now,
+                version: if delay_s == 0 { Version::V3_1_1 } else { Version::V5 },
+                request: Some(SessionRequest {
+                    clean_start,
+                    expiry_s,
+                    queue: QueueId(now.seconds()),
+                    partitions: 2,
+                }),
+                will: will("$devices/d1/state", delay_s),
+            })
+        }
+        Step::Close(id, epoch, publishes_will) => {
+            Command::CloseSession(CloseSession { id, epoch, at: now, publishes_will, expiry_s: None })
+        }
+        Step::Duty(0) => Command::SpoolTaken(vec![(now.seconds() as u16 % 2, catalog.stamp())]),
+        Step::Duty(1) => Command::DeleteSession { id: catalog.all_persistent_sessions().next()?.id },
+        Step::Duty(2) => {
+            let hosts = hosts(1 + now.seconds() as u32 % 2);
+            Command::Place(plan(catalog.placements(), catalog.partition_count(), &hosts, || 1))
+        }
+        Step::Duty(3) => Command::SettlePartitions(vec![(0, catalog.placements().first()?.version)]),
+        _ => Command::Tick { now },
+    })
+}
+
+/// Entities that keep sessions and can log in, and nodes that serve: random changes seldom get so far.
+fn prepared() -> Vec<Step> {
+    let (mut registry, mut broker) = (create_registry("r1", ""), create_broker("b1", ""));
+    if let (Change::CreateRegistry(registry), Change::CreateBroker(broker)) = (&mut registry, &mut broker) {
+        (registry.session_expiry_s, broker.session_expiry_s) = (5, 5);
+    }
+    let changes = [registry, broker, Change::CreateDevice(device("d1", "r1"))].into_iter();
+    let changes = changes.chain(["r1", "b1", "d1"].map(|entity| add_password(entity, "p")));
+    changes
+        .map(|change| Step::Change(change, None, 0))
+        .chain([1, 2].map(|node| Step::Node(node, Some(1))))
+        .collect()
 }
 
 /// What an observer knows of the sessions from events alone.
@@ -191,6 +267,13 @@ fn heard(events: &[Event]) -> BTreeMap<SessionId, Arc<Session>> {
         match event {
             Event::SessionOpened { session } => {
                 assert_eq!(known.insert(session.id, Arc::clone(session)), None, "it was not there");
+            }
+            Event::AttachmentChanged { session } => {
+                let before = known.insert(session.id, Arc::clone(session));
+                assert_eq!(
+                    before.map(|it| it.subscriptions.clone()).unwrap_or_default(),
+                    session.subscriptions
+                );
             }
             Event::SubscriptionsChanged { session, added, removed } => {
                 let before = known.insert(session.id, Arc::clone(session)).expect("it was there");
@@ -202,7 +285,7 @@ fn heard(events: &[Event]) -> BTreeMap<SessionId, Arc<Session>> {
                 after.extend(added.iter().map(|(filter, options)| (filter.as_str(), *options)));
                 assert_eq!(after, session.subscriptions.iter().collect());
             }
-            Event::SessionClosed { session, .. } => {
+            Event::SessionClosed { session, .. } | Event::PersistentSessionEnded { session } => {
                 assert_eq!(known.remove(&session.id).as_ref(), Some(session), "it is told as it was");
             }
             _ => {}
@@ -218,6 +301,8 @@ fn run(steps: &[Step]) -> Fixture {
         operations_per_resource_max: 3,
         operations_max: 10,
         idempotency_keys_max: 2,
+        sessions_per_device_max: 2,
+        sessions_per_login_max: 2,
         ..CatalogLimits::default()
     };
     fixture.apply(Command::SetLimits(limits)).expect("always allowed");
@@ -241,15 +326,21 @@ fn run(steps: &[Step]) -> Fixture {
             Step::Open(id, epoch, entity, client_id, by_certificate) => {
                 open(&mut fixture, id, epoch, entity, client_id, by_certificate)
             }
-            Step::Close(id, epoch) => {
-                let at = fixture.now();
-                fixture.apply(Command::CloseSession(CloseSession { id, epoch, at })).map(|_| ())
+            Step::Resume(..) | Step::Close(..) | Step::Duty(_) => {
+                persistent_command(&fixture.catalog, step).map_or(Ok(()), |it| fixture.apply(it).map(|_| ()))
             }
             Step::Subscribe(id, epoch, added, removed) => {
                 let added =
                     added.into_iter().map(|filter| (filter.into(), QoS::AtLeastOnce.into())).collect();
                 let removed = removed.into_iter().map(Into::into).collect();
-                let change = ChangeSubscriptions { id, epoch, added, removed, subscriptions_max: 2 };
+                let change = ChangeSubscriptions {
+                    id,
+                    epoch,
+                    added,
+                    wants_stored: vec![true],
+                    removed,
+                    subscriptions_max: 2,
+                };
                 fixture.apply(Command::ChangeSubscriptions(change)).map(|_| ())
             }
             Step::Change(change, key, hours) => {
@@ -273,15 +364,17 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn same_commands_same_state_and_records_carry_all_of_it(steps in proptest::collection::vec(step(), 0..60)) {
+    fn same_commands_same_state_and_records_carry_all_of_it(steps in proptest::collection::vec(step(), 0..80), is_prepared in any::<bool>()) {
+        let steps = if is_prepared { [prepared(), steps].concat() } else { steps };
         let fixture = run(&steps);
         let again = run(&steps);
         prop_assert_eq!(&fixture.catalog, &again.catalog);
         prop_assert_eq!(&fixture.events, &again.events);
-        let sessions = fixture.catalog.all_sessions().map(|session| (session.id, Arc::clone(session)));
+        let sessions = fixture.catalog.all_sessions().chain(fixture.catalog.all_persistent_sessions());
+        let sessions = sessions.map(|session| (session.id, Arc::clone(session)));
         prop_assert_eq!(heard(&fixture.events), sessions.collect());
         // Tables and every index, rebuilt from the records alone.
-        let rebuilt = Catalog::from_records(fixture.catalog.applied_index(), fixture.catalog.records());
+        let rebuilt = Catalog::from_records(fixture.catalog.stamp(), fixture.catalog.records());
         prop_assert_eq!(rebuilt.as_ref(), Ok(&fixture.catalog));
         let records = |catalog: &Catalog| catalog.records().collect::<Vec<_>>();
         prop_assert_eq!(records(&rebuilt.expect("checked")), records(&again.catalog));

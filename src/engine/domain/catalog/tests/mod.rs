@@ -5,12 +5,15 @@ mod determinism;
 mod device_search;
 mod entries;
 mod paging;
+mod partitions;
+mod persistent;
 mod put;
 mod retained;
 mod rules;
 mod sessions;
 mod stored;
 mod topic_rules;
+mod wills;
 
 use std::sync::Arc;
 
@@ -71,7 +74,7 @@ impl Fixture {
         let events = self.events.len();
         let result = self.catalog.apply(self.step, command, &mut self.events);
         if result.is_err() {
-            let unchanged = Catalog { applied_index: self.step, ..before };
+            let unchanged = Catalog { stamp: self.step.into(), ..before };
             assert_eq!(self.catalog, unchanged, "a refused command must change nothing");
             assert_eq!(self.events.len(), events);
         }
@@ -141,6 +144,7 @@ fn create_registry(id: &str, name: &str) -> Change {
         labels: Labels::default(),
         log_options: None,
         credentials: NewCredentials::default(),
+        session_expiry_s: 0,
     })
 }
 
@@ -154,6 +158,7 @@ fn create_broker(id: &str, name: &str) -> Change {
         log_options: None,
         credentials: NewCredentials::default(),
         retained: true,
+        session_expiry_s: 0,
     })
 }
 

@@ -20,9 +20,9 @@ use crate::mqtt::packet::subscribe::SubackCode;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
 
-const EPOCH: u64 = 1_000;
+pub(super) const EPOCH: u64 = 1_000;
 
-fn id(node: u32, index: u32) -> SessionId {
+pub(super) fn id(node: u32, index: u32) -> SessionId {
     SessionId { node, shard: 0, index, generation: 1 }
 }
 
@@ -30,7 +30,7 @@ fn by_password() -> CredentialReference {
     CredentialReference::Password(PasswordId::new("p"))
 }
 
-fn open(fixture: &Fixture, id: SessionId, entity: &str, client_id: &str) -> OpenSession {
+pub(super) fn open(fixture: &Fixture, id: SessionId, entity: &str, client_id: &str) -> OpenSession {
     OpenSession {
         id,
         epoch: EPOCH,
@@ -40,11 +40,13 @@ fn open(fixture: &Fixture, id: SessionId, entity: &str, client_id: &str) -> Open
         peer: Some([192, 0, 2, 1].into()),
         at: fixture.now(),
         version: Version::default(),
+        request: None,
+        will: None,
     }
 }
 
 /// The fixture with a password `p` for every entity, and nodes 1 and 2 that serve.
-fn fixture() -> Fixture {
+pub(super) fn fixture() -> Fixture {
     let mut fixture = Fixture::new();
     for entity in ["r", "r2", "d1", "d2", "d3", "b"] {
         fixture.done(add_password(entity, "p"));
@@ -57,12 +59,12 @@ fn fixture() -> Fixture {
 }
 
 impl Fixture {
-    fn register(&mut self, node: u32, epoch: Option<u64>) {
+    pub(super) fn register(&mut self, node: u32, epoch: Option<u64>) {
         self.step += 1;
         self.catalog.node_changed(self.step, node, epoch, &mut self.events);
     }
 
-    fn open(&mut self, id: SessionId, entity: &str, client_id: &str) -> Option<SessionId> {
+    pub(super) fn open(&mut self, id: SessionId, entity: &str, client_id: &str) -> Option<SessionId> {
         let command = Command::OpenSession(open(self, id, entity, client_id));
         match self.apply(command) {
             Ok(Outcome::SessionOpened { index, replaced }) if index == self.step => replaced,
@@ -72,11 +74,17 @@ impl Fixture {
 
     fn close(&mut self, id: SessionId, epoch: u64) {
         let at = self.now();
-        let result = self.apply(Command::CloseSession(CloseSession { id, epoch, at }));
+        let result = self.apply(Command::CloseSession(CloseSession {
+            id,
+            epoch,
+            at,
+            publishes_will: false,
+            expiry_s: None,
+        }));
         assert_eq!(result, Ok(Outcome::Done));
     }
 
-    fn change(
+    pub(super) fn change(
         &mut self,
         id: SessionId,
         added: &[(&str, QoS)],
@@ -87,22 +95,23 @@ impl Fixture {
             id,
             epoch: EPOCH,
             added: added.iter().map(|(filter, qos)| ((*filter).into(), (*qos).into())).collect(),
+            wants_stored: Vec::new(),
             removed: removed.iter().map(|filter| (*filter).into()).collect(),
             subscriptions_max,
         };
         match self.apply(Command::ChangeSubscriptions(change))? {
-            Outcome::SubscriptionsChanged { position, codes } if position.index == self.step => Ok(codes),
+            Outcome::SubscriptionsChanged { position, codes, .. } if position.index == self.step => Ok(codes),
             other => panic!("unexpected outcome {other:?}"),
         }
     }
 
-    fn subscriptions(&self, id: SessionId) -> Vec<(String, QoS)> {
+    pub(super) fn subscriptions(&self, id: SessionId) -> Vec<(String, QoS)> {
         let session = self.catalog.session(id).expect("open");
         session.subscriptions.iter().map(|(filter, options)| (filter.to_owned(), options.qos)).collect()
     }
 
     /// The sessions that ended since the last call, with their causes, in order.
-    fn ended(&mut self) -> Vec<(SessionId, CloseCause)> {
+    pub(super) fn ended(&mut self) -> Vec<(SessionId, CloseCause)> {
         let ended = self.events.drain(..).filter_map(|event| match event {
             Event::SessionClosed { session, cause } => Some((session.id, cause)),
             _ => None,

@@ -1,0 +1,248 @@
+//! Persistent sessions and wills: their bytes, the leader's duties, waiting, and backups.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use rookery_cluster::{Formats, MembershipError, Release};
+
+use super::restart::{Recorder, context, fill, start_with};
+use super::sample::{self, NODE};
+use super::sessions::epoch;
+use crate::clock;
+use crate::domain::catalog::{
+    AttributesPatch, Catalog, Change, ChangeSubscriptions, CloseSession, Command, Event, OpenSession,
+    QueueLimitsPatch, Record, SessionRequest, SessionSettingsPatch, UpdateRegistry, WillFate,
+};
+use crate::domain::id::RegistryId;
+use crate::domain::placement::{PlacementChange, node_of};
+use crate::domain::principal::SpaceId;
+use crate::domain::queue::{QueueId, WEEK_S};
+use crate::domain::quota::CatalogLimits;
+use crate::domain::session::Will;
+use crate::domain::stamp::Stamp;
+use crate::domain::timestamp::Timestamp;
+use crate::mqtt::qos::QoS;
+use crate::store::replica::state_hash;
+use crate::store::{CatalogHandle, FORMATS, Store, StoreError, StoreOptions, backup, wire};
+
+fn configure(expiry_s: u32) -> Change {
+    let sessions = SessionSettingsPatch {
+        expiry_s: Some(expiry_s),
+        device_queue: QueueLimitsPatch { messages_max: Some(None), bytes_max: Some(5), age_max_s: None },
+        backend_queue: QueueLimitsPatch { messages_max: Some(Some(0)), bytes_max: None, age_max_s: Some(6) },
+    };
+    let attributes = AttributesPatch { sessions, ..AttributesPatch::default() };
+    Change::UpdateRegistry(UpdateRegistry { id: RegistryId::new("r1"), attributes, log_options: None })
+}
+
+fn open(index: u32, epoch: u64, delay_s: u32) -> Command {
+    let request =
+        SessionRequest { clean_start: false, expiry_s: 900, queue: QueueId(index.into()), partitions: 2 };
+    let (topic, payload) = ("$devices/d1/commands".into(), Bytes::from_static(b"gone"));
+    let will =
+        Will { topic, payload, properties: Bytes::new(), qos: QoS::ExactlyOnce, retain: true, delay_s };
+    Command::OpenSession(OpenSession {
+        request: Some(request),
+        will: Some(will),
+        ..sample::open_session(index, epoch)
+    })
+}
+
+fn close(index: u32, epoch: u64, at: Timestamp) -> Command {
+    let id = sample::open_session(index, epoch).id;
+    Command::CloseSession(CloseSession { id, epoch, at, publishes_will: true, expiry_s: Some(800) })
+}
+
+/// Every new command. Applied to the sample state, they leave something of every kind.
+fn commands() -> Vec<Command> {
+    let (now, stamp) = (Timestamp::from_nanoseconds(7), Stamp { term: 1, index: 2, serial: 3 });
+    let place = |partition| PlacementChange {
+        partition,
+        replaces: Stamp::default(),
+        wanted: vec![u64::MAX, 2],
+        begins_anew: true,
+    };
+    let Some(Command::Mutate(mut mutation)) = sample::history().into_iter().next() else {
+        panic!("it begins with one")
+    };
+    (mutation.change, mutation.operation_id, mutation.idempotency_key) =
+        (configure(1_000), crate::domain::id::OperationId::new("new"), None);
+    vec![
+        Command::Mutate(mutation),
+        Command::SetLimits(CatalogLimits {
+            sessions_per_device_max: 1,
+            sessions_per_login_max: 9,
+            ..CatalogLimits::default()
+        }),
+        open(11, 100, 0),
+        open(12, 100, 60),
+        open(13, 100, 0),
+        Command::ChangeSubscriptions(ChangeSubscriptions {
+            wants_stored: vec![true, false],
+            ..sample::subscribe(11, 100)
+        }),
+        Command::SetPermanent(sample::permanent("$devices/d1/state", b"off")),
+        close(11, 100, now),
+        close(12, 100, now),
+        Command::Tick { now },
+        Command::Place(vec![place(0), place(1)]),
+        Command::SettlePartitions(vec![(1, stamp)]),
+        Command::SpoolTaken(vec![(0, stamp)]),
+        Command::Evacuate { node: 3, until: Some(now) },
+        Command::Evacuate { node: 4, until: None },
+    ]
+}
+
+#[test]
+fn every_command_reads_back() {
+    for command in
+        commands().into_iter().chain([Command::DeleteSession { id: sample::open_session(1, 1).id }])
+    {
+        assert_eq!(wire::decode_command(wire::encode_command(&command, 3), 3), Ok(command));
+    }
+}
+
+#[test]
+fn a_snapshot_holds_every_state_on_the_way_and_its_stamp() {
+    let mut state = sample::state();
+    let check = |state: &Catalog| {
+        let mut bytes = Vec::new();
+        wire::write_snapshot(state, 3, &mut bytes).unwrap();
+        let restored = wire::read_snapshot(&mut &bytes[..], 3).unwrap();
+        assert_eq!((&restored, state_hash(&restored)), (state, state_hash(state)));
+    };
+    for (command, index) in commands().into_iter().zip(200..) {
+        state.enter(5, index);
+        state.apply(index, command, &mut Vec::new()).unwrap();
+        check(&state);
+    }
+    state.node_changed(300, NODE, None, &mut Vec::new());
+    check(&state);
+    assert_eq!(state.spool_after(Stamp::default()).count(), 4, "subscription, message, will and fence");
+    let orphans = state.records().filter(|record| !matches!(record, Record::Partitions { .. }));
+    assert!(Catalog::from_records(0, orphans).is_err(), "a session needs its partition");
+}
+
+async fn start(directory: &std::path::Path, formats: Formats) -> (Store, Arc<Recorder>) {
+    let mut options = StoreOptions::new(directory, "test");
+    options.node.reserve_bytes = Some(0);
+    options.node.release = Release { version: "test".to_owned(), formats };
+    start_with(options).await
+}
+
+async fn until(catalog: &CatalogHandle, what: &str, condition: impl Fn(&Catalog) -> bool) {
+    let mut checks = tokio::time::interval(Duration::from_millis(5));
+    let polling = async {
+        while !catalog.read(&condition) {
+            checks.tick().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), polling).await.unwrap_or_else(|_| panic!("{what} in time"));
+}
+
+/// A store whose registry `r1` has a connected persistent session with a will.
+async fn with_session(directory: &std::path::Path) -> Store {
+    let (store, _) = start(directory, FORMATS).await;
+    let catalog = store.catalog();
+    until(&catalog, "the newest format", |_| catalog.writes_sessions()).await;
+    fill(&catalog).await;
+    catalog.mutate(configure(1_000), context()).await.unwrap();
+    catalog.propose(open(1, epoch(&store), 0)).await.unwrap();
+    store
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn older_formats_refuse_the_settings_and_give_new_registries_no_expiry() {
+    for (newest, expiry_s) in [(2, 0), (3, WEEK_S)] {
+        let directory = tempfile::tempdir().unwrap();
+        let (store, _) = start(directory.path(), Formats::new(1, newest)).await;
+        let catalog = store.catalog();
+        until(&catalog, "its format", |_| store.format() == newest).await;
+        catalog.mutate(sample::create_registry("r1"), context()).await.unwrap();
+        let settings = catalog.read(|it| it.session_settings(&SpaceId::Registry(RegistryId::new("r1"))));
+        assert_eq!(settings.map(|it| it.expiry_s), Some(expiry_s));
+        let changed = catalog.mutate(configure(9), context()).await;
+        assert_eq!(
+            matches!(changed, Err(StoreError::OldFormat { needed: 3, .. })),
+            newest == 2,
+            "{changed:?}"
+        );
+        store.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leader_places_partitions_and_ends_sessions_and_its_only_node_cannot_be_removed() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = with_session(directory.path()).await;
+    let catalog = store.catalog();
+    until(&catalog, "the placement", |it| it.placements().len() == 2).await;
+    let placement = catalog.read(|it| it.placements()[0].clone());
+    assert_eq!(placement.wanted.iter().map(|it| node_of(*it)).collect::<Vec<_>>(), [NODE]);
+    assert!(placement.version.term > 0, "stamps have the term of their entry");
+    catalog.propose(Command::SettlePartitions(vec![(0, placement.version)])).await.unwrap();
+    let removed = store.remove_node(NODE.into()).await;
+    assert!(
+        matches!(&removed, Err(MembershipError::Refused { reason }) if reason.contains("majority")),
+        "{removed:?}"
+    );
+
+    // It has left so long ago that it expires in a moment.
+    let left_at = Timestamp::from_nanoseconds(clock::now().nanoseconds - 799_900_000_000);
+    catalog.propose(close(1, epoch(&store), left_at)).await.unwrap();
+    until(&catalog, "the expiry", |it| it.persistent_session_count() == 0).await;
+    store.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waits_end_when_the_will_has_left_and_when_every_partition_has_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = with_session(directory.path()).await;
+    let (catalog, epoch) = (store.catalog(), epoch(&store));
+    let mut ended = Box::pin(catalog.until_will_ended((sample::open_session(1, epoch).id, epoch)));
+    assert_eq!((&mut ended).now_or_never(), None);
+    catalog.propose(close(1, epoch, clock::now())).await.unwrap();
+    assert_eq!(ended.now_or_never(), Some(()));
+
+    let stamp = catalog.read(Catalog::newest_spooled).expect("the will is there");
+    let (done, called) = std::sync::mpsc::channel();
+    catalog.when_spool_taken(stamp, move || done.send(()).unwrap());
+    let mut taken = Box::pin(catalog.until_spool_taken(stamp));
+    for partition in [0, 1] {
+        assert_eq!(((&mut taken).now_or_never(), called.try_recv().ok()), (None, None));
+        catalog.propose(Command::SpoolTaken(vec![(partition, stamp)])).await.unwrap();
+    }
+    assert_eq!((taken.now_or_never(), called.try_recv().ok()), (Some(()), Some(())));
+    assert_eq!(catalog.until_spool_taken(stamp).now_or_never(), Some(()));
+    store.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_keeps_the_session_and_publishes_its_will_and_a_restored_backup_has_neither() {
+    let (directory, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let store = with_session(directory.path()).await;
+    let file = other.path().join("backup");
+    std::io::copy(&mut store.backup().await.unwrap().1, &mut std::fs::File::create(&file).unwrap()).unwrap();
+    store.shutdown().await;
+    drop(store);
+    let restored = other.path().join("data");
+    std::fs::create_dir(&restored).unwrap();
+    backup::restore(&file, &restored, None, FORMATS).unwrap();
+
+    for (directory, count) in [(directory.path(), 1), (&restored.join(crate::store::STORAGE_DIRECTORY), 0)] {
+        let (store, recorder) = start(directory, FORMATS).await;
+        let catalog = store.catalog();
+        until(&catalog, "the end of its wills", |it| store.lease().is_valid() && !it.has_wills()).await;
+        let is_will = |(_, event): &&(u64, Event)| {
+            matches!(event, Event::WillEnded { fate: WillFate::Published { .. }, .. })
+        };
+        assert_eq!(recorder.take().iter().filter(is_will).count(), count);
+        assert_eq!(
+            (catalog.read(Catalog::offline_session_count), catalog.read(|it| it.counts().1)),
+            (count, 1)
+        );
+        store.shutdown().await;
+    }
+}
