@@ -14,7 +14,10 @@ struct Cluster {
 
 /// The given candidates, of which some are down.
 fn hosts(nodes: impl IntoIterator<Item = u32>, down: &[u32]) -> Vec<ReplicaHost> {
-    nodes.into_iter().map(|node| ReplicaHost { node, is_candidate: true, serves: !down.contains(&node) }).collect()
+    nodes
+        .into_iter()
+        .map(|node| ReplicaHost { node, is_candidate: true, serves: !down.contains(&node) })
+        .collect()
 }
 
 impl Cluster {

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use super::catalog::{CatalogHandle, unexpected};
 use super::error::StoreError;
 use crate::domain::catalog::{
-    Catalog, WillKey, ChangeSubscriptions, CloseSession, Command, LogPosition, OpenSession, Outcome, Page, PageRequest,
-    SessionFilter,
+    Catalog, ChangeSubscriptions, CloseSession, Command, LogPosition, OpenSession, Outcome, Page,
+    PageRequest, SessionFilter, WillKey,
 };
 use crate::domain::session::{Session, SessionId};
 use crate::domain::stamp::Stamp;
@@ -173,4 +173,3 @@ impl CatalogHandle {
 fn is_spooled(catalog: &Catalog, stamp: Stamp) -> bool {
     catalog.oldest_spooled().is_some_and(|oldest| oldest <= stamp)
 }
-

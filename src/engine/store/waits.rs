@@ -113,4 +113,3 @@ impl<Key: Ord> Drop for Entered<Key> {
         self.0.0.lock().waiting.remove(&self.1);
     }
 }
-
