@@ -28,10 +28,12 @@
 //! | 5 | `liveness` | leases: which nodes may serve clients | elections, who may be a member |
 //! | 5 | `reader` | lets a read see everything that was acknowledged | elections, who grants leases |
 //! | 6 | `membership` | how nodes join, leave, and get or lose a vote | leases, the owner's commands |
+//! | 6 | [`partitions`] | further Raft groups, on some nodes each, that share a log and streams | the first group's log, leases |
 //! | 7 | `node` | builds a node from the modules above and outlives failures of its disk | |
 
 pub mod interface;
 pub mod link;
+pub mod partitions;
 pub mod recovery;
 
 mod consensus;

@@ -182,6 +182,7 @@ pub async fn start(config: &Config, release: &Release) -> Result<RunningNode, No
     let store = Arc::new(on(&service, "storage task", opening).await??);
     forwarding.connect(store.links());
     learn_own_node(foundation.own_node.clone(), store.status(), &service);
+    foundation.start_queues(&store, &subscriptions)?;
     let catalog = store.catalog();
     let administrator =
         first_start::Administrator::new(catalog.clone(), foundation.own_node.clone(), config)?;
@@ -194,7 +195,7 @@ pub async fn start(config: &Config, release: &Release) -> Result<RunningNode, No
         .map_err(NodeStartError::system("connection log"))?;
     let environment = Arc::new(Environment::new(
         foundation,
-        StorageHandles { catalog, lease: store.lease(), barrier: store.barrier() },
+        StorageHandles { catalog, lease: store.lease(), barrier: store.barrier(), queues: store.queues() },
         authenticator,
         connection_settings(&config.limits, config.partitions),
         subscriptions,

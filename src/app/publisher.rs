@@ -62,6 +62,7 @@ fn refused(error: PublisherError, topic: &str) -> PublishError {
         PublisherError::Refused(_) => PublishError::NotAllowed { topic },
         PublisherError::NotStored(error) => not_stored(&error),
         PublisherError::Congested => PublishError::Overloaded,
+        PublisherError::QueuesFull => PublishError::StorageFull { limit: error.to_string() },
         PublisherError::Fenced | PublisherError::NotTaken | PublisherError::Closing => {
             PublishError::Unavailable
         }

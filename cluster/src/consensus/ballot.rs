@@ -43,11 +43,11 @@ pub(crate) struct Voters {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct VoterAnswer {
     /// The last entry of its log.
-    last: Option<LogId>,
+    pub(crate) last: Option<LogId>,
     /// The term of its vote.
-    term: u64,
+    pub(crate) term: u64,
     /// It may have lost entries or a vote.
-    is_unproven: bool,
+    pub(crate) is_unproven: bool,
 }
 
 /// The answers of all voters.
@@ -126,7 +126,7 @@ impl Voters {
 
     /// Stands for election in a term that was never used, beyond `term`.
     pub(crate) async fn stand_beyond(&self, term: u64) {
-        let before = unused_term(term);
+        let before = unused_term(term, time_of_day_ms(), rand::random());
         tracing::info!(term = before + 1, "this node stands for election after a restart of the cluster");
         // A message that only carries a vote. Its previous entry exists on no node, so the core adopts the term and
         // leaves the log unchanged.
@@ -150,14 +150,22 @@ impl Voters {
 /// A term that no leader can have had, even one that all voters have forgotten: the wall-clock time in milliseconds,
 /// which also lets later leaders win against earlier ones. If the clock is behind, a random higher term is used. Two
 /// leaders of one term that do not know of each other would write different entries that look the same.
-fn unused_term(beyond: u64) -> u64 {
+pub(crate) fn unused_term(beyond: u64, now_ms: u64, random: u32) -> u64 {
+    if now_ms > beyond { now_ms } else { beyond + 1 + u64::from(random) }
+}
+
+/// Milliseconds since 1970.
+pub(crate) fn time_of_day_ms() -> u64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Realtime);
-    let now_ms =
-        u64::try_from(time.tv_sec).unwrap_or(0) * 1000 + u64::try_from(time.tv_nsec / 1_000_000).unwrap_or(0);
-    if now_ms > beyond { now_ms } else { beyond + 1 + u64::from(rand::random::<u32>()) }
+    u64::try_from(time.tv_sec).unwrap_or(0) * 1000 + u64::try_from(time.tv_nsec / 1_000_000).unwrap_or(0)
 }
 
 impl Poll {
+    /// `answers` must have that of `own_id`.
+    pub(crate) fn new(own_id: u64, sets: Vec<BTreeSet<u64>>, answers: BTreeMap<u64, VoterAnswer>) -> Poll {
+        Poll { own_id, sets, answers }
+    }
+
     fn is_quorum(&self, counts: impl Fn(&VoterAnswer) -> bool) -> bool {
         let is_majority = |set: &BTreeSet<u64>| {
             let counted = set.iter().filter(|voter| self.answers.get(voter).is_some_and(&counts));
@@ -177,7 +185,7 @@ impl Poll {
     }
 
     /// Whether every voter has answered.
-    fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.sets.iter().flatten().all(|voter| self.answers.contains_key(voter))
     }
 

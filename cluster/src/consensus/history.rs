@@ -144,7 +144,7 @@ impl History {
 
 /// Looks for the last of the positions `sent` that this node has committed. If that is the same entry here, so are all
 /// before it: no two entries have the same leader, term and index.
-fn compare<'a>(
+pub(crate) fn compare<'a>(
     sent: impl Iterator<Item = &'a LogId>,
     committed: LogId,
     own: impl Fn(u64) -> Option<LogId>,

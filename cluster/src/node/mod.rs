@@ -42,9 +42,11 @@ use crate::link::Links;
 use crate::liveness::Liveness;
 use crate::membership::strangers::Strangers;
 use crate::membership::{ChangeReport, MembershipError};
+use crate::partitions::{self, PartitionOptions, PartitionOwner, Partitions};
 use crate::proposer::Proposer;
 use crate::proposer::queue::Gate;
 use crate::reader::StateReader;
+use crate::storage::files::io_error;
 use crate::transport::ask;
 use crate::transport::server::PeerServer;
 use generation::Generation;
@@ -66,6 +68,7 @@ pub struct ClusterNode<R: Replica> {
     shared: Arc<SharedNode>,
     requests: mpsc::Sender<SupervisorRequest>,
     supervisor: Mutex<Option<JoinHandle<()>>>,
+    partition_thread: Mutex<Option<std::thread::JoinHandle<()>>>,
     peer_address: Option<SocketAddr>,
     replica: PhantomData<R>,
 }
@@ -90,7 +93,8 @@ impl<R: Replica> ClusterNode<R> {
         let (shared, supervisor, peer_address) =
             launch(options, replica::erase(replica), effects, peers, receiver).await?;
         let supervisor = Mutex::new(Some(supervisor));
-        Ok(ClusterNode { shared, requests, supervisor, peer_address, replica: PhantomData })
+        let partition_thread = Mutex::default();
+        Ok(ClusterNode { shared, requests, supervisor, partition_thread, peer_address, replica: PhantomData })
     }
 
     /// Proposes a command; see [`Proposer::propose`].
@@ -153,6 +157,29 @@ impl<R: Replica> ClusterNode<R> {
     #[must_use]
     pub fn links(&self) -> Links {
         self.shared.links.clone()
+    }
+
+    /// The partitions of the cluster. What is asked of them waits until [`Self::start_partitions`].
+    #[must_use]
+    pub fn partitions(&self) -> Partitions {
+        self.shared.partitions.clone()
+    }
+
+    /// Starts the thread of the partitions, which ends with the node. Only the first call has an effect.
+    ///
+    /// # Errors
+    /// When the system refuses a thread.
+    pub fn start_partitions(
+        &self,
+        owner: Box<dyn PartitionOwner>,
+        options: PartitionOptions,
+    ) -> Result<(), ClusterStartError> {
+        let Some(inbox) = self.shared.partition_inbox.lock().take() else { return Ok(()) };
+        let NodeOptions { data_dir, disk_probe, .. } = &self.shared.options;
+        let disk = (data_dir.clone(), Arc::clone(disk_probe));
+        let thread = partitions::system::start((inbox, owner, options), disk, self.shared.channels.clone());
+        *self.partition_thread.lock() = Some(thread.map_err(io_error("start the partitions of", data_dir))?);
+        Ok(())
     }
 
     /// The members of the cluster, now and whenever they change.
@@ -307,6 +334,12 @@ impl<R: Replica> ClusterNode<R> {
 
     /// Refuses new commands, commits those that wait, closes the files and releases the data directory.
     pub async fn shutdown(&self) {
+        self.shared.partitions.stop();
+        let thread = self.partition_thread.lock().take();
+        if let Some(thread) = thread {
+            // A panic there is on record already.
+            let _ended = tokio::task::spawn_blocking(move || thread.join()).await;
+        }
         // A supervisor that is gone has shut down already.
         let _gone = self.requests.send(SupervisorRequest::Shutdown).await;
         let supervisor = self.supervisor.lock().take();
@@ -330,6 +363,12 @@ impl<R: Replica> ClusterNode<R> {
     #[cfg(test)]
     pub(crate) async fn fail_next_write(&self) {
         assert!(self.requests.send(SupervisorRequest::FailNextWrite).await.is_ok(), "the node runs");
+    }
+}
+
+impl<R: Replica> Drop for ClusterNode<R> {
+    fn drop(&mut self) {
+        self.shared.partitions.stop();
     }
 }
 

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use openraft::ServerState;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -20,6 +21,7 @@ use crate::liveness::LivenessControl;
 use crate::machine::state_machine::Machine;
 use crate::membership;
 use crate::node::view::NodeView;
+use crate::partitions::{PartitionInbox, Partitions};
 use crate::proposer::commands::Commands;
 use crate::proposer::leader_link::LeaderRoute;
 use crate::proposer::system::SystemProposer;
@@ -45,6 +47,9 @@ pub(crate) struct SharedNode {
     pub(crate) admission: Arc<PeerAdmission>,
     pub(crate) channels: Channels,
     pub(crate) links: Links,
+    pub(crate) partitions: Partitions,
+    /// Until the partitions are started.
+    pub(crate) partition_inbox: Mutex<Option<PartitionInbox>>,
     pub(crate) commands: Commands<AnyResponse>,
     pub(crate) machine: Arc<Machine>,
     pub(crate) reader: StateReader,

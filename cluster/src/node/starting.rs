@@ -20,6 +20,7 @@ use crate::membership;
 use crate::node::shared::{ProcessResources, SharedNode};
 use crate::node::tasks;
 use crate::node::view::NodeView;
+use crate::partitions::Partitions;
 use crate::pki::{self, PeerCredentials, PeerIdentity, PeerPkiError};
 use crate::proposer::commands::Commands;
 use crate::reader::{Leader, ReadIndex, StateReader};
@@ -106,7 +107,10 @@ fn assemble(
         };
         membership::MembershipModule::new(&options, settings, context)
     });
+    let (partitions, inbox) = Partitions::new();
     SharedNode {
+        partitions,
+        partition_inbox: Some(inbox).into(),
         peer_settings,
         membership,
         service,

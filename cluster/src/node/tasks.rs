@@ -25,6 +25,7 @@ use crate::membership::{Search, StrangerWatch};
 use crate::node::raft_service::RaftService;
 use crate::node::shared::SharedNode;
 use crate::node::upgrade;
+use crate::partitions;
 use crate::storage::log_store::LogStore;
 use crate::transport::MESSAGE_BYTES_MAX;
 
@@ -40,7 +41,8 @@ const SERVE_MAX: Duration = Duration::from_secs(10);
 /// The services of the peer listener. They exist before the node belongs to a cluster, and outlive its Raft cores.
 pub(crate) fn services(shared: &Arc<SharedNode>) -> Services {
     let raft = RaftServer::new(RaftService::new(shared)).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let services = Services::default().with(raft).with(shared.links.service());
+    let frames = partitions::system::service(shared.partitions.clone());
+    let services = Services::default().with(raft).with(shared.links.service()).with(frames);
     match &shared.membership {
         Some(membership) => membership.add_services(services),
         None => services,

@@ -1869,3 +1869,604 @@ pub mod introduction_server {
         }
     }
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PartitionFrame {
+    /// One more than that of the sender's frame before. A process begins at random.
+    #[prost(fixed64, tag = "1")]
+    pub serial: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub items: ::prost::alloc::vec::Vec<FrameItem>,
+}
+impl ::prost::Name for PartitionFrame {
+    const NAME: &'static str = "PartitionFrame";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.PartitionFrame".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.PartitionFrame".into()
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FrameItem {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// The Raft identifiers of replicas, if the item is between replicas.
+    #[prost(fixed64, tag = "2")]
+    pub to: u64,
+    #[prost(fixed64, tag = "3")]
+    pub from: u64,
+    /// Pairs an answer with its call or request.
+    #[prost(uint64, tag = "4")]
+    pub call: u64,
+    #[prost(
+        oneof = "frame_item::Body",
+        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21"
+    )]
+    pub body: ::core::option::Option<frame_item::Body>,
+}
+/// Nested message and enum types in `FrameItem`.
+pub mod frame_item {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Body {
+        /// Between nodes.
+        #[prost(message, tag = "5")]
+        Heartbeat(super::NodeHeartbeat),
+        /// Frames of the receiver were lost: it repeats what has had no answer.
+        #[prost(message, tag = "6")]
+        Missed(super::Empty),
+        /// From any node to a leader, and back.
+        #[prost(message, tag = "7")]
+        Proposal(super::CommandRun),
+        #[prost(message, tag = "8")]
+        Applied(super::OriginProgress),
+        #[prost(bytes, tag = "9")]
+        Request(::prost::bytes::Bytes),
+        #[prost(bytes, tag = "10")]
+        Answer(::prost::bytes::Bytes),
+        /// Between replicas.
+        #[prost(message, tag = "11")]
+        Append(super::PartitionAppend),
+        #[prost(message, tag = "12")]
+        Appended(super::AppendEntriesResponse),
+        #[prost(message, tag = "13")]
+        Vote(super::VoteRequest),
+        #[prost(message, tag = "14")]
+        Voted(super::VoteResponse),
+        #[prost(message, tag = "15")]
+        Piece(super::SnapshotPiece),
+        #[prost(message, tag = "16")]
+        PieceTaken(super::PieceTaken),
+        /// The call is not answered otherwise.
+        #[prost(message, tag = "17")]
+        Refused(super::Empty),
+        /// Asks whether the receiver misses a leader too. Only one that does answers.
+        #[prost(message, tag = "18")]
+        Probe(super::Empty),
+        #[prost(message, tag = "19")]
+        Probed(super::VoteResponse),
+        /// The log of the sender lacks what a heartbeat has named.
+        #[prost(message, tag = "20")]
+        Behind(super::Empty),
+        /// The leader steps down: the vote names its successor and the next term.
+        #[prost(message, tag = "21")]
+        Succession(super::VoteId),
+    }
+}
+impl ::prost::Name for FrameItem {
+    const NAME: &'static str = "FrameItem";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.FrameItem".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.FrameItem".into()
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeHeartbeat {
+    /// The sender's disk has no room for new messages.
+    #[prost(bool, tag = "1")]
+    pub is_full: bool,
+    /// All partitions that the sender leads.
+    #[prost(message, repeated, tag = "2")]
+    pub leads: ::prost::alloc::vec::Vec<Lead>,
+}
+impl ::prost::Name for NodeHeartbeat {
+    const NAME: &'static str = "NodeHeartbeat";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.NodeHeartbeat".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.NodeHeartbeat".into()
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Lead {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    #[prost(message, optional, tag = "2")]
+    pub vote: ::core::option::Option<VoteId>,
+    #[prost(message, optional, tag = "3")]
+    pub committed: ::core::option::Option<LogId>,
+    /// The first entry that a replica still needs.
+    #[prost(uint64, tag = "4")]
+    pub needed_from: u64,
+}
+impl ::prost::Name for Lead {
+    const NAME: &'static str = "Lead";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.Lead".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.Lead".into()
+    }
+}
+/// A point in the history of the catalog.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CatalogPoint {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+}
+impl ::prost::Name for CatalogPoint {
+    const NAME: &'static str = "CatalogPoint";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.CatalogPoint".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.CatalogPoint".into()
+    }
+}
+/// Consecutive commands of one epoch of a node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CommandRun {
+    /// 0 for the leader's own, which are not numbered.
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    #[prost(message, optional, tag = "2")]
+    pub epoch: ::core::option::Option<CatalogPoint>,
+    #[prost(uint64, tag = "3")]
+    pub first_sequence: u64,
+    /// The node knows that all up to this one were applied.
+    #[prost(uint64, tag = "4")]
+    pub known_applied: u64,
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub commands: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+impl ::prost::Name for CommandRun {
+    const NAME: &'static str = "CommandRun";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.CommandRun".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.CommandRun".into()
+    }
+}
+/// How far the commands of a node are applied.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OriginProgress {
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    #[prost(message, optional, tag = "2")]
+    pub epoch: ::core::option::Option<CatalogPoint>,
+    #[prost(uint64, tag = "3")]
+    pub sequence: u64,
+}
+impl ::prost::Name for OriginProgress {
+    const NAME: &'static str = "OriginProgress";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.OriginProgress".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.OriginProgress".into()
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EntryCommands {
+    /// The term in which the leader meant to write them. In another, its own commands are void.
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub runs: ::prost::alloc::vec::Vec<CommandRun>,
+    /// The newest placement that a leader has acted on.
+    #[prost(message, optional, tag = "3")]
+    pub placed: ::core::option::Option<CatalogPoint>,
+}
+impl ::prost::Name for EntryCommands {
+    const NAME: &'static str = "EntryCommands";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.EntryCommands".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.EntryCommands".into()
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VoterSet {
+    #[prost(fixed64, repeated, tag = "1")]
+    pub replicas: ::prost::alloc::vec::Vec<u64>,
+}
+impl ::prost::Name for VoterSet {
+    const NAME: &'static str = "VoterSet";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.VoterSet".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.VoterSet".into()
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PartitionMembers {
+    /// One set, or two while they change.
+    #[prost(message, repeated, tag = "1")]
+    pub voters: ::prost::alloc::vec::Vec<VoterSet>,
+    /// Voters and learners.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub replicas: ::prost::alloc::vec::Vec<u64>,
+}
+impl ::prost::Name for PartitionMembers {
+    const NAME: &'static str = "PartitionMembers";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.PartitionMembers".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.PartitionMembers".into()
+    }
+}
+/// Without commands and members, it is the first entry of a leader.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PartitionEntry {
+    #[prost(message, optional, tag = "1")]
+    pub id: ::core::option::Option<LogId>,
+    #[prost(message, optional, tag = "2")]
+    pub commands: ::core::option::Option<EntryCommands>,
+    #[prost(message, optional, tag = "3")]
+    pub members: ::core::option::Option<PartitionMembers>,
+}
+impl ::prost::Name for PartitionEntry {
+    const NAME: &'static str = "PartitionEntry";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.PartitionEntry".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.PartitionEntry".into()
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PartitionAppend {
+    #[prost(message, optional, tag = "1")]
+    pub vote: ::core::option::Option<VoteId>,
+    #[prost(message, optional, tag = "2")]
+    pub previous: ::core::option::Option<LogId>,
+    #[prost(message, optional, tag = "3")]
+    pub leader_commit: ::core::option::Option<LogId>,
+    #[prost(message, repeated, tag = "4")]
+    pub entries: ::prost::alloc::vec::Vec<PartitionEntry>,
+}
+impl ::prost::Name for PartitionAppend {
+    const NAME: &'static str = "PartitionAppend";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.PartitionAppend".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.PartitionAppend".into()
+    }
+}
+/// One record of the shared log.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SegmentRecord {
+    #[prost(fixed64, tag = "1")]
+    pub replica: u64,
+    #[prost(oneof = "segment_record::Body", tags = "2, 3, 4")]
+    pub body: ::core::option::Option<segment_record::Body>,
+}
+/// Nested message and enum types in `SegmentRecord`.
+pub mod segment_record {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Body {
+        #[prost(message, tag = "2")]
+        Entry(super::PartitionEntry),
+        #[prost(message, tag = "3")]
+        Vote(super::VoteId),
+        /// Entries from this index on are void.
+        #[prost(uint64, tag = "4")]
+        TruncateFrom(u64),
+    }
+}
+impl ::prost::Name for SegmentRecord {
+    const NAME: &'static str = "SegmentRecord";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.SegmentRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.SegmentRecord".into()
+    }
+}
+/// What a replica has applied, beside the records of its machine.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReplicaRecord {
+    /// The keys of its machine begin with this number.
+    #[prost(fixed64, tag = "1")]
+    pub prefix: u64,
+    #[prost(message, optional, tag = "2")]
+    pub applied: ::core::option::Option<LogId>,
+    #[prost(message, optional, tag = "3")]
+    pub members_id: ::core::option::Option<LogId>,
+    #[prost(message, optional, tag = "4")]
+    pub members: ::core::option::Option<PartitionMembers>,
+    #[prost(message, repeated, tag = "5")]
+    pub origins: ::prost::alloc::vec::Vec<OriginProgress>,
+    #[prost(message, optional, tag = "6")]
+    pub placed: ::core::option::Option<CatalogPoint>,
+}
+impl ::prost::Name for ReplicaRecord {
+    const NAME: &'static str = "ReplicaRecord";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.ReplicaRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.ReplicaRecord".into()
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TreeRecord {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+}
+impl ::prost::Name for TreeRecord {
+    const NAME: &'static str = "TreeRecord";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.TreeRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.TreeRecord".into()
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SnapshotPiece {
+    #[prost(message, optional, tag = "1")]
+    pub vote: ::core::option::Option<VoteId>,
+    /// Random; the same in all pieces of a snapshot.
+    #[prost(fixed64, tag = "2")]
+    pub transfer: u64,
+    #[prost(uint64, tag = "3")]
+    pub number: u64,
+    #[prost(message, optional, tag = "4")]
+    pub replica: ::core::option::Option<ReplicaRecord>,
+    #[prost(message, repeated, tag = "5")]
+    pub records: ::prost::alloc::vec::Vec<TreeRecord>,
+    #[prost(bool, tag = "6")]
+    pub is_last: bool,
+}
+impl ::prost::Name for SnapshotPiece {
+    const NAME: &'static str = "SnapshotPiece";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.SnapshotPiece".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.SnapshotPiece".into()
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PieceTaken {
+    /// The receiver's vote, if the transfer is over.
+    #[prost(message, optional, tag = "1")]
+    pub vote: ::core::option::Option<VoteId>,
+}
+impl ::prost::Name for PieceTaken {
+    const NAME: &'static str = "PieceTaken";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.PieceTaken".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.PieceTaken".into()
+    }
+}
+/// Generated client implementations.
+pub mod frames_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// All that the partitions of one node say to those of another.
+    #[derive(Debug, Clone)]
+    pub struct FramesClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl FramesClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> FramesClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> FramesClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            FramesClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// One stream per direction of a pair of nodes. Nothing is answered: a receiver notices lost frames by their serials.
+        pub async fn carry(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::PartitionFrame>,
+        ) -> std::result::Result<tonic::Response<super::Empty>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.cluster.v1.Frames/Carry",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.cluster.v1.Frames", "Carry"));
+            self.inner.client_streaming(req, path, codec).await
+        }
+    }
+}
+pub mod frames_server {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    /// All that the partitions of one node say to those of another.
+    pub trait Frames: Send + Sync + 'static {
+        /// One stream per direction of a pair of nodes. Nothing is answered: a receiver notices lost frames by their serials.
+        fn carry(
+            &self,
+            request: Request<tonic::Streaming<super::PartitionFrame>>,
+        ) -> impl Future<Output = Result<Response<super::Empty>, Status>> + Send;
+    }
+    pub struct FramesServer<T> {
+        service: Arc<T>,
+        limits: MessageLimits,
+    }
+    impl<T> FramesServer<T> {
+        pub fn new(service: T) -> Self {
+            Self {
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
+            }
+        }
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
+            self
+        }
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
+            self
+        }
+    }
+    impl<T> Clone for FramesServer<T> {
+        fn clone(&self) -> Self {
+            Self {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+            }
+        }
+    }
+    impl<T> tonic::server::NamedService for FramesServer<T> {
+        const NAME: &str = "rookery.cluster.v1.Frames";
+    }
+    impl<T: Frames> Service<http::Request<Body>> for FramesServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/rookery.cluster.v1.Frames/Carry" => {
+                    call.client_streaming(|it, request| async move {
+                        it.carry(request).await
+                    })
+                }
+                _ => unknown_method(),
+            }
+        }
+    }
+}

@@ -2370,6 +2370,532 @@ impl ::prost::Name for PutBroker {
         "type.googleapis.com/rookery.storage.v1.PutBroker".into()
     }
 }
+/// One PUBLISH for a session.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueuedMessage {
+    #[prost(fixed64, tag = "1")]
+    pub at: u64,
+    /// The canonical topic.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub topic: ::prost::bytes::Bytes,
+    /// The name under which it is sent, if that is another.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub name: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "4")]
+    pub qos: u32,
+    #[prost(bool, tag = "5")]
+    pub retain: bool,
+    /// Subscription identifiers and other properties, in the encoding of MQTT 5.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub identifiers: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "7")]
+    pub properties: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "8")]
+    pub payload: ::prost::bytes::Bytes,
+}
+impl ::prost::Name for QueuedMessage {
+    const NAME: &'static str = "QueuedMessage";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.QueuedMessage".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.QueuedMessage".into()
+    }
+}
+/// The place before a message.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueuePosition {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// The bytes of all messages that the queue has had before it.
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+}
+impl ::prost::Name for QueuePosition {
+    const NAME: &'static str = "QueuePosition";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.QueuePosition".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.QueuePosition".into()
+    }
+}
+/// Stored messages that new subscriptions are still to get.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Backfill {
+    #[prost(string, repeated, tag = "1")]
+    pub filters: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The command of the catalog that began the subscriptions.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    #[prost(uint32, tag = "3")]
+    pub offset: u32,
+    /// The last topic that was looked at.
+    #[prost(string, tag = "4")]
+    pub after: ::prost::alloc::string::String,
+}
+impl ::prost::Name for Backfill {
+    const NAME: &'static str = "Backfill";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.Backfill".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.Backfill".into()
+    }
+}
+/// One command of a partition.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueueBatch {
+    /// How far the catalog of its author was.
+    #[prost(message, optional, tag = "1")]
+    pub stamp: ::core::option::Option<CatalogStamp>,
+    #[prost(message, repeated, tag = "2")]
+    pub commands: ::prost::alloc::vec::Vec<QueueCommand>,
+}
+impl ::prost::Name for QueueBatch {
+    const NAME: &'static str = "QueueBatch";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.QueueBatch".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.QueueBatch".into()
+    }
+}
+/// A node that does not know the kind of a command must not go on.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueCommand {
+    /// Of the commands that are about one queue.
+    #[prost(fixed64, tag = "1")]
+    pub queue: u64,
+    #[prost(oneof = "queue_command::Body", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    pub body: ::core::option::Option<queue_command::Body>,
+}
+/// Nested message and enum types in `QueueCommand`.
+pub mod queue_command {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Append {
+        #[prost(fixed64, repeated, tag = "1")]
+        pub queues: ::prost::alloc::vec::Vec<u64>,
+        #[prost(message, optional, tag = "2")]
+        pub message: ::core::option::Option<super::QueuedMessage>,
+    }
+    impl ::prost::Name for Append {
+        const NAME: &'static str = "Append";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.QueueCommand.Append".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.QueueCommand.Append".into()
+        }
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Attach {
+        #[prost(message, optional, tag = "1")]
+        pub connection: ::core::option::Option<super::CatalogStamp>,
+        #[prost(uint32, tag = "2")]
+        pub node: u32,
+    }
+    impl ::prost::Name for Attach {
+        const NAME: &'static str = "Attach";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.QueueCommand.Attach".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.QueueCommand.Attach".into()
+        }
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Detach {
+        #[prost(message, optional, tag = "1")]
+        pub connection: ::core::option::Option<super::CatalogStamp>,
+        #[prost(uint64, tag = "2")]
+        pub sent: u64,
+    }
+    impl ::prost::Name for Detach {
+        const NAME: &'static str = "Detach";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.QueueCommand.Detach".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.QueueCommand.Detach".into()
+        }
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Progress {
+        #[prost(message, optional, tag = "1")]
+        pub head: ::core::option::Option<super::QueuePosition>,
+        #[prost(fixed64, tag = "2")]
+        pub oldest_at: u64,
+    }
+    impl ::prost::Name for Progress {
+        const NAME: &'static str = "Progress";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.QueueCommand.Progress".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.QueueCommand.Progress".into()
+        }
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Trim {
+        #[prost(message, optional, tag = "1")]
+        pub head: ::core::option::Option<super::QueuePosition>,
+        #[prost(fixed64, tag = "2")]
+        pub oldest_at: u64,
+        #[prost(enumeration = "trim::Reason", tag = "3")]
+        pub reason: i32,
+        #[prost(fixed64, tag = "4")]
+        pub at: u64,
+    }
+    /// Nested message and enum types in `Trim`.
+    pub mod trim {
+        #[derive(
+            Clone,
+            Copy,
+            Debug,
+            PartialEq,
+            Eq,
+            Hash,
+            PartialOrd,
+            Ord,
+            ::prost::Enumeration
+        )]
+        #[repr(i32)]
+        pub enum Reason {
+            Full = 0,
+            Age = 1,
+            Purged = 2,
+        }
+        impl Reason {
+            /// String value of the enum field names used in the ProtoBuf definition.
+            ///
+            /// The values are not transformed in any way and thus are considered stable
+            /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+            pub fn as_str_name(&self) -> &'static str {
+                match self {
+                    Self::Full => "REASON_FULL",
+                    Self::Age => "REASON_AGE",
+                    Self::Purged => "REASON_PURGED",
+                }
+            }
+            /// Creates an enum from field names used in the ProtoBuf definition.
+            pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+                match value {
+                    "REASON_FULL" => Some(Self::Full),
+                    "REASON_AGE" => Some(Self::Age),
+                    "REASON_PURGED" => Some(Self::Purged),
+                    _ => None,
+                }
+            }
+        }
+    }
+    impl ::prost::Name for Trim {
+        const NAME: &'static str = "Trim";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.QueueCommand.Trim".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.QueueCommand.Trim".into()
+        }
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Fence {
+        #[prost(uint32, tag = "1")]
+        pub node: u32,
+        #[prost(message, optional, tag = "2")]
+        pub stamp: ::core::option::Option<super::CatalogStamp>,
+    }
+    impl ::prost::Name for Fence {
+        const NAME: &'static str = "Fence";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.QueueCommand.Fence".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.QueueCommand.Fence".into()
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Body {
+        #[prost(message, tag = "2")]
+        Append(Append),
+        #[prost(message, tag = "3")]
+        Attach(Attach),
+        #[prost(message, tag = "4")]
+        Detach(Detach),
+        #[prost(message, tag = "5")]
+        Progress(Progress),
+        #[prost(message, tag = "6")]
+        Trim(Trim),
+        #[prost(bool, tag = "7")]
+        Drop(bool),
+        #[prost(message, tag = "8")]
+        Fence(Fence),
+        #[prost(message, tag = "9")]
+        Taken(super::CatalogStamp),
+        #[prost(message, tag = "10")]
+        Backfill(super::Backfill),
+        #[prost(message, tag = "11")]
+        EndBackfill(super::Backfill),
+    }
+}
+impl ::prost::Name for QueueCommand {
+    const NAME: &'static str = "QueueCommand";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.QueueCommand".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.QueueCommand".into()
+    }
+}
+/// What a replica saves of its partition as a whole.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PartitionRecord {
+    #[prost(message, optional, tag = "1")]
+    pub taken: ::core::option::Option<CatalogStamp>,
+    #[prost(message, repeated, tag = "2")]
+    pub fences: ::prost::alloc::vec::Vec<queue_command::Fence>,
+    #[prost(uint64, tag = "3")]
+    pub first_number: u64,
+    #[prost(uint64, tag = "4")]
+    pub next_shared: u64,
+}
+impl ::prost::Name for PartitionRecord {
+    const NAME: &'static str = "PartitionRecord";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.PartitionRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.PartitionRecord".into()
+    }
+}
+/// What it saves of a queue, beside its messages.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueueRecord {
+    #[prost(message, optional, tag = "1")]
+    pub head: ::core::option::Option<QueuePosition>,
+    #[prost(message, optional, tag = "2")]
+    pub end: ::core::option::Option<QueuePosition>,
+    #[prost(fixed64, tag = "3")]
+    pub oldest_at: u64,
+    #[prost(message, optional, tag = "4")]
+    pub created: ::core::option::Option<CatalogStamp>,
+    #[prost(message, optional, tag = "5")]
+    pub connection: ::core::option::Option<CatalogStamp>,
+    #[prost(uint32, optional, tag = "6")]
+    pub node: ::core::option::Option<u32>,
+    #[prost(uint64, tag = "7")]
+    pub sent: u64,
+    #[prost(uint64, tag = "8")]
+    pub dropped: u64,
+    #[prost(fixed64, optional, tag = "9")]
+    pub last_dropped_at: ::core::option::Option<u64>,
+    #[prost(message, repeated, tag = "10")]
+    pub backfills: ::prost::alloc::vec::Vec<Backfill>,
+    #[prost(bool, tag = "11")]
+    pub has_shared: bool,
+}
+impl ::prost::Name for QueueRecord {
+    const NAME: &'static str = "QueueRecord";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.QueueRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.QueueRecord".into()
+    }
+}
+/// Consecutive messages of a queue, as they are saved.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SavedPage {
+    #[prost(message, repeated, tag = "1")]
+    pub items: ::prost::alloc::vec::Vec<saved_page::Item>,
+}
+/// Nested message and enum types in `SavedPage`.
+pub mod saved_page {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Item {
+        /// Absent if it is saved once for several queues.
+        #[prost(message, optional, tag = "1")]
+        pub message: ::core::option::Option<super::QueuedMessage>,
+        #[prost(uint64, tag = "2")]
+        pub shared: u64,
+    }
+    impl ::prost::Name for Item {
+        const NAME: &'static str = "Item";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.SavedPage.Item".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.SavedPage.Item".into()
+        }
+    }
+}
+impl ::prost::Name for SavedPage {
+    const NAME: &'static str = "SavedPage";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.SavedPage".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.SavedPage".into()
+    }
+}
+/// A request to the leader of a partition.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueRequest {
+    #[prost(oneof = "queue_request::Body", tags = "1, 2, 3, 4, 5")]
+    pub body: ::core::option::Option<queue_request::Body>,
+}
+/// Nested message and enum types in `QueueRequest`.
+pub mod queue_request {
+    /// Answered when there is a message.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Fetch {
+        #[prost(fixed64, tag = "1")]
+        pub queue: u64,
+        #[prost(message, optional, tag = "2")]
+        pub connection: ::core::option::Option<super::CatalogStamp>,
+        /// Absent: from the head.
+        #[prost(message, optional, tag = "3")]
+        pub from: ::core::option::Option<super::QueuePosition>,
+        #[prost(uint32, tag = "4")]
+        pub bytes_max: u32,
+    }
+    impl ::prost::Name for Fetch {
+        const NAME: &'static str = "Fetch";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.QueueRequest.Fetch".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.QueueRequest.Fetch".into()
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Describe {
+        #[prost(fixed64, repeated, tag = "1")]
+        pub queues: ::prost::alloc::vec::Vec<u64>,
+    }
+    impl ::prost::Name for Describe {
+        const NAME: &'static str = "Describe";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.QueueRequest.Describe".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.QueueRequest.Describe".into()
+        }
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Peek {
+        #[prost(fixed64, tag = "1")]
+        pub queue: u64,
+        #[prost(uint32, tag = "2")]
+        pub count: u32,
+    }
+    impl ::prost::Name for Peek {
+        const NAME: &'static str = "Peek";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.QueueRequest.Peek".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.QueueRequest.Peek".into()
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Body {
+        #[prost(message, tag = "1")]
+        Fetch(Fetch),
+        #[prost(message, tag = "2")]
+        Describe(Describe),
+        /// How many of the largest queues.
+        #[prost(uint32, tag = "3")]
+        Largest(u32),
+        #[prost(message, tag = "4")]
+        Peek(Peek),
+        #[prost(fixed64, tag = "5")]
+        Purge(u64),
+    }
+}
+impl ::prost::Name for QueueRequest {
+    const NAME: &'static str = "QueueRequest";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.QueueRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.QueueRequest".into()
+    }
+}
+/// Its answer.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueueAnswer {
+    /// To Fetch and Peek.
+    #[prost(message, optional, tag = "1")]
+    pub first: ::core::option::Option<QueuePosition>,
+    #[prost(message, repeated, tag = "2")]
+    pub messages: ::prost::alloc::vec::Vec<QueuedMessage>,
+    /// Messages with lower numbers may have been sent to an earlier connection.
+    #[prost(uint64, tag = "3")]
+    pub sent: u64,
+    /// To Describe and `largest`.
+    #[prost(message, repeated, tag = "4")]
+    pub reports: ::prost::alloc::vec::Vec<queue_answer::Report>,
+    #[prost(uint64, tag = "5")]
+    pub purged: u64,
+}
+/// Nested message and enum types in `QueueAnswer`.
+pub mod queue_answer {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Report {
+        #[prost(fixed64, tag = "1")]
+        pub queue: u64,
+        #[prost(uint64, tag = "2")]
+        pub messages: u64,
+        #[prost(uint64, tag = "3")]
+        pub bytes: u64,
+        #[prost(fixed64, optional, tag = "4")]
+        pub oldest_at: ::core::option::Option<u64>,
+        #[prost(uint64, tag = "5")]
+        pub dropped: u64,
+        #[prost(fixed64, optional, tag = "6")]
+        pub last_dropped_at: ::core::option::Option<u64>,
+    }
+    impl ::prost::Name for Report {
+        const NAME: &'static str = "Report";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.QueueAnswer.Report".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.QueueAnswer.Report".into()
+        }
+    }
+}
+impl ::prost::Name for QueueAnswer {
+    const NAME: &'static str = "QueueAnswer";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.QueueAnswer".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.QueueAnswer".into()
+    }
+}
 /// One item. A node that does not know the kind of an item must not use the snapshot.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SnapshotItem {

@@ -12,6 +12,7 @@ use actix_rt::ArbiterHandle;
 use crate::actors::address::own_node::OwnNode;
 use crate::actors::forward::Forwarding;
 use crate::actors::observer::Observer;
+use crate::actors::queues::NodeDirectory;
 use crate::actors::routing::dispatcher::Dispatcher;
 use crate::actors::session::authenticator::Authenticator;
 use crate::actors::session::event_log::EventLog;
@@ -20,11 +21,13 @@ use crate::actors::session::lease::SessionLeases;
 use crate::actors::shard::Shards;
 use crate::actors::space::table::Spaces;
 use crate::actors::space_actor::{SpaceActors, SpaceServices, SubscriptionSettings};
+use crate::domain::catalog::BackfillSettings;
 use crate::domain::rate::Rate;
 use crate::domain::resolve::TopicOptions;
 use crate::observe::connection_log::ConnectionLog;
 use crate::observe::histogram::Histogram;
-use crate::store::{Barrier, CatalogHandle, Effects, Lease};
+use crate::store::queues::{QueueSignals, Queues};
+use crate::store::{Barrier, CatalogHandle, Effects, Lease, OpenError, Store};
 
 /// What connections have to know of the configuration.
 #[derive(Debug, Clone)]
@@ -60,6 +63,8 @@ pub struct Foundation {
     pub spaces: Arc<Spaces>,
     /// The actors that run for them.
     pub space_actors: Arc<SpaceActors>,
+    /// Tells the partitions what has changed in the catalog.
+    pub queue_signals: QueueSignals,
 }
 
 impl Foundation {
@@ -67,7 +72,8 @@ impl Foundation {
     pub fn new(shards: Shards, forwarding: Arc<Forwarding>, arbiters: Vec<ArbiterHandle>) -> Self {
         let own_node = OwnNode::default();
         let spaces = Arc::new(Spaces::new(own_node.clone()));
-        Self { own_node, shards, forwarding, spaces, space_actors: Arc::new(SpaceActors::new(arbiters)) }
+        let space_actors = Arc::new(SpaceActors::new(arbiters));
+        Self { own_node, shards, forwarding, spaces, space_actors, queue_signals: QueueSignals::default() }
     }
 
     /// The observer of this node's catalog.
@@ -78,8 +84,28 @@ impl Foundation {
             spaces: Arc::clone(&self.spaces),
             space_actors: Arc::clone(&self.space_actors),
             effects: Arc::clone(effects),
+            queues: self.queue_signals.clone(),
             topics,
         }
+    }
+
+    /// Starts this node's part in the partitions, once the storage is open.
+    ///
+    /// # Errors
+    /// When the system refuses a thread.
+    pub fn start_queues(&self, store: &Store, settings: &SubscriptionSettings) -> Result<(), OpenError> {
+        let directory = NodeDirectory {
+            own_node: self.own_node.clone(),
+            catalog: store.catalog(),
+            spaces: Arc::clone(&self.spaces),
+            settings: BackfillSettings {
+                topics: settings.topics,
+                retain_flag_on_stored: settings.retain_flag_on_stored,
+            },
+            lease: store.lease().state(),
+            served: None,
+        };
+        store.start_queues(Box::new(directory), self.queue_signals.clone())
     }
 }
 
@@ -91,6 +117,8 @@ pub struct StorageHandles {
     pub lease: Lease,
     /// Waits until an entry is in effect on all nodes.
     pub barrier: Barrier,
+    /// The queues of persistent sessions.
+    pub queues: Queues,
 }
 
 /// The message path.
@@ -103,6 +131,8 @@ pub struct Environment {
     pub forwarding: Arc<Forwarding>,
     /// The catalog.
     pub catalog: CatalogHandle,
+    /// The queues of persistent sessions.
+    pub queues: Queues,
     /// The topic spaces in use.
     pub spaces: Arc<Spaces>,
     /// The actors that run for them.
@@ -137,8 +167,8 @@ impl Environment {
         subscriptions: SubscriptionSettings,
         connection_log: ConnectionLog,
     ) -> Self {
-        let Foundation { own_node, shards, forwarding, spaces, space_actors } = foundation;
-        let StorageHandles { catalog, lease, barrier } = storage;
+        let Foundation { own_node, shards, forwarding, spaces, space_actors, .. } = foundation;
+        let StorageHandles { catalog, lease, barrier, queues } = storage;
         let session_leases =
             SessionLeases::new(catalog.clone(), lease.clone(), barrier.clone(), Arc::clone(&spaces));
         let event_log = EventLog::new(catalog.clone(), connection_log);
@@ -164,6 +194,7 @@ impl Environment {
             shards,
             forwarding,
             catalog,
+            queues,
             spaces,
             space_actors,
             space_services,

@@ -6,7 +6,8 @@
 //! [`peer`] receives.
 //!
 //! Beside it: [`session`] decides on a CONNECT and keeps sessions in the log, [`space_actor`] opens sessions and
-//! changes subscriptions of one topic [`space`], and [`observer`] follows the catalog. [`environment`] puts all of it
+//! changes subscriptions of one topic [`space`], and [`observer`] follows the catalog, which [`queues`] shows
+//! to the partitions. [`environment`] puts all of it
 //! together.
 //!
 //! [`publisher`] is the API's way into the same path, [`refusal`] says what a refused message means for its publisher,
@@ -38,6 +39,7 @@ pub mod session;
 pub mod space_actor;
 
 pub mod observer;
+mod queues;
 
 // The assembled message path and its users.
 pub mod environment;

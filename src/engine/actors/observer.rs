@@ -41,6 +41,7 @@ use crate::domain::session::{CloseCause, Session, SessionId};
 use crate::domain::subscription::{Grant, SubscriptionOptions};
 use crate::mqtt::properties::Properties;
 use crate::store::Effects;
+use crate::store::queues::QueueSignals;
 use crate::store::replica::ApplyObserver;
 
 /// Up to this many sessions are updated to new rules under the lock of the catalog: about a millisecond of work.
@@ -59,6 +60,8 @@ pub struct Observer {
     pub space_actors: Arc<SpaceActors>,
     /// Holds an entry back until the connections that it ends are closed.
     pub effects: Arc<Effects>,
+    /// The partitions.
+    pub queues: QueueSignals,
     /// Switches of the topic rules.
     pub topics: TopicOptions,
 }
@@ -75,7 +78,7 @@ impl ApplyObserver for Observer {
                 self.deliver(
                     catalog,
                     space,
-                    topic,
+                    (topic, true),
                     &OutgoingMessage { retain: topic.is_free(), publisher, ..message },
                 );
             }
@@ -114,9 +117,14 @@ impl ApplyObserver for Observer {
             }
             Event::SessionOpened { session } => self.session_opened(index, session),
             Event::AttachmentChanged { session } => self.attachment_changed(session),
-            Event::PersistentSessionEnded { session } => self.remove_subscriptions(session),
+            Event::PersistentSessionEnded { session } => {
+                self.remove_subscriptions(session);
+                self.queues.session_ended(session.id);
+            }
             Event::WillEnded { will, fate } => self.will_ended(catalog, will, fate),
-            Event::PlacementChanged | Event::Spooled | Event::SessionSettingsChanged { .. } => {}
+            Event::PlacementChanged => self.queues.placement_changed(),
+            Event::Spooled => self.queues.spool_grew(),
+            Event::SessionSettingsChanged { .. } => self.queues.limits_changed(),
             Event::SpaceCreated { .. }
             | Event::CredentialRemoved { .. }
             | Event::RegistryDisabled { .. }
@@ -129,6 +137,7 @@ impl ApplyObserver for Observer {
         self.spaces.note_will(None, catalog.last_will_index());
         self.rebuild(catalog);
         self.close_what_has_ended(catalog);
+        self.queues.restored();
     }
 }
 
@@ -153,12 +162,13 @@ impl Observer {
         &self,
         catalog: &Catalog,
         space: &SpaceId,
-        topic: &CanonicalTopic,
+        (topic, is_stored): (&CanonicalTopic, bool),
         message: &OutgoingMessage<'_>,
     ) {
         let Some(space) = self.spaces.find(space) else { return };
         let route = lookup::matching(&space, topic.clone(), topic.as_str(), catalog);
-        fan_out::deliver_on_this_node(&self.shards, &route, message);
+        let route = if is_stored { route.without_queues() } else { route.direct(message.qos) };
+        fan_out::deliver_on_this_node(&self.shards, route, message);
     }
 
     fn will_ended(&self, catalog: &Catalog, pending: &Arc<PendingWill>, fate: &WillFate) {
@@ -174,7 +184,7 @@ impl Observer {
                 post_always(&actor, WillEnded { will: Arc::clone(pending), fate: fate.clone() });
             }
         }
-        if let WillFate::Published { topic, retain, .. } = fate {
+        if let WillFate::Published { topic, retain, is_stored, .. } = fate {
             self.spaces.note_will(Some(&pending.client()), catalog.applied_index());
             let will = &pending.will;
             let message =
@@ -182,7 +192,7 @@ impl Observer {
             self.deliver(
                 catalog,
                 &pending.principal.space(),
-                topic,
+                (topic, *is_stored),
                 &OutgoingMessage { retain: *retain, ..message },
             );
         }

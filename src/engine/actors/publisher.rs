@@ -1,20 +1,27 @@
 //! The API's entry point to the message path: the same resolution, permission, storage and delivery as a PUBLISH
 //! (U-P6).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::try_join_all;
 use tokio::sync::oneshot;
 
 use crate::actors::environment::Environment;
 use crate::actors::message::OutgoingMessage;
-use crate::actors::message::route::Route;
+use crate::actors::message::route::{QueuedRoute, Route};
 use crate::actors::routing::dispatcher::OwnedMessage;
 use crate::actors::routing::lookup;
+use crate::clock;
 use crate::domain::principal::Principal;
+use crate::domain::queue::QueuedMessage;
+use crate::domain::queue::command::QueueBatch;
+use crate::domain::queue::copies::QueueCopy;
 use crate::domain::resolve::PublishRefusal;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
+use crate::store::queues::{PartitionLoad, Queues};
 use crate::store::{StoreError, now_ns};
 
 /// A message from outside of MQTT.
@@ -60,6 +67,9 @@ pub enum PublisherError {
     /// Another node did not acknowledge the message in time. Its sessions may still get it.
     #[error("another node did not take the message within {} s", TAKEN_WITHIN.as_secs())]
     NotTaken,
+    /// A node that holds a queue of the message has no room on its disk.
+    #[error("the disk of a queue is full")]
+    QueuesFull,
     /// The node stops.
     #[error("the node is shutting down")]
     Closing,
@@ -92,10 +102,12 @@ pub async fn publish(
     {
         return Err(PublisherError::Congested);
     }
-    let receipt = PublishReceipt { is_delivered: !route.is_empty(), is_stored: route.is_stored(retain) };
+    let is_stored = route.is_stored(retain);
+    let is_queued = route.queued.is_some() && (is_stored || qos != QoS::AtMostOnce);
+    let receipt = PublishReceipt { is_delivered: is_queued || !route.is_empty(), is_stored };
     if !receipt.is_stored {
         let message = OutgoingMessage::new(&payload, Properties::from_checked(&properties), qos);
-        deliver(environment, route, &message).await?;
+        deliver(environment, route, &message, epoch).await?;
         // As with PUBACK: only a node that was a part of the cluster all along knows all subscribers.
         let is_same = self::epoch(environment).await == Some(epoch);
         return if is_same { Ok(receipt) } else { Err(PublisherError::Fenced) };
@@ -123,12 +135,46 @@ async fn deliver(
     environment: &Environment,
     route: Route,
     message: &OutgoingMessage<'_>,
+    epoch: u64,
 ) -> Result<(), PublisherError> {
-    if message.qos != QoS::AtMostOnce && environment.forwarding.is_congested(&route) {
+    if message.qos != QoS::AtMostOnce && environment.forwarding.is_congested(route.without_queues()) {
         return Err(PublisherError::Congested);
     }
+    let queued = route.queued.as_deref().filter(|_| message.qos != QoS::AtMostOnce);
+    let appended = queued.map(|queued| append(&environment.queues, queued, message, epoch)).transpose()?;
     let tickets = environment.dispatcher.deliver(&route, message);
     drop(route);
-    let taken = environment.forwarding.wait_for(&tickets);
-    tokio::time::timeout(TAKEN_WITHIN, taken).await.map_err(|_| PublisherError::NotTaken)
+    let taken = async {
+        environment.forwarding.wait_for(&tickets).await;
+        try_join_all(appended.into_iter().flatten())
+            .await
+            .map(drop)
+            .map_err(|_epoch_over| PublisherError::Fenced)
+    };
+    tokio::time::timeout(TAKEN_WITHIN, taken).await.map_err(|_| PublisherError::NotTaken)?
+}
+
+/// Adds a message to the queues of its route. Each partition answers when it has it.
+fn append(
+    queues: &Queues,
+    route: &QueuedRoute,
+    message: &OutgoingMessage<'_>,
+    epoch: u64,
+) -> Result<Vec<oneshot::Receiver<()>>, PublisherError> {
+    match route.load(queues).0 {
+        PartitionLoad::Free => {}
+        PartitionLoad::Congested => return Err(PublisherError::Congested),
+        PartitionLoad::Full => return Err(PublisherError::QueuesFull),
+    }
+    let (properties, payload) =
+        (message.properties.to_vec().into(), Bytes::copy_from_slice(message.payload.bytes()));
+    let message =
+        Arc::new(QueuedMessage::new(clock::now(), route.topic.clone(), message.qos, properties, payload));
+    let submit = |copy: &QueueCopy| {
+        let (sender, receiver) = oneshot::channel();
+        let batch = QueueBatch { stamp: route.stamp, commands: vec![copy.append(&message, None)?] };
+        queues.submit_awaited(copy.partition, epoch, &batch, move || sender.send(()).unwrap_or_default());
+        Some(receiver)
+    };
+    Ok(route.copies.iter().filter_map(submit).collect())
 }

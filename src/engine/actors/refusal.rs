@@ -29,6 +29,8 @@ pub enum MessageRefusal {
     },
     /// The catalog does not keep it.
     NotStored(StoreError),
+    /// A node that holds one of its queues has no room on its disk.
+    QueuesFull,
 }
 
 impl MessageRefusal {
@@ -56,7 +58,7 @@ impl MessageRefusal {
             Self::NotAllowed => MessageFault::NotAllowed,
             Self::BadTopic => MessageFault::BadTopic,
             Self::BadProperty => MessageFault::BadProperty,
-            Self::OverLimit { .. } | Self::NotStored(_) => MessageFault::OverQuota,
+            Self::OverLimit { .. } | Self::NotStored(_) | Self::QueuesFull => MessageFault::OverQuota,
         }
     }
 }
@@ -76,6 +78,7 @@ impl fmt::Display for MessageRefusal {
             Self::BadProperty => f.write_str("has a control character or non-character in a property"),
             Self::OverLimit { key, max } => write!(f, "is above {key} ({max} bytes)"),
             Self::NotStored(error) => write!(f, "cannot be stored: {error}"),
+            Self::QueuesFull => f.write_str("cannot be queued: the disk of a node is full"),
         }
     }
 }

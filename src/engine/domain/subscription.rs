@@ -82,6 +82,12 @@ impl Grant {
         self.is_particular
     }
 
+    /// The same for a connection that speaks this version.
+    #[must_use]
+    pub fn for_version(self, version: Version) -> Self {
+        Self { has_properties: version.has_properties(), ..self }
+    }
+
     /// Of two filters of one session that select the same message: it is sent once (U-T7).
     #[must_use]
     pub fn and(self, other: Self) -> Self {

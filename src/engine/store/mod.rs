@@ -8,6 +8,7 @@
 //! [`duty`] makes the changes due after a start, such as [`limits`] and [`certificates`]. [`backup`] reads backups.
 //! [`waits`] tells of what was applied, [`leading`] proposes ticks and placements, [`evacuation`] precedes a removal.
 //! [`departure`] and [`rejoin`] mark a data directory for its next start; [`astray`] notices one of another cluster.
+//! [`queues`] is the other replicated state: the messages of persistent sessions.
 //!
 //! Invariants: the storage's wire types stay in [`wire`]; nothing of Raft is visible above this module; it knows
 //! no actor and no socket. Lock order: the catalog's lock before any lock of an [`replica::ApplyObserver`].
@@ -26,6 +27,7 @@ mod formats;
 mod leading;
 mod limits;
 pub mod open;
+pub mod queues;
 pub mod rejoin;
 pub mod replica;
 pub mod sessions;

@@ -15,6 +15,7 @@ use super::duty::Background;
 use super::error::OpenError;
 use super::leading::LeaderDuties;
 use super::limits::ConfiguredLimits;
+use super::queues::{QueueDirectory, QueueSignals, Queues};
 use super::replica::{ApplyObserver, CatalogReplica};
 use crate::domain::quota::CatalogLimits;
 use crate::observe::histogram::Histogram;
@@ -50,6 +51,7 @@ impl StoreOptions {
 pub struct Store {
     pub(super) node: ClusterNode<CatalogReplica>,
     catalog: CatalogHandle,
+    queues: Queues,
     effects: Arc<Effects>,
     sync_times: Arc<Histogram>,
     limits: ConfiguredLimits,
@@ -86,6 +88,7 @@ pub async fn open(
     };
     let sync_times = options.sync_times;
     Ok(Store {
+        queues: Queues::new(node.partitions()),
         node,
         catalog,
         effects,
@@ -100,6 +103,24 @@ impl Store {
     /// The handle to the catalog.
     pub fn catalog(&self) -> CatalogHandle {
         self.catalog.clone()
+    }
+
+    /// The queues of persistent sessions. What is asked of them waits until [`Self::start_queues`].
+    pub fn queues(&self) -> Queues {
+        self.queues.clone()
+    }
+
+    /// Starts this node's part in the partitions. They cost nothing before the first persistent session.
+    ///
+    /// # Errors
+    /// When the system refuses a thread.
+    pub fn start_queues(
+        &self,
+        directory: Box<dyn QueueDirectory>,
+        signals: QueueSignals,
+    ) -> Result<(), OpenError> {
+        let (owner, options) = self.queues.owner(directory, signals);
+        Ok(self.node.start_partitions(owner, options)?)
     }
 
     /// Whether the configured limits are in force, or the attempt has failed. Shortly after the node begins to serve.

@@ -93,7 +93,12 @@ impl World {
         let authenticator = Authenticator::new(catalog.clone(), verifier, throttle);
         let environment = Arc::new(Environment::new(
             foundation,
-            StorageHandles { catalog, lease: store.lease(), barrier: store.barrier() },
+            StorageHandles {
+                catalog,
+                lease: store.lease(),
+                barrier: store.barrier(),
+                queues: store.queues(),
+            },
             authenticator,
             connection_settings(),
             subscription_settings(),

@@ -50,6 +50,7 @@ fn begin(
     let shard = shard::current();
     let mut shard = shard.borrow_mut();
     shard.serve_under(&environment.lease);
+    shard.use_queues(&environment.queues);
     let slot = shard.insert(Rc::clone(&link));
     if let Some(outbox) = shard.get(slot.into()) {
         let ticks = environment.settings.connect_timeout.as_millis() / u128::from(TICK_MS);
@@ -64,6 +65,7 @@ fn begin(
         certificate,
         token,
         packet_bytes_max: environment.settings.connect_bytes_max,
+        skipped_bytes: 0,
         phase: Phase::Opened,
     };
     actor.start();

@@ -438,6 +438,11 @@ impl ConnectionActor {
         shard.handle().counters.connects_accepted.add(1);
         self.accept(shard, &connecting, session_lease.id, &granted);
         shard.release(self.slot.into());
+        if let Some(attachment) = granted.persistent
+            && let Some(address) = QueueAddress::of(attachment.session)
+        {
+            shard.begin_feed(self.slot.into(), address, attachment.attached);
+        }
         let Connecting { session_expiry_s, will, is_all_logged, is_bridge, span, .. } = *connecting;
         traces::connected(&span, ConnectReturnCode::Accepted as u8);
         let will = will.filter(|_| !is_all_logged);

@@ -6,7 +6,8 @@
 //!
 //! Reading order, as a connection lives: [`accept`] begins it, [`stream`] reads, [`connect`] opens its [`session`].
 //! [`publish`] handles messages, with [`topic_aliases`], [`incoming`] (QoS 2) and [`order`] (retained before others);
-//! [`refuse`] answers those that are not taken. [`subscribe`] handles filters, [`retained`] sends what they find
+//! [`refuse`] answers those that are not taken, and [`queued`] serves persistent sessions.
+//! [`subscribe`] handles filters, [`retained`] sends what they find
 //! stored, and [`close`] ends it all.
 //!
 //! Invariants: the actor writes to sockets through its shard only; its topic space is fixed when CONNECT is accepted.
@@ -17,6 +18,7 @@ mod connect;
 mod incoming;
 mod order;
 mod publish;
+mod queued;
 mod refuse;
 mod retained;
 mod session;
@@ -86,6 +88,8 @@ pub struct ConnectionActor {
     certificate: Option<PeerCertificate>,
     token: Option<TokenLogin>,
     packet_bytes_max: usize,
+    /// What is still to come of a packet that is too large to be read.
+    skipped_bytes: usize,
     phase: Phase,
 }
 
@@ -173,6 +177,9 @@ impl ConnectionActor {
             return 0;
         }
         let mut consumed = 0;
+        if self.skipped_bytes > 0 {
+            consumed = self.skip(bytes.len());
+        }
         while consumed < bytes.len() {
             let limits = FrameLimits { packet_bytes_max: self.packet_bytes_max };
             if Burst::may_start_with(bytes[consumed])
@@ -192,8 +199,7 @@ impl ConnectionActor {
                 Ok(Some(frame)) => frame,
                 Ok(None) => break,
                 Err(violation) => {
-                    self.link.request_close(self.violated(shard, violation));
-                    return bytes.len();
+                    return consumed + self.handle_unread(shard, &bytes[consumed..], violation);
                 }
             };
             let packet = &bytes[consumed..][..frame.len];
@@ -218,6 +224,38 @@ impl ConnectionActor {
         consumed
     }
 
+    /// `bytes` begin with a packet that cannot be read. Returns how many of them are dealt with.
+    #[cold]
+    fn handle_unread(&mut self, shard: &mut ShardState, bytes: &[u8], violation: Violation) -> usize {
+        if let (Violation::PacketTooLarge { announced, .. }, Phase::Live(session)) =
+            (violation, &mut self.phase)
+        {
+            match session.refuse_unread(&self.environment, shard, self.slot, bytes) {
+                None => return 0,
+                Some(Flow::Continue) => {
+                    self.skipped_bytes = announced;
+                    self.link.go_on();
+                    return self.skip(bytes.len());
+                }
+                Some(Flow::Pause | Flow::Later) => {
+                    self.link.paused.set(true);
+                    return 0;
+                }
+                Some(Flow::Close(_)) => {}
+            }
+        }
+        self.link.request_close(self.violated(shard, violation));
+        bytes.len()
+    }
+
+    /// Returns how many of the next bytes belong to a packet that is skipped.
+    #[cold]
+    fn skip(&mut self, bytes: usize) -> usize {
+        let skipped = self.skipped_bytes.min(bytes);
+        self.skipped_bytes -= skipped;
+        skipped
+    }
+
     /// `bytes` are those of `frame`.
     fn handle_packet(
         &mut self,
@@ -240,6 +278,10 @@ impl ConnectionActor {
             }
             Ok(ClientPacket::Puback(packet)) => {
                 session.note(shard, Activity::Other);
+                if session.persistent.is_some() {
+                    shard.acknowledge_queued(self.slot.into(), packet.packet_identifier.get());
+                    return Flow::Continue;
+                }
                 self.answered(shard, packet, Answer::Acknowledged)
             }
             Ok(ClientPacket::Pubrec(packet)) => {

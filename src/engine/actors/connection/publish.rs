@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Flow;
-use super::refuse::{is_bridge_state, version};
+use super::refuse::{is_bridge_state, over_rate, version};
 use super::session::LiveSession;
 use crate::actors::address::slot::{OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
@@ -121,6 +121,9 @@ impl LiveSession {
             if !self.logged.lets_pass(route.topic.as_str()) {
                 return Flow::Later;
             }
+            if let Some(queued) = route.queued.as_deref().filter(|_| packet.qos != QoS::AtMostOnce) {
+                return self.publish_queued(environment, shard, slot, queued, packet);
+            }
             if let Some(node_id) = shard.congested_node(&route, packet.qos) {
                 shard.wait_for_node(slot, node_id);
                 return Flow::Later;
@@ -230,7 +233,7 @@ impl LiveSession {
         let pending_max = (STORING_BYTES_MAX / packet.payload.len().max(1)).max(2);
         shard.answer_publish(slot, answer, 1, pending_max.min(environment.settings.storing_messages_max));
         let stored =
-            self.when_stored(environment, (version(shard, slot), packet.qos), route.topic.shared(), pending);
+            self.when_stored(environment, (version(shard, slot), packet), route.topic.shared(), pending);
         dispatcher.store(&self.space, publisher, &route.topic, message, move |result| {
             handle.control(stored(result));
             arrived();
@@ -261,7 +264,7 @@ impl LiveSession {
         } else {
             let properties = Properties::from_checked(&will.properties);
             let message = OutgoingMessage::new(&will.payload, properties, will.qos);
-            fan_out::deliver(shard, &route, &message, Some(pending))
+            fan_out::deliver(shard, route.direct(will.qos), &message, Some(pending))
         };
         shard.handle().counters.wills_published.add(1);
         Some(SentWill { pending, missing, holds_entries: true })
@@ -297,16 +300,4 @@ pub(super) fn receive_maximum(environment: &Environment) -> u16 {
 fn violated(shard: &ShardState, violation: Violation) -> Flow {
     shard.handle().counters.protocol_violations.add(1);
     Flow::Close(CloseReason::Violation(violation))
-}
-
-/// A client exceeds its publish rate: a QoS 0 message is dropped, and a QoS 1 message is handled later, which delays
-/// its PUBACK (U-M11).
-pub(super) fn over_rate(shard: &mut ShardState, slot: OutboxSlot, qos: QoS) -> Flow {
-    if qos == QoS::AtMostOnce {
-        shard.handle().counters.messages_received.add(1);
-        shard.handle().counters.messages_dropped_over_rate.add(1);
-        return Flow::Continue;
-    }
-    shard.slow_down(slot);
-    Flow::Later
 }

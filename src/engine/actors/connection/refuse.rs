@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::Flow;
-use super::publish::over_rate;
 use super::session::LiveSession;
 use crate::actors::address::slot::{OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
@@ -13,7 +12,8 @@ use crate::actors::shard::outbox::PublishAnswer;
 use crate::actors::shard::{Control, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::mqtt::packet::publish::PublishRef;
-use crate::mqtt::qos::QoS;
+use crate::mqtt::properties::Properties;
+use crate::mqtt::qos::{PacketIdentifier, QoS};
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
 use crate::store::StoreError;
@@ -21,6 +21,8 @@ use crate::store::StoreError;
 /// The least that a PUBLISH of MQTT 5 has beside its payload: type, length, a topic of one byte, and no properties.
 const PUBLISH_OVERHEAD_BYTES_MIN: usize = 6;
 
+/// The upper five bits of the first byte of a PUBLISH with DUP.
+const REPEATED_PUBLISH: u8 = 0b0_0111;
 /// The least Maximum Packet Size that is announced: it limits SUBSCRIBE too.
 const ANNOUNCED_BYTES_MIN: usize = 1024;
 
@@ -36,6 +38,49 @@ pub(super) fn is_bridge_state(topic: &str) -> bool {
 }
 
 impl LiveSession {
+    /// Whether a persistent client sends a message again. It does so first on each new connection, so ending that for
+    /// the same reason would lock it out for good.
+    fn is_repeating(&self, packet: &PublishRef<'_>) -> bool {
+        packet.dup && self.persistent.is_some()
+    }
+
+    /// `bytes` begin with a packet that is too large to be read. If a persistent client repeats it, it is refused by its
+    /// topic and identifier alone. `None` while those have not come; else what to do, after the packet is skipped.
+    #[cold]
+    pub(super) fn refuse_unread(
+        &mut self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        bytes: &[u8],
+    ) -> Option<Flow> {
+        let too_large = Flow::Close(CloseReason::MessageTooLarge);
+        let qos = QoS::from_bits(bytes[0] >> 1 & 0b11).filter(|qos| *qos != QoS::AtMostOnce);
+        let Some(qos) = qos.filter(|_| bytes[0] >> 3 == REPEATED_PUBLISH && self.persistent.is_some()) else {
+            return Some(too_large);
+        };
+        let length_bytes = 1 + bytes[1..].iter().position(|byte| byte & 0x80 == 0)?;
+        let (topic_bytes, rest) = bytes[1 + length_bytes..].split_first_chunk()?;
+        let (topic, rest) = rest.split_at_checked(u16::from_be_bytes(*topic_bytes).into())?;
+        let packet_identifier = PacketIdentifier::new(u16::from_be_bytes(*rest.first_chunk()?));
+        let (Ok(topic), Some(_)) = (std::str::from_utf8(topic), packet_identifier) else {
+            return Some(too_large);
+        };
+        let (payload, properties, topic_alias) = (&[][..], Properties::EMPTY, None);
+        let packet = PublishRef {
+            topic,
+            payload,
+            qos,
+            retain: false,
+            dup: true,
+            packet_identifier,
+            properties,
+            topic_alias,
+        };
+        let (key, max) = ("limits.payload_bytes_max", environment.settings.payload_bytes_max);
+        Some(self.refuse(environment, shard, slot, &packet, MessageRefusal::OverLimit { key, max }))
+    }
+
     /// A payload or properties are above their limit. Only a packet above the announced size ends the connection.
     #[cold]
     pub(super) fn refuse_size(
@@ -47,7 +92,8 @@ impl LiveSession {
     ) -> Flow {
         let settings = &environment.settings;
         let bytes = packet.payload.len() + packet.properties.len() + PUBLISH_OVERHEAD_BYTES_MIN;
-        if !version(shard, slot).has_properties() || bytes > announced_packet_bytes(settings) {
+        let closes = !version(shard, slot).has_properties() || bytes > announced_packet_bytes(settings);
+        if closes && !self.is_repeating(packet) {
             shard.handle().counters.messages_received.add(1);
             return Flow::Close(CloseReason::MessageTooLarge);
         }
@@ -70,7 +116,9 @@ impl LiveSession {
     ) -> Flow {
         let is_bridge_state = is_bridge_state(packet.topic);
         let choice = || environment.catalog.read(|catalog| catalog.refused_publish(&self.space.id));
-        let stays = is_bridge_state || keeps_connection(version(shard, slot), packet.qos, choice);
+        let stays = is_bridge_state
+            || self.is_repeating(packet)
+            || keeps_connection(version(shard, slot), packet.qos, choice);
         if stays && !self.is_within_rate(&environment.settings) {
             return over_rate(shard, slot, packet.qos);
         }
@@ -102,16 +150,17 @@ impl LiveSession {
     pub(super) fn when_stored(
         &self,
         environment: &Environment,
-        (version, qos): (Version, QoS),
+        (version, packet): (Version, &PublishRef<'_>),
         topic: Arc<str>,
         pending: PendingSlot,
     ) -> impl FnOnce(Result<(), StoreError>) -> Control + use<> {
         let (dispatcher, event_log) = (Arc::clone(&environment.dispatcher), environment.event_log.clone());
         let (principal, session) = (self.identity.principal.clone(), self.session_lease.id);
+        let (qos, is_repeating) = (packet.qos, self.is_repeating(packet));
         move |result| {
             let choice = || dispatcher.catalog.read(|catalog| catalog.refused_publish(&principal.space()));
             let refusal = result.as_ref().err().and_then(MessageRefusal::of_store);
-            match refusal.filter(|_| keeps_connection(version, qos, choice)) {
+            match refusal.filter(|_| is_repeating || keeps_connection(version, qos, choice)) {
                 Some(refusal) => {
                     event_log.message_refused(&principal, session, &topic, &refusal);
                     Control::Refused { pending, reason: refusal.reason() }
@@ -125,4 +174,16 @@ impl LiveSession {
 /// The version of MQTT that a connection speaks.
 pub(super) fn version(shard: &mut ShardState, slot: OutboxSlot) -> Version {
     shard.get(slot.into()).map(|outbox| outbox.version()).unwrap_or_default()
+}
+
+/// A client exceeds its publish rate: a QoS 0 message is dropped, and a QoS 1 message is handled later, which delays
+/// its PUBACK (U-M11).
+pub(super) fn over_rate(shard: &mut ShardState, slot: OutboxSlot, qos: QoS) -> Flow {
+    if qos == QoS::AtMostOnce {
+        shard.handle().counters.messages_received.add(1);
+        shard.handle().counters.messages_dropped_over_rate.add(1);
+        return Flow::Continue;
+    }
+    shard.slow_down(slot);
+    Flow::Later
 }

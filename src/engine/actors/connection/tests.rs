@@ -121,7 +121,7 @@ impl World {
         let lease = lease.unwrap_or_else(|| store.lease());
         let environment = Arc::new(Environment::new(
             foundation,
-            StorageHandles { catalog, lease, barrier: store.barrier() },
+            StorageHandles { catalog, lease, barrier: store.barrier(), queues: store.queues() },
             authenticator,
             settings,
             subscriptions,

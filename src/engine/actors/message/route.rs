@@ -3,14 +3,19 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::space::{Space, SpaceEpochs};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::principal::SpaceId;
+use crate::domain::queue::copies::QueueCopy;
+use crate::domain::stamp::Stamp;
 use crate::domain::subscription::Grant;
 use crate::mqtt::packet::publish::put_subscription_identifier;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
+use crate::store::queues::{PartitionLoad, Queues};
 
 /// The path of all messages to one topic. [`crate::actors::routing::lookup`] finds it,
 /// [`crate::actors::routing::fan_out`] sends messages along it.
@@ -28,6 +33,29 @@ pub struct Route {
     /// The other nodes with sessions that subscribe, each once. A node is sent the canonical topic and finds the names
     /// itself.
     pub(crate) remotes: Box<[Remote]>,
+    /// If persistent sessions subscribe with QoS 1. The rest of the route is then that of messages with QoS 0.
+    pub(crate) queued: Option<Box<QueuedRoute>>,
+}
+
+/// The path of messages with QoS 1 and 2, some of whose subscribers have queues.
+#[derive(Debug)]
+pub struct QueuedRoute {
+    /// The canonical topic.
+    pub topic: Bytes,
+    /// The queues, in the order of their partitions.
+    pub copies: Vec<QueueCopy>,
+    /// How far the catalog was that had them.
+    pub stamp: Stamp,
+    /// All other subscribers.
+    pub direct: Route,
+}
+
+impl QueuedRoute {
+    /// The highest load of its partitions, and a partition that has it.
+    pub fn load(&self, queues: &Queues) -> (PartitionLoad, u16) {
+        let loads = self.copies.iter().map(|copy| (queues.load(copy.partition), copy.partition));
+        loads.max().unwrap_or((PartitionLoad::Free, 0))
+    }
 }
 
 /// What the packets of a message differ in, beside its name and QoS: subscribers with the same options get the same
@@ -157,7 +185,21 @@ impl Route {
         self.topic.is_permanent() || retain && self.retains
     }
 
-    /// Whether there is no subscriber, on any node.
+    /// The route to the connections that get a message with this QoS without a queue.
+    #[inline]
+    pub fn direct(&self, qos: QoS) -> &Self {
+        match &self.queued {
+            Some(queued) if qos != QoS::AtMostOnce => &queued.direct,
+            _ => self,
+        }
+    }
+
+    /// The route to the subscriptions that have no queue. Stored messages take it at any QoS.
+    pub fn without_queues(&self) -> &Self {
+        self.direct(QoS::AtLeastOnce)
+    }
+
+    /// Whether no connection subscribes, on any node.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.names.is_empty() && self.remotes.is_empty()
@@ -189,6 +231,6 @@ impl Route {
         let remotes = nodes.iter().map(|(node_id, qos)| Remote::new(*node_id, (*qos).into())).collect();
         let (epochs, topic) = (SpaceEpochs { index: 0, names: 0 }, CanonicalTopic::free(topic));
         let published_as = topic.as_str().into();
-        Self { published_as, space, epochs, topic, retains: false, names: Vec::new(), remotes }
+        Self { published_as, space, epochs, topic, retains: false, names: Vec::new(), remotes, queued: None }
     }
 }

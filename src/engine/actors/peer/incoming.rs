@@ -73,7 +73,7 @@ impl ChunkRouter {
                         let fewer = properties.without_unsendable();
                         let properties = fewer.as_deref().map_or(properties, Properties::from_checked);
                         let message = OutgoingMessage::new(payload, properties, qos);
-                        fan_out::collect(route, &message, batches, &mut self.scratch);
+                        fan_out::collect(route.direct(qos), &message, batches, &mut self.scratch);
                     }
                 }
             }

@@ -63,9 +63,10 @@ pub struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// Sends a message along its route. The caller bounds its own rate. The tickets say what can be waited for with
+    /// Sends a message to the connections of its route; not to queues. The caller bounds its own rate. The tickets say what can be waited for with
     /// [`Forwarding::wait_for`].
     pub fn deliver(&self, route: &Route, message: &OutgoingMessage<'_>) -> Vec<Ticket> {
+        let route = route.direct(message.qos);
         fan_out::deliver_on_this_node(&self.shards, route, message);
         self.forwarding.send_message(route, message)
     }

@@ -9,15 +9,19 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
-use crate::actors::message::route::{NameTargets, PacketOptions, Remote, Route, ShardTargets};
+use crate::actors::message::route::{NameTargets, PacketOptions, QueuedRoute, Remote, Route, ShardTargets};
 use crate::actors::shard::ShardState;
-use crate::actors::space::Space;
+use crate::actors::space::{Space, SpaceEpochs};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::Catalog;
+use crate::domain::index::{Matches, NameGroup};
 use crate::domain::principal::Principal;
+use crate::domain::queue::copies::{self, is_queued};
 use crate::domain::resolve::{self, PublishRefusal};
-use crate::domain::session::SessionId;
+use crate::domain::session::{Session, SessionId};
 use crate::domain::subscription::{Grant, SubscriptionOptions};
 use crate::mqtt::characters::is_sendable;
 use crate::mqtt::qos::QoS;
@@ -91,17 +95,86 @@ pub fn matching(space: &Space, topic: CanonicalTopic, published_as: &str, catalo
     // Read before the index: a change in between makes the route look older than it is, never newer.
     let epochs = space.epochs();
     let found = space.matches(&topic, catalog);
-    let mut names: Vec<NameTargets> = Vec::with_capacity(found.groups.len());
+    // Persistent sessions sort first.
+    let is_persistent =
+        |group: &NameGroup<SessionId>| group.targets.first().is_some_and(|(it, _)| it.node == 0);
+    if found.groups.iter().any(is_persistent) {
+        return with_queues((space, epochs), &topic, published_as, &found, catalog);
+    }
+    to_connections((space, epochs), topic, published_as, &found.groups, catalog)
+}
+
+/// The route of a topic that persistent sessions subscribe to.
+#[cold]
+fn with_queues(
+    space: (&Space, SpaceEpochs),
+    topic: &CanonicalTopic,
+    published_as: &str,
+    found: &Matches<SessionId>,
+    catalog: &Catalog,
+) -> Route {
+    // The route to the connections of the subscribers that pass a check.
+    let connected = |passes: fn(SessionId, Grant) -> bool| {
+        let connection = |&(session, granted): &(SessionId, Grant)| {
+            let Some(persistence) = catalog.persistence(session) else { return Some((session, granted)) };
+            let connection = catalog.session(persistence.connection?)?;
+            Some((connection.id, granted.for_version(connection.version)))
+        };
+        let group = |group: &NameGroup<SessionId>| {
+            let targets = group.targets.iter().filter(|(session, granted)| passes(*session, *granted));
+            NameGroup { name: Arc::clone(&group.name), targets: targets.filter_map(connection).collect() }
+        };
+        let groups: Vec<_> = found.groups.iter().map(group).collect();
+        to_connections(space, topic.clone(), published_as, &groups, catalog)
+    };
+    let copies = copies::copies(topic.as_str(), found, |session, granted, name| {
+        granted.is_particular().then(|| asked(catalog.session(session), name))
+    });
+    let queued = (!copies.is_empty()).then(|| {
+        let mut direct = connected(|session, granted| !is_queued(session, granted));
+        // The other node must see the QoS, or it would send the message to the connections that have queues too.
+        direct.remotes.iter_mut().for_each(|it| it.granted = it.granted.and(QoS::AtLeastOnce.into()));
+        let topic = Bytes::copy_from_slice(topic.as_str().as_bytes());
+        Box::new(QueuedRoute { topic, copies, stamp: catalog.stamp(), direct })
+    });
+    Route { queued, ..connected(|_, _| true) }
+}
+
+#[inline]
+fn to_connections(
+    (space, epochs): (&Space, SpaceEpochs),
+    topic: CanonicalTopic,
+    published_as: &str,
+    groups: &[NameGroup<SessionId>],
+    catalog: &Catalog,
+) -> Route {
+    let mut names: Vec<NameTargets> = Vec::with_capacity(groups.len());
     let mut remotes = Vec::new();
     // An alias may have any name, and a node of an older release takes any topic.
-    for group in found.groups.iter().filter(|group| is_sendable(&group.name)) {
+    for group in groups.iter().filter(|group| is_sendable(&group.name)) {
         let here = on_this_node(&group.targets, space.own_node(), &mut remotes);
         by_options(here, &group.name, catalog, &mut names);
     }
     names.iter_mut().for_each(|it| it.is_as_published = *it.name == *published_as);
     let remotes = remotes.into_boxed_slice();
     let published_as = published_as.into();
-    Route { published_as, space: space.id.clone(), epochs, topic, retains: false, names, remotes }
+    Route {
+        published_as,
+        space: space.id.clone(),
+        epochs,
+        topic,
+        retains: false,
+        names,
+        remotes,
+        queued: None,
+    }
+}
+
+/// The options of the subscriptions through which a session gets a name. A message comes under the name that the
+/// session's own filters match, so they are found by matching.
+fn asked(session: Option<&Arc<Session>>, name: &str) -> Vec<SubscriptionOptions> {
+    let subscriptions = session.into_iter().flat_map(|it| it.subscriptions.iter());
+    subscriptions.filter(|(filter, _)| topic::matches(filter, name)).map(|(_, asked)| asked).collect()
 }
 
 /// The subscribers on this node; those on others are counted in `remotes`.
@@ -141,10 +214,7 @@ fn by_options(
             add_target(&mut common[usize::from(granted.has_properties())], session, granted.qos());
             continue;
         }
-        let subscriptions = catalog.session(session).into_iter().flat_map(|it| it.subscriptions.iter());
-        // A message comes under the name that the session's own filters match, so these are found by matching.
-        let matching = subscriptions.filter(|(filter, _)| topic::matches(filter, name));
-        let mut asked: Vec<_> = matching.map(|(_, asked)| asked).collect();
+        let mut asked = asked(catalog.subscriber_of(session), name);
         let for_all = options(granted, &asked);
         // What it publishes itself reaches it through the subscriptions without No Local alone.
         asked.retain(|asked| !asked.no_local);

@@ -41,6 +41,7 @@ fn tick(state: &Rc<RefCell<ShardState>>) {
     shard.give_up_wills();
     shard.resume_publishers();
     shard.resume_slowed();
+    shard.tick_queueing();
     shard.publish_gauges();
     shard.handle().counters.heartbeat_s.set(crate::clock::now().seconds());
 }
@@ -96,6 +97,9 @@ fn turn(shard: &mut ShardState) {
     let was_congested = shard.congested();
     shard.hand_over();
     shard.ship();
+    if !shard.queueing.batches.is_empty() {
+        shard.submit_batches();
+    }
     shard.finish_wills();
     if was_congested && !shard.congested() {
         shard.wake_all();
@@ -138,6 +142,9 @@ fn apply(shard: &mut ShardState, control: Control) {
             shard.end_session(target, epoch, reason, guard);
         }
         Control::Keep { kept, guard } => shard.keep_sessions(&kept, &guard),
+        Control::Queued(pending) => shard.queued(pending),
+        Control::Fed(target, page) => shard.take_page(target, page),
+        Control::ReportProgress => shard.report_progress(),
         Control::GoOn(target) => {
             if let Some(link) = shard.get(target).and_then(|outbox| outbox.link.as_ref()) {
                 link.resume();

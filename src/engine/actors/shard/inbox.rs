@@ -17,6 +17,7 @@ use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::forward::Ticket;
 use crate::domain::catalog::WillFate;
+use crate::domain::queue::feed::QueuePage;
 use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::reason::Reason;
 use crate::observe::histogram::Histogram;
@@ -162,6 +163,12 @@ pub enum Control {
     AwaitWill(LocalSlot, EffectGuard),
     /// The catalog is done with a will that this node has to count.
     CountWill(Box<WillFate>),
+    /// A partition has the messages that these PUBACKs and wills wait for.
+    Queued(Vec<PendingSlot>),
+    /// The next page of the connection's queue.
+    Fed(LocalSlot, QueuePage),
+    /// It is time to tell the queues what their clients have acknowledged.
+    ReportProgress,
     /// What the connection did not handle yet can be handled now.
     GoOn(LocalSlot),
     /// Asks what waits for a client; there is no answer if its connection has ended.

@@ -7,7 +7,9 @@
 //! Reading order: [`state`] is what a thread keeps, above all an [`outbox`] per connection, which holds [`frame`]s in a
 //! [`buffer`] and writes them through a [`link`]. [`delivery`] (with [`held`] for new subscriptions) fills outboxes,
 //! [`flusher`] empties them, [`acknowledgement`] follows QoS 1 and 2. [`transfer`] and [`inbox`] lead to other shards,
-//! [`forwarding`] to other nodes. [`deadline`] has the timeouts, on a [`wheel`]; [`wills`] and [`fence`] deal with
+//! [`forwarding`] to other nodes, [`queueing`] (in [`batches`]) to
+//! the queues of persistent sessions and [`feeding`] back from them.
+//! [`deadline`] has the timeouts, on a [`wheel`]; [`wills`] and [`fence`] deal with
 //! ended connections and a lost lease. [`counters`], [`sampler`] and [`backlog`] measure.
 //!
 //! Invariants: a shard never waits for a client; it knows no topic, no device and no catalog; nothing here locks on the
@@ -15,10 +17,12 @@
 
 mod acknowledgement;
 mod backlog;
+mod batches;
 pub mod buffer;
 pub mod counters;
 mod deadline;
 pub mod delivery;
+mod feeding;
 mod fence;
 pub mod flusher;
 mod forwarding;
@@ -27,6 +31,7 @@ pub mod held;
 pub mod inbox;
 pub mod link;
 pub mod outbox;
+mod queueing;
 mod sampler;
 pub mod state;
 mod transfer;

@@ -10,6 +10,9 @@ use super::held::Held;
 use super::inbox::Inspection;
 use super::link::Link;
 use crate::actors::space::traffic::Presence;
+use crate::domain::queue::QueueAddress;
+use crate::domain::queue::feed::Feed;
+use crate::domain::stamp::Stamp;
 use crate::domain::window::{Window, WindowLimits};
 use crate::mqtt::packet::acknowledge::acknowledgement;
 use crate::mqtt::packet_type::PacketType;
@@ -17,6 +20,7 @@ use crate::mqtt::qos::{PacketIdentifier, QoS};
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
 use crate::store::EffectGuard;
+use crate::store::queues::PendingRequest;
 
 /// Maximum size in bytes of a CONNACK or DISCONNECT without its reason string.
 const REASON_BYTES: usize = 16;
@@ -67,9 +71,16 @@ pub struct Acknowledgements {
     pub refused: Vec<PacketIdentifier>,
     /// The tick at which the queue was last searched for expired messages. Until the next one no more expire.
     pub searched_tick: Option<u32>,
+    /// One bit for each partition that was given a message since no PUBACK was pending.
+    pub partitions: u64,
 }
 
 impl Acknowledgements {
+    /// The partitions that may not have all messages of the client yet, one bit each.
+    pub fn awaited_partitions(&self) -> u64 {
+        if self.pending.is_empty() { 0 } else { self.partitions }
+    }
+
     /// The number of the next pending PUBACK.
     pub fn next_pending(&self) -> u32 {
         let pending = u32::try_from(self.pending.len()).expect("reading stops long before 2^32 are pending");
@@ -94,6 +105,20 @@ impl Acknowledgements {
         }
         self.pending.front().is_some_and(|pending| pending.missing == 0)
     }
+}
+
+/// The queue of a persistent session on its way to its connection.
+pub struct ConnectionFeed {
+    /// What has come, and what is in flight.
+    pub feed: Feed,
+    /// The queue.
+    pub address: QueueAddress,
+    /// When the connection was opened.
+    pub connection: Stamp,
+    /// The epoch of this node in which it was.
+    pub epoch: u64,
+    /// The request for the next page.
+    pub request: Option<PendingRequest>,
 }
 
 /// Deadlines of a connection, in ticks of the shard's wheel.
@@ -131,6 +156,8 @@ pub struct Outbox {
     pub acknowledgements: Option<Box<Acknowledgements>>,
     /// Live messages that wait behind a SUBACK and the stored messages that follow it; `None` at all other times.
     pub held: Option<Box<Held>>,
+    /// If the session is persistent. All its messages with QoS 1 come this way.
+    pub feed: Option<Box<ConnectionFeed>>,
     /// When the client times out.
     pub deadlines: Deadlines,
     /// Entries of the log that ended the session: they take effect when the connection has ended, and this slot is
@@ -151,6 +178,7 @@ impl Outbox {
             dirty: false,
             acknowledgements: None,
             held: None,
+            feed: None,
             deadlines: Deadlines::default(),
             ended_by: Vec::new(),
         }
@@ -177,6 +205,7 @@ impl Outbox {
         self.output.pending_bytes()
             + self.held.as_ref().map_or(0, |held| held.bytes())
             + self.acknowledgements.as_ref().map_or(0, |state| state.window.bytes())
+            + self.feed.as_ref().map_or(0, |fed| fed.feed.waiting().1)
     }
 
     /// The messages with QoS 1 and 2 that count for the limits of the queue, and their bytes.
@@ -192,9 +221,12 @@ impl Outbox {
     /// What waits for the client.
     pub fn inspect(&self) -> Inspection {
         let window = self.acknowledgements.as_ref().map(|state| &state.window);
+        let feed = self.feed.as_ref().map(|fed| &fed.feed);
         Inspection {
-            in_flight_messages: window.map_or(0, |window| window.in_flight_messages()),
-            queued_messages: window.map_or(0, |window| window.waiting_messages())
+            in_flight_messages: window.map_or(0, |window| window.in_flight_messages())
+                + feed.map_or(0, Feed::in_flight_messages),
+            queued_messages: feed.map_or(0, |feed| feed.waiting().0)
+                + window.map_or(0, |window| window.waiting_messages())
                 + self.held.as_ref().map_or(0, |held| held.messages()),
             bytes: self.bytes(),
         }

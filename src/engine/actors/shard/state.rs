@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::batches::Queueing;
 use super::buffer::BufferPool;
 use super::inbox::{ShardBatch, ShardHandle, Shards};
 use super::link::Link;
@@ -51,6 +52,8 @@ pub struct ShardState {
     pub(super) outgoing: Vec<ShardBatch>,
     /// What the other nodes are still to get.
     pub(super) nodes: Outgoing,
+    /// What the partitions are still to get.
+    pub(super) queueing: Queueing,
     pub(super) congested: bool,
     /// Connections that exceed their rate, or wait for another shard; they are read again from the next tick on.
     pub(super) slowed: Vec<LocalSlot>,
@@ -91,6 +94,7 @@ impl ShardState {
             wills: Wills::default(),
             outgoing: shards.iter().map(|_| ShardBatch::default()).collect(),
             nodes: Outgoing::new(number, forwarding),
+            queueing: Queueing::default(),
             congested: false,
             slowed: Vec::new(),
             lease: None,
@@ -176,9 +180,12 @@ impl ShardState {
     /// Frees the slot of a connection; what was still to be written is dropped.
     pub fn remove(&mut self, slot: OutboxSlot) {
         let Some(outbox) = self.get(LocalSlot::from(slot)) else { return };
-        let bytes = outbox.bytes();
+        let (bytes, feed) = (outbox.bytes(), outbox.feed.take());
         *outbox = Outbox::free(slot.generation.wrapping_add(1));
         self.bytes -= bytes;
+        if let Some(feed) = feed {
+            self.end_feed(&feed);
+        }
         self.forget_sample(LocalSlot::from(slot));
         self.free.push(slot.index);
         let open = &self.handle().counters.connections_open;

@@ -53,9 +53,12 @@ impl ShardState {
     }
 
     /// Hands over and ships what was collected so far, ahead of a message that takes another way to the same
-    /// subscribers. Returns what other nodes have yet to take; `None` if another shard has no room, and the connection
-    /// is then resumed at the next tick.
+    /// subscribers. Returns what other nodes have yet to take; `None` if another shard has no room, or queues
+    /// lack the earlier messages; the connection is then resumed at the next tick at the latest.
     pub fn send_ahead(&mut self, slot: OutboxSlot) -> Option<Vec<Ticket>> {
+        if self.waits_for_queues(slot) {
+            return None;
+        }
         // Only the flusher ends a congestion: it wakes the connections then.
         if !self.congested {
             self.hand_over();

@@ -59,7 +59,8 @@ impl ShardState {
         slot: OutboxSlot,
         forwarding: &Arc<Forwarding>,
     ) -> Option<SentWill> {
-        let (pending, mut missing) = (self.next_pending(slot)?, 0);
+        let pending = self.next_pending(slot)?;
+        let mut missing = self.after_queued(pending);
         self.nodes.ship();
         let tickets = self.nodes.in_flight();
         if !tickets.is_empty() {

@@ -12,7 +12,7 @@
 //!   [`credentials`] and [`rules`]; [`tokens`]; [`put`] for fleet files; [`parts`] for commands that exceed one entry;
 //!   [`operation`] and [`history`] record them;
 //! * clients: [`admission`], [`sessions`] in their [`session_table`], [`monitoring`], and stored [`messages`], with
-//!   [`retained`] for new subscribers;
+//!   [`retained`] and [`backfill`] for new subscribers;
 //! * what outlives connections: [`persistent`] sessions in their [`persistent_table`], with [`session_settings`];
 //!   [`wills`]; the [`spool`] that leads to queues, and the [`placement`] of their partitions;
 //! * questions: [`query`], [`listing`] by [`page`], [`device_search`], [`session_query`], [`stored_query`].
@@ -29,6 +29,7 @@ pub mod admission;
 mod aliases;
 mod apply;
 mod attributes;
+mod backfill;
 mod brokers;
 mod credentials;
 mod device_search;
@@ -61,6 +62,7 @@ mod wills;
 mod tests;
 
 pub use aliases::AliasMatch;
+pub use backfill::BackfillSettings;
 pub use command::{
     AttributesPatch, CertificateLocation, Change, ChangeSubscriptions, CleanCertificates, CloseSession,
     Command, CreateBroker, CreateDevice, CreateRegistry, Edits, EntriesPatch, LastSeen, LogPosition,

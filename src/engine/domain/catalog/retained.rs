@@ -168,7 +168,7 @@ impl RetainedReader {
 }
 
 /// What a filter selects of the free topics, by the current rules.
-fn patterns(catalog: &Catalog, reader: &Principal, filter: &SmolStr) -> Vec<SmolStr> {
+pub(super) fn patterns(catalog: &Catalog, reader: &Principal, filter: &SmolStr) -> Vec<SmolStr> {
     if filter.starts_with('$') {
         return Vec::new();
     }
@@ -184,7 +184,7 @@ fn patterns(catalog: &Catalog, reader: &Principal, filter: &SmolStr) -> Vec<Smol
 }
 
 /// Whether the publisher of a message could send it now: it exists, it has the right, and the name is still free.
-fn is_valid(catalog: &Catalog, space: &SpaceId, message: &StoredMessage) -> bool {
+pub(super) fn is_valid(catalog: &Catalog, space: &SpaceId, message: &StoredMessage) -> bool {
     let SpaceId::Registry(registry) = space else { return true };
     let registry = registry.clone();
     let publisher = match message.publisher.clone() {

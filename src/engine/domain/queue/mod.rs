@@ -1,10 +1,19 @@
 //! Queues: the messages that wait for a persistent session.
 //!
-//! Here are their names and limits.
+//! Here are their names and limits. [`copies`] says which queues get a [`message`]. A [`partition`] is the machine that
+//! holds queues and takes each [`command`]; a [`feed`] sends one queue to a client.
+
+pub mod command;
+pub mod copies;
+pub mod feed;
+pub mod message;
+pub mod partition;
 
 use std::fmt;
 
+pub use self::message::QueuedMessage;
 use super::session::SessionId;
+use super::timestamp::Timestamp;
 
 /// Names a queue for good: it is random, so that no later session inherits the messages of an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -59,4 +68,42 @@ impl QueueLimits {
     pub const DEVICE: Self = Self { messages_max: Some(65_536), bytes_max: 16 << 20, age_max_s: WEEK_S };
     /// For logins of a registry.
     pub const BACKEND: Self = Self { messages_max: None, bytes_max: 1 << 30, age_max_s: WEEK_S };
+}
+
+/// How far a consumer may be ahead of the acknowledgements that are on record, in messages. So many may come again
+/// after its node is lost.
+pub const SPAN: u64 = 1000;
+
+/// The place before a message of a queue. Its bytes are part of it, so that moving a queue's head needs no reading.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct QueuePosition {
+    /// The number of the message.
+    pub number: u64,
+    /// The bytes of all that the queue has had before it.
+    pub offset: u64,
+}
+
+impl QueuePosition {
+    /// The place after `message`, which is at this one.
+    #[must_use]
+    pub fn after(self, message: &QueuedMessage) -> Self {
+        Self { number: self.number + 1, offset: self.offset + message.bytes() as u64 }
+    }
+}
+
+/// What operators are told of a queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct QueueReport {
+    /// Which.
+    pub address: QueueAddress,
+    /// Messages that are not acknowledged.
+    pub messages: u64,
+    /// Their bytes.
+    pub bytes: u64,
+    /// When the first of them was published.
+    pub oldest_at: Option<Timestamp>,
+    /// Messages that it has dropped at its limits.
+    pub dropped: u64,
+    /// When it last did.
+    pub last_dropped_at: Option<Timestamp>,
 }

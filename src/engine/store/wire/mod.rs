@@ -7,6 +7,7 @@
 //! Reading order: [`resource`] and [`rules`] are values; [`command`] is the envelope of [`change`], [`put`] and
 //! [`session`], with [`persistent`] and [`partitions`];
 //! [`operation`] is a change's record; [`snapshot`] holds the whole state.
+//! [`queue`] and [`queue_request`] are of the partitions.
 
 mod change;
 mod command;
@@ -14,6 +15,8 @@ mod operation;
 mod partitions;
 mod persistent;
 mod put;
+pub mod queue;
+pub(super) mod queue_request;
 mod resource;
 mod rules;
 mod session;

@@ -29,6 +29,7 @@ impl World {
 
     pub(super) fn observer(&self) -> Observer {
         Observer {
+            queues: Default::default(),
             own_node: self.environment.own_node.clone(),
             shards: self.environment.shards.clone(),
             spaces: Arc::clone(&self.environment.spaces),

@@ -1,0 +1,338 @@
+//! The replicas of a node, from the opening of their storage until it is closed or fails.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use rookery_proto::rookery::cluster::v1::frame_item::Body;
+use rookery_proto::rookery::cluster::v1::{Empty, FrameItem, Lead, ReplicaRecord};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::adapters::{Caller, GroupEvent, GroupSender};
+use super::checkpoint::{Checkpoints, JobDone, Jobs};
+use super::core::{GroupCore, Surroundings};
+use super::environment::{PartitionEnvironment, Tree};
+use super::group::Group;
+use super::leadership::Leadership;
+use super::log::SharedLog;
+use super::owner::node_of;
+use super::records::{self, ARRIVING, REPLICA};
+use crate::entries::convert;
+use crate::interface::options::SyncObserver;
+
+/// A call to another replica fails after this long, even if its node is heard.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The log that is kept for a replica that is behind; beyond it that one gets a snapshot.
+const KEPT_BYTES_MAX: u64 = 4 << 30;
+const KEPT_ENTRIES_MAX: usize = 500_000;
+/// Calls that wait for a checkpoint. A replica makes one at a time, so only a long wait brings more.
+const DEFERRED_MAX: usize = 256;
+
+/// The files of the partitions, read.
+pub(super) struct OpenedStorage {
+    log: SharedLog,
+    tree: Arc<dyn Tree>,
+    records: BTreeMap<u64, ReplicaRecord>,
+}
+
+impl OpenedStorage {
+    /// Blocks.
+    pub(super) fn open(
+        environment: &dyn PartitionEnvironment,
+        segment_bytes: u64,
+    ) -> io::Result<OpenedStorage> {
+        let (files, tree) = environment.open()?;
+        let log = SharedLog::open(files, segment_bytes)?;
+        let mut records: BTreeMap<_, _> = records::replica_records(&*tree, REPLICA)?.into_iter().collect();
+        // A snapshot that is whole may have been confirmed. It holds only what was committed.
+        for (replica, arrived) in records::replica_records(&*tree, ARRIVING)? {
+            let applied = |record: &ReplicaRecord| record.applied.map(convert::log_id);
+            let mut writes = vec![records::replica_record(ARRIVING, replica, None)];
+            let unused = if applied(&arrived) > records.get(&replica).and_then(applied) {
+                writes.push(records::replica_record(REPLICA, replica, Some(&arrived)));
+                records.insert(replica, arrived)
+            } else {
+                Some(arrived)
+            };
+            writes.extend(unused.map(|unused| records::discard(unused.prefix)));
+            tree.write(writes);
+        }
+        Ok(OpenedStorage { log, tree, records })
+    }
+}
+
+/// What the storage and the Raft cores tell the loop.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "an event is moved once, and a box would cost each an allocation"
+)]
+pub(super) enum StorageEvent {
+    Group(u16, u64, GroupEvent),
+    Job(io::Result<JobDone>),
+}
+
+struct OpenCall {
+    node_id: u64,
+    since: Instant,
+    answer: oneshot::Sender<Body>,
+}
+
+pub(super) struct Groups {
+    storage: OpenedStorage,
+    groups: BTreeMap<u16, Group>,
+    events: mpsc::UnboundedReceiver<(u16, u64, GroupEvent)>,
+    sender: mpsc::UnboundedSender<(u16, u64, GroupEvent)>,
+    jobs: Jobs,
+    jobs_done: mpsc::UnboundedReceiver<io::Result<JobDone>>,
+    checkpoints: Checkpoints,
+    is_writing: bool,
+    sync_observer: SyncObserver,
+    calls: BTreeMap<u64, OpenCall>,
+    /// Numbers calls and Raft cores.
+    serial: u64,
+    deferred: VecDeque<FrameItem>,
+}
+
+impl Groups {
+    pub(super) fn new(
+        storage: OpenedStorage,
+        around: &Surroundings,
+        (checkpoint_bytes, sync_observer): (u64, SyncObserver),
+        token: Arc<()>,
+    ) -> Groups {
+        let ((sender, events), (done, jobs_done)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let environment = Arc::clone(&around.peers.environment);
+        Groups {
+            checkpoints: Checkpoints::new(Arc::clone(&storage.tree), checkpoint_bytes, around.peers.now),
+            storage,
+            groups: BTreeMap::new(),
+            events,
+            sender,
+            serial: environment.random() >> 16,
+            jobs: Jobs { environment, done, token },
+            jobs_done,
+            is_writing: false,
+            sync_observer,
+            calls: BTreeMap::new(),
+            deferred: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn close(mut self, around: &mut Surroundings) {
+        self.groups.values_mut().for_each(|group| group.close(around));
+    }
+
+    /// Starts and deletes replicas as the layout says.
+    pub(super) fn place(&mut self, around: &mut Surroundings) -> io::Result<()> {
+        let (own_id, mut placed) = (around.peers.own_id, BTreeMap::new());
+        for (partition, set) in (0..).zip(&around.layout.partitions) {
+            let own = set.replicas.iter().find(|replica| node_of(**replica) == own_id);
+            placed.extend(own.map(|replica| (partition, (*replica, set.clone()))));
+        }
+        let is_placed = |replica: u64| placed.values().any(|(own, _)| *own == replica);
+        for (_, group) in
+            self.groups.extract_if(.., |_, group| !is_placed(group.core.replica) || group.has_diverged)
+        {
+            if group.has_diverged {
+                let partition = group.core.partition;
+                tracing::warn!(
+                    partition,
+                    "a replica holds messages that its partition lacks, and gives them up"
+                );
+                self.storage.log.clear(group.core.replica);
+            }
+            group.delete(around);
+            self.checkpoints.is_dirty = true;
+        }
+        for (replica, record) in self.storage.records.extract_if(.., |replica, _| !is_placed(*replica)) {
+            let forgotten = records::replica_record(REPLICA, replica, None);
+            self.storage.tree.write(vec![forgotten, records::discard(record.prefix)]);
+        }
+        self.storage.log.retain(is_placed);
+        for (partition, (replica, set)) in placed {
+            if let Some(group) = self.groups.get_mut(&partition) {
+                group.core.placed = set;
+                group.announce(around);
+                continue;
+            }
+            let prefix = records::new_prefix(around.peers.environment.random());
+            let record = self.storage.records.remove(&replica);
+            let record = record.unwrap_or(ReplicaRecord { prefix, ..ReplicaRecord::default() });
+            self.serial += 1;
+            let events = GroupSender { partition, serial: self.serial, events: self.sender.clone() };
+            let core =
+                GroupCore::start((replica, set), record, (&self.storage.log, &self.storage.tree), events)?;
+            self.groups.insert(partition, Group::new(core, around)?);
+        }
+        Ok(())
+    }
+
+    pub(super) fn poll_event(&mut self, task: &mut Context<'_>) -> Poll<StorageEvent> {
+        if let Poll::Ready(Some(done)) = self.jobs_done.poll_recv(task) {
+            return Poll::Ready(StorageEvent::Job(done));
+        }
+        match self.events.poll_recv(task) {
+            Poll::Ready(Some((partition, serial, event))) => {
+                Poll::Ready(StorageEvent::Group(partition, serial, event))
+            }
+            _ => Poll::Pending,
+        }
+    }
+
+    pub(super) fn handle(&mut self, event: StorageEvent, around: &mut Surroundings) -> io::Result<()> {
+        match event {
+            StorageEvent::Group(partition, serial, event) => {
+                let Some(group) =
+                    self.groups.get_mut(&partition).filter(|it| it.core.events.serial == serial)
+                else {
+                    return Ok(());
+                };
+                let GroupEvent::Call(target, body, answer) = event else {
+                    return group.handle(event, around);
+                };
+                self.serial += 1;
+                let node_id = node_of(target);
+                self.calls.insert(self.serial, OpenCall { node_id, since: around.peers.now, answer });
+                // Else it fails when the node is heard again, and the core makes it anew.
+                if around.peers.is_heard(node_id) {
+                    group.core.send(&mut around.peers, target, self.serial, body);
+                }
+            }
+            StorageEvent::Job(done) => match done? {
+                JobDone::Written(written, time) => {
+                    self.is_writing = false;
+                    (self.sync_observer)(time);
+                    written.confirm();
+                }
+                JobDone::Flushed(garbage) => {
+                    self.groups.values_mut().for_each(Group::flushed);
+                    self.checkpoints.flushed(garbage, &self.jobs);
+                }
+                JobDone::Collected => self.checkpoints.collected(&self.jobs),
+            },
+        }
+        Ok(())
+    }
+
+    /// Takes an item that is for a replica.
+    pub(super) fn receive(&mut self, item: FrameItem, around: &mut Surroundings) {
+        let adds = matches!(item.body, Some(Body::Append(_) | Body::Piece(_)));
+        if adds && self.checkpoints.is_congested && self.deferred.len() < DEFERRED_MAX {
+            return self.deferred.push_back(item);
+        }
+        if let Some(body @ (Body::Appended(_) | Body::Voted(_) | Body::PieceTaken(_) | Body::Refused(_))) =
+            item.body
+        {
+            if let Some(call) = self.calls.remove(&item.call) {
+                let _given_up = call.answer.send(body);
+            }
+            return;
+        }
+        let group =
+            self.groups.get_mut(&(item.partition as u16)).filter(|group| group.core.replica == item.to);
+        match group.filter(|_| !adds || !self.checkpoints.is_congested) {
+            Some(group) if let Some(body) = item.body => {
+                let bytes = group.receive(Caller { replica: item.from, call: item.call }, body, around);
+                self.checkpoints.tree_bytes += bytes as u64;
+            }
+            _ => refuse(&item, around),
+        }
+    }
+
+    /// Takes the heartbeat of another node.
+    pub(super) fn follow(&mut self, leads: &[Lead]) {
+        for lead in leads {
+            self.groups.get_mut(&(lead.partition as u16)).into_iter().for_each(|group| group.follow(*lead));
+        }
+    }
+
+    /// Calls to a node may be lost, or their answers.
+    pub(super) fn repeat(&mut self, node_id: u64) {
+        self.calls.retain(|_, call| call.node_id != node_id);
+    }
+
+    pub(super) fn leadership(&mut self, partition: u16) -> Option<&mut Leadership> {
+        self.groups.get_mut(&partition)?.announced()
+    }
+
+    /// What this node's heartbeat says.
+    pub(super) fn leads(&self, around: &Surroundings) -> Vec<Lead> {
+        let lead = |group: &Group| {
+            let leadership = group.leadership.as_ref().filter(|leadership| leadership.is_announced)?;
+            Some(leadership.lead(&group.core, &around.peers))
+        };
+        self.groups.values().filter_map(lead).collect()
+    }
+
+    /// Whether this node leads a partition that another could.
+    pub(super) fn could_hand_over(&self, around: &Surroundings) -> bool {
+        let mut led = self.groups.values().filter(|group| group.leadership.is_some());
+        led.any(|group| !Leadership::heirs(&group.core, around).is_empty())
+    }
+
+    /// Has the leaders write what waits. Returns whether they need another look soon.
+    pub(super) fn write_entries(&mut self, around: &mut Surroundings) -> bool {
+        let mut looks_again = false;
+        for group in self.groups.values_mut().filter(|_| !self.checkpoints.is_congested) {
+            looks_again |=
+                group.leadership.as_mut().is_some_and(|it| it.write(&group.core, &mut around.peers));
+        }
+        looks_again
+    }
+
+    /// Ends a turn: one write and sync for all replicas. Returns whether another turn is needed soon.
+    pub(super) fn flush(&mut self, around: &mut Surroundings) -> io::Result<bool> {
+        if !self.is_writing
+            && let Some(work) = self.storage.log.take_work()
+        {
+            self.is_writing = true;
+            self.jobs.run(move || {
+                let begun = std::time::Instant::now();
+                work.perform().map(|written| JobDone::Written(written, begun.elapsed()))
+            });
+        }
+        let log_bytes = self.storage.log.appended_bytes();
+        let goes_on = self.checkpoints.step(&mut self.groups, around, (log_bytes, &self.jobs))?;
+        while let Some(item) = self.deferred.pop_front_if(|_| !self.checkpoints.is_congested) {
+            self.receive(item, around);
+        }
+        Ok(goes_on)
+    }
+
+    pub(super) fn tick(&mut self, around: &mut Surroundings) -> io::Result<()> {
+        self.groups.values_mut().for_each(|group| group.tick(around));
+        if self.groups.values().any(|group| group.has_diverged) {
+            self.place(around)?;
+        }
+        Ok(())
+    }
+
+    /// What needs doing about once a second.
+    pub(super) fn tidy(&mut self, around: &Surroundings, disk_bytes: u64) -> io::Result<()> {
+        let now = around.peers.now;
+        self.calls.retain(|_, call| now - call.since < CALL_TIMEOUT && !call.answer.is_closed());
+        self.storage.log.drop_unneeded();
+        let (bytes, entries) = self.storage.log.size();
+        let is_tight = bytes > KEPT_BYTES_MAX.min(disk_bytes / 10)
+            || entries > KEPT_ENTRIES_MAX
+            || around.peers.is_full(around.peers.own_id);
+        self.groups.values().for_each(|group| group.purge(is_tight));
+        self.groups
+            .values()
+            .find_map(|group| group.core.failure())
+            .map_or(Ok(()), |why| Err(io::Error::other(why)))
+    }
+}
+
+/// Answers a call to a replica that cannot take it.
+pub(super) fn refuse(item: &FrameItem, around: &mut Surroundings) {
+    if matches!(item.body, Some(Body::Append(_) | Body::Vote(_) | Body::Piece(_))) {
+        let body = Some(Body::Refused(Empty {}));
+        let refusal =
+            FrameItem { partition: item.partition, to: item.from, from: item.to, call: item.call, body };
+        around.peers.send(node_of(item.from), refusal);
+    }
+}

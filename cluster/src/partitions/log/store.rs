@@ -1,0 +1,187 @@
+//! One replica's part of the shared log, as the Raft library wants to see it.
+
+use std::fmt::Debug;
+use std::io;
+use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
+
+use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
+use openraft::{RaftLogReader, StorageIOError};
+use rookery_proto::rookery::cluster::v1::segment_record::Body;
+use tokio::sync::oneshot;
+
+use super::index::ReplicaLog;
+use super::{SharedLog, State, segments};
+use crate::entries::convert;
+use crate::entries::raft::{LogId, StorageError, Vote};
+use crate::partitions::environment::damaged;
+use crate::partitions::raft::{self, GroupEntry, GroupTypes};
+
+/// Bytes of entries in one call to a follower, unless a single one is larger.
+const SENT_BYTES_MAX: usize = 512 * 1024;
+
+/// The log of one replica.
+#[derive(Clone)]
+pub(in crate::partitions) struct GroupLog {
+    pub(super) shared: SharedLog,
+    pub(super) replica: u64,
+    pub(super) user: u64,
+    pub(super) changed: Arc<dyn Fn() + Send + Sync>,
+}
+
+fn closed() -> io::Error {
+    io::Error::other("the replica was closed")
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn failed(error: io::Error) -> StorageError {
+    StorageIOError::write_logs(&error).into()
+}
+
+impl GroupLog {
+    fn of<'a>(&self, state: &'a mut State) -> io::Result<&'a mut ReplicaLog> {
+        state.replicas.get_mut(&self.replica).filter(|log| log.user == self.user).ok_or_else(closed)
+    }
+
+    fn with<T>(&self, act: impl FnOnce(&mut ReplicaLog) -> T) -> io::Result<T> {
+        self.of(&mut self.shared.0.lock()).map(act)
+    }
+
+    pub(in crate::partitions) fn vote(&self) -> Vote {
+        self.with(|log| log.vote).ok().flatten().unwrap_or_default()
+    }
+
+    pub(in crate::partitions) fn last(&self) -> Option<LogId> {
+        self.with(|log| log.last()).ok().flatten()
+    }
+
+    /// The first index that is not purged.
+    pub(in crate::partitions) fn begin(&self) -> u64 {
+        self.with(|log| log.purged).ok().flatten().map_or(0, |purged| purged.index + 1)
+    }
+
+    pub(in crate::partitions) fn position(&self, index: u64) -> Option<LogId> {
+        self.with(|log| log.get(index)).ok().flatten().map(|(id, _)| id)
+    }
+
+    /// Entries up to this one are on disk, and need not stay in memory.
+    pub(in crate::partitions) fn note_applied(&self, index: u64) {
+        let _closed = self.with(|log| log.note_applied(index));
+    }
+
+    fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<GroupEntry>> {
+        let mut state = self.shared.0.lock();
+        let files = Arc::clone(&state.files);
+        let log = self.of(&mut state)?;
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        for index in start.max(log.first_index().unwrap_or(end))..end {
+            let Some((_, place)) = log.get(index).filter(|_| bytes < bytes_max) else { break };
+            bytes += place.bytes as usize;
+            entries.push(match log.get_recent(index) {
+                Some(entry) => entry.clone(),
+                None => match segments::read(&*files, place)?.body {
+                    Some(Body::Entry(entry)) => raft::entry(entry)?,
+                    _ => return Err(damaged(format_args!("entry {index} is not where it was written"))),
+                },
+            });
+        }
+        Ok(entries)
+    }
+
+    /// Changes the index, and waits until the record that says so is on disk.
+    async fn write(&self, body: Body, change: impl FnOnce(&mut ReplicaLog)) -> io::Result<()> {
+        let (confirm, confirmed) = oneshot::channel();
+        {
+            let mut state = self.shared.0.lock();
+            change(self.of(&mut state)?);
+            state.push(self.replica, body);
+            state.confirmations.push(Box::new(move || confirm.send(()).unwrap_or_default()));
+        }
+        (self.changed)();
+        confirmed.await.map_err(|_failed| closed())
+    }
+}
+
+impl RaftLogReader<GroupTypes> for GroupLog {
+    async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + Send>(
+        &mut self,
+        range: R,
+    ) -> Result<Vec<GroupEntry>, StorageError> {
+        let start = match range.start_bound() {
+            Bound::Included(index) => *index,
+            Bound::Excluded(index) => *index + 1,
+            Bound::Unbounded => 0,
+        };
+        let end = match range.end_bound() {
+            Bound::Included(index) => *index + 1,
+            Bound::Excluded(index) => *index,
+            Bound::Unbounded => u64::MAX,
+        };
+        self.read(start, end, usize::MAX).map_err(failed)
+    }
+
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<GroupEntry>, StorageError> {
+        let mut entries = self.read(start, end, SENT_BYTES_MAX).map_err(failed)?;
+        // A leader that has just stepped down may ask for what is gone. The library would send others in its place.
+        if entries.first().is_some_and(|first| first.log_id.index != start) {
+            entries.clear();
+        }
+        Ok(entries)
+    }
+}
+
+impl RaftLogStorage<GroupTypes> for GroupLog {
+    type LogReader = GroupLog;
+
+    async fn get_log_state(&mut self) -> Result<LogState<GroupTypes>, StorageError> {
+        self.with(|log| LogState { last_purged_log_id: log.purged, last_log_id: log.last() }).map_err(failed)
+    }
+
+    async fn get_log_reader(&mut self) -> GroupLog {
+        self.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
+        self.write(Body::Vote(convert::vote_message(vote)), |log| log.vote = Some(*vote))
+            .await
+            .map_err(failed)
+    }
+
+    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
+        self.with(|log| log.vote).map_err(failed)
+    }
+
+    async fn append<I>(&mut self, entries: I, flushed: LogFlushed<GroupTypes>) -> Result<(), StorageError>
+    where
+        I: IntoIterator<Item = GroupEntry> + Send,
+        I::IntoIter: Send,
+    {
+        let mut state = self.shared.0.lock();
+        self.of(&mut state).map_err(failed)?;
+        for entry in entries {
+            let place = state.push(self.replica, Body::Entry(raft::entry_message(&entry)));
+            self.of(&mut state).map_err(failed)?.push(entry, place);
+        }
+        if state.waiting.is_empty() {
+            flushed.log_io_completed(Ok(()));
+        } else {
+            state.confirmations.push(Box::new(move || flushed.log_io_completed(Ok(()))));
+        }
+        drop(state);
+        (self.changed)();
+        Ok(())
+    }
+
+    async fn truncate(&mut self, from: LogId) -> Result<(), StorageError> {
+        self.write(Body::TruncateFrom(from.index), |log| log.truncate(from.index)).await.map_err(failed)
+    }
+
+    /// Only what a checkpoint or a snapshot has put on disk is ever asked for.
+    async fn purge(&mut self, up_to: LogId) -> Result<(), StorageError> {
+        self.with(|log| log.purge(up_to)).map_err(failed)
+    }
+}

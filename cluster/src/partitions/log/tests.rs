@@ -1,0 +1,121 @@
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader as _};
+use rookery_proto::rookery::cluster::v1::segment_record::Body;
+
+use super::{GroupLog, SharedLog};
+use crate::entries::convert;
+use crate::entries::raft::{LogId, Vote};
+use crate::partitions::environment::SegmentFiles as _;
+use crate::partitions::raft::{self, GroupEntry};
+use crate::partitions::simulation::MemoryDisk;
+
+fn id(term: u64, index: u64) -> LogId {
+    LogId::new(CommittedLeaderId::new(term, 1), index)
+}
+
+fn open(disk: &MemoryDisk, segment_bytes: u64) -> std::io::Result<SharedLog> {
+    SharedLog::open(disk.open().0, segment_bytes)
+}
+
+fn attach(log: &SharedLog, replica: u64, applied: Option<LogId>) -> GroupLog {
+    log.attach(replica, applied, Arc::new(|| {})).unwrap()
+}
+
+fn append(log: &SharedLog, replica: u64, log_id: LogId) {
+    let entry = GroupEntry { log_id, payload: EntryPayload::Blank };
+    let mut state = log.0.lock();
+    let place = state.push(replica, Body::Entry(raft::entry_message(&entry)));
+    state.replicas.entry(replica).or_default().push(entry, place);
+}
+
+fn sync(log: &SharedLog) -> std::io::Result<()> {
+    log.take_work().unwrap().perform().map(drop)
+}
+
+fn ids(mut log: GroupLog) -> Vec<LogId> {
+    log.try_get_log_entries(..).now_or_never().unwrap().unwrap().iter().map(|entry| entry.log_id).collect()
+}
+
+/// One segment with four entries that were confirmed.
+fn written() -> (MemoryDisk, SharedLog) {
+    let disk = MemoryDisk::default();
+    let log = open(&disk, 1 << 20).unwrap();
+    (0..4).for_each(|index| append(&log, 7, id(1, index)));
+    sync(&log).unwrap();
+    (disk, log)
+}
+
+#[test]
+fn a_flipped_bit_or_a_cut_in_what_was_confirmed_is_damage() {
+    for at in 0..written().0.bytes().0 {
+        let (flipped, cut) = (written().0, written().0);
+        flipped.tamper(1, |bytes| bytes[at] ^= 1 << (at % 8));
+        assert_eq!(
+            open(&flipped, 1 << 20).err().map(|it| it.kind()),
+            Some(ErrorKind::InvalidData),
+            "byte {at}"
+        );
+        cut.tamper(1, |bytes| bytes.truncate(at.max(1)));
+        assert_eq!(
+            open(&cut, 1 << 20).err().map(|it| it.kind()),
+            Some(ErrorKind::InvalidData),
+            "cut at {at}"
+        );
+    }
+}
+
+#[test]
+fn a_write_that_was_cut_at_any_byte_loses_only_itself() {
+    for chance in 0..80 {
+        let (disk, log) = written();
+        (4..6).for_each(|index| append(&log, 7, id(1, index)));
+        disk.fail_after(Some(1));
+        assert!(sync(&log).is_err(), "the sync fails");
+        let disk = disk.crash(chance);
+        let log = open(&disk, 1 << 20).unwrap();
+        let found = ids(attach(&log, 7, None));
+        assert!(found.len() >= 4 && found.iter().zip(0..).all(|(found, index)| *found == id(1, index)));
+
+        append(&log, 7, id(2, found.len() as u64));
+        sync(&log).unwrap();
+        assert_eq!(ids(attach(&open(&disk.crash(0), 1 << 20).unwrap(), 7, None)).len(), found.len() + 1);
+    }
+}
+
+#[test]
+fn segments_go_when_no_replica_needs_them_and_votes_stay() {
+    let disk = MemoryDisk::default();
+    let log = open(&disk, 100).unwrap();
+    let vote = Vote::new_committed(3, 8);
+    log.0.lock().push(8, Body::Vote(convert::vote_message(&vote)));
+    log.0.lock().replicas.entry(8).or_default().vote = Some(vote);
+    (0..20).for_each(|index| append(&log, 7, id(1, index)));
+    sync(&log).unwrap();
+    log.0.lock().replicas.get_mut(&7).unwrap().purge(id(1, 14));
+    log.drop_unneeded();
+    sync(&log).unwrap();
+    assert!(disk.list().unwrap()[0] > 1);
+
+    let log = open(&disk.crash(0), 100).unwrap();
+    assert_eq!(attach(&log, 8, None).vote(), Vote::new(3, 8), "no leadership is resumed");
+    assert_eq!(ids(attach(&log, 7, Some(id(1, 16)))).last(), Some(&id(1, 19)));
+    let log = open(&disk.crash(0), 100).unwrap();
+    let gap = log.attach(7, Some(id(1, 2)), Arc::new(|| {}));
+    assert_eq!(gap.err().map(|it| it.kind()), Some(ErrorKind::InvalidData), "the tree is older than the log");
+
+    disk.remove(disk.list().unwrap()[1]).unwrap();
+    assert_eq!(open(&disk, 100).err().map(|it| it.kind()), Some(ErrorKind::InvalidData));
+}
+
+#[test]
+fn entries_that_a_snapshot_has_replaced_never_come_back() {
+    let (disk, snapshot) = (written().0, id(2, 3));
+    let log = open(&disk, 1 << 20).unwrap();
+    assert_eq!(attach(&log, 7, Some(snapshot)).last(), Some(snapshot));
+    append(&log, 7, id(2, 4));
+    sync(&log).unwrap();
+    assert_eq!(ids(attach(&open(&disk.crash(0), 1 << 20).unwrap(), 7, Some(snapshot))), [id(2, 4)]);
+}

@@ -1,0 +1,175 @@
+//! What a node says to the others and hears from them: frames, and who leads each partition.
+//!
+//! Nothing is acknowledged or kept for a second try here. A receiver notices a lost frame by the serial of the next, a
+//! heartbeat at the latest; both nodes then repeat what has had no answer.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use prost::Message as _;
+use rookery_proto::rookery::cluster::v1::frame_item::Body;
+use rookery_proto::rookery::cluster::v1::{Empty, FrameItem, NodeHeartbeat, PartitionFrame};
+use tokio::time::Instant;
+
+use super::environment::PartitionEnvironment;
+use super::owner::{PartitionLayout, node_of};
+use crate::consensus::heard::QUIET;
+
+/// A frame is sent when it has this many bytes, or at the end of the turn.
+const FRAME_BYTES: usize = 512 * 1024;
+/// While more than this is on its way to a node, proposals and answers wait. Raft's calls have limits of their own.
+const BACKLOG_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// The leader of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct KnownLeader {
+    pub(super) term: u64,
+    pub(super) replica: u64,
+}
+
+#[derive(Default)]
+struct Peer {
+    waiting: Vec<FrameItem>,
+    waiting_bytes: usize,
+    sent_serial: u64,
+    received_serial: u64,
+    heard_at: Option<Instant>,
+    is_full: bool,
+}
+
+pub(super) struct PartitionPeers {
+    pub(super) environment: Arc<dyn PartitionEnvironment>,
+    /// This node, once it is known.
+    pub(super) own_id: u64,
+    /// The time of this turn.
+    pub(super) now: Instant,
+    /// What this node has said to itself.
+    pub(super) own_items: VecDeque<FrameItem>,
+    own_bytes: usize,
+    peers: BTreeMap<u64, Peer>,
+    leaders: BTreeMap<u16, KnownLeader>,
+}
+
+/// An item that is about a partition, and not between two of its replicas.
+pub(super) fn item(partition: u16, call: u64, body: Body) -> FrameItem {
+    FrameItem { partition: partition.into(), to: 0, from: 0, call, body: Some(body) }
+}
+
+impl PartitionPeers {
+    pub(super) fn new(environment: Arc<dyn PartitionEnvironment>) -> PartitionPeers {
+        let (peers, leaders, own_items) = Default::default();
+        PartitionPeers {
+            environment,
+            own_id: 0,
+            now: Instant::now(),
+            own_items,
+            own_bytes: 0,
+            peers,
+            leaders,
+        }
+    }
+
+    fn peer(&mut self, node_id: u64) -> &mut Peer {
+        let environment = &self.environment;
+        self.peers
+            .entry(node_id)
+            .or_insert_with(|| Peer { sent_serial: environment.random(), ..Peer::default() })
+    }
+
+    pub(super) fn send(&mut self, node_id: u64, item: FrameItem) {
+        let bytes = item.encoded_len();
+        if node_id == self.own_id {
+            self.own_bytes += bytes;
+            return self.own_items.push_back(item);
+        }
+        let peer = self.peer(node_id);
+        peer.waiting.push(item);
+        peer.waiting_bytes += bytes;
+        if peer.waiting_bytes >= FRAME_BYTES {
+            self.flush();
+        }
+    }
+
+    /// Sends what waits.
+    pub(super) fn flush(&mut self) {
+        self.own_bytes = 0;
+        for (node_id, peer) in self.peers.iter_mut().filter(|(_, peer)| !peer.waiting.is_empty()) {
+            (peer.sent_serial, peer.waiting_bytes) = (peer.sent_serial.wrapping_add(1), 0);
+            let frame = PartitionFrame { serial: peer.sent_serial, items: std::mem::take(&mut peer.waiting) };
+            self.environment.send(*node_id, frame);
+        }
+    }
+
+    pub(super) fn has_room(&self, node_id: u64) -> bool {
+        let bytes =
+            if node_id == self.own_id { self.own_bytes } else { self.environment.backlog_bytes(node_id) };
+        bytes < BACKLOG_BYTES_MAX
+    }
+
+    /// A frame has come. Returns whether what has had no answer from that node must be repeated.
+    pub(super) fn note_frame(&mut self, node_id: u64, serial: u64) -> bool {
+        let (was_heard, now) = (self.is_heard(node_id), self.now);
+        let peer = self.peer(node_id);
+        let is_next = serial == peer.received_serial.wrapping_add(1);
+        (peer.received_serial, peer.heard_at) = (serial, Some(now));
+        if !is_next {
+            self.send(node_id, item(0, 0, Body::Missed(Empty {})));
+        }
+        !is_next || !was_heard
+    }
+
+    /// This node has not run for a while, so the silence of others says nothing.
+    pub(super) fn excuse(&mut self, pause: Duration) {
+        for heard_at in self.peers.values_mut().filter_map(|peer| peer.heard_at.as_mut()) {
+            *heard_at = (*heard_at + pause).min(self.now);
+        }
+    }
+
+    /// Any frame counts: on a slow line a heartbeat may wait behind many.
+    pub(super) fn is_heard(&self, node_id: u64) -> bool {
+        let heard_at = self.peers.get(&node_id).and_then(|peer| peer.heard_at);
+        node_id == self.own_id || heard_at.is_some_and(|at| self.now - at < QUIET)
+    }
+
+    pub(super) fn is_full(&self, node_id: u64) -> bool {
+        self.is_heard(node_id) && self.peers.get(&node_id).is_some_and(|peer| peer.is_full)
+    }
+
+    /// The leader of a partition, while its node is heard.
+    pub(super) fn leader(&self, partition: u16) -> Option<KnownLeader> {
+        self.leaders.get(&partition).copied().filter(|leader| self.is_heard(node_of(leader.replica)))
+    }
+
+    /// Takes the heartbeat of a node, which may be this one.
+    pub(super) fn note_heartbeat(
+        &mut self,
+        node_id: u64,
+        heartbeat: &NodeHeartbeat,
+        layout: &PartitionLayout,
+    ) {
+        self.peer(node_id).is_full = heartbeat.is_full;
+        let is_placed = |partition: u16, leader: &KnownLeader| {
+            layout
+                .partitions
+                .get(usize::from(partition))
+                .is_some_and(|set| set.replicas.contains(&leader.replica))
+        };
+        self.leaders
+            .retain(|partition, leader| node_of(leader.replica) != node_id && is_placed(*partition, leader));
+        for lead in &heartbeat.leads {
+            let (partition, vote) = (lead.partition as u16, lead.vote.unwrap_or_default());
+            let leader = KnownLeader { term: vote.term, replica: vote.node_id };
+            if is_placed(partition, &leader) && self.leader(partition) < Some(leader) {
+                self.leaders.insert(partition, leader);
+            }
+        }
+    }
+
+    /// Forgets the other nodes.
+    pub(super) fn retain(&mut self, keeps: impl Fn(u64) -> bool) {
+        let now = self.now;
+        self.peers
+            .retain(|node_id, peer| keeps(*node_id) || peer.heard_at.is_some_and(|at| now - at < QUIET));
+    }
+}

@@ -1,0 +1,96 @@
+//! The types of the Raft library for partitions, its settings, and their messages.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use openraft::{Config, EmptyNode, EntryPayload, SnapshotPolicy};
+use rookery_proto::rookery::cluster::v1 as pb;
+
+use super::environment::damaged;
+use crate::entries::convert;
+
+openraft::declare_raft_types!(
+    /// A snapshot is only a record: the data of the machine is in the tree, and travels beside the library.
+    pub(super) GroupTypes:
+        D = Arc<pb::EntryCommands>,
+        R = (),
+        NodeId = u64,
+        Node = EmptyNode,
+        Entry = openraft::Entry<GroupTypes>,
+        SnapshotData = pb::ReplicaRecord,
+        AsyncRuntime = openraft::TokioRuntime,
+);
+
+pub(super) type GroupRaft = openraft::Raft<GroupTypes>;
+pub(super) type GroupEntry = openraft::Entry<GroupTypes>;
+pub(super) type GroupMembers = openraft::Membership<u64, EmptyNode>;
+pub(super) type StoredMembers = openraft::StoredMembership<u64, EmptyNode>;
+pub(super) type GroupSnapshotMeta = openraft::SnapshotMeta<u64, EmptyNode>;
+
+/// The library's timers are off, as heartbeats and elections are shared by all groups. What remains of these times is
+/// how long it waits for a call, and for how long after a leader's last word it refuses to vote.
+pub(super) fn config() -> Arc<Config> {
+    Arc::new(Config {
+        heartbeat_interval: 900,
+        election_timeout_min: 1000,
+        election_timeout_max: 1001,
+        enable_tick: false,
+        enable_heartbeat: false,
+        enable_elect: false,
+        max_payload_entries: 256,
+        snapshot_policy: SnapshotPolicy::Never,
+        // Checkpoints decide what is purged.
+        max_in_snapshot_log_to_keep: u64::MAX,
+        ..Config::default()
+    })
+}
+
+pub(super) fn point_message(point: u128) -> Option<pb::CatalogPoint> {
+    (point != 0).then_some(pb::CatalogPoint { term: (point >> 64) as u64, index: point as u64 })
+}
+
+pub(super) fn point(message: Option<pb::CatalogPoint>) -> u128 {
+    message.map_or(0, |point| u128::from(point.term) << 64 | u128::from(point.index))
+}
+
+pub(super) fn members_message(members: &GroupMembers) -> pb::PartitionMembers {
+    let set = |set: &BTreeSet<u64>| pb::VoterSet { replicas: set.iter().copied().collect() };
+    pb::PartitionMembers {
+        voters: members.get_joint_config().iter().map(set).collect(),
+        replicas: members.nodes().map(|(replica, _)| *replica).collect(),
+    }
+}
+
+fn members(message: &pb::PartitionMembers) -> GroupMembers {
+    let voters = message.voters.iter().map(|set| set.replicas.iter().copied().collect()).collect();
+    GroupMembers::new(voters, message.replicas.iter().copied().collect::<BTreeSet<u64>>())
+}
+
+pub(super) fn snapshot_meta(record: &pb::ReplicaRecord) -> GroupSnapshotMeta {
+    let stored = |message| StoredMembers::new(record.members_id.map(convert::log_id), members(message));
+    GroupSnapshotMeta {
+        last_log_id: record.applied.map(convert::log_id),
+        last_membership: record.members.as_ref().map(stored).unwrap_or_default(),
+        snapshot_id: String::new(),
+    }
+}
+
+pub(super) fn entry_message(entry: &GroupEntry) -> pb::PartitionEntry {
+    let (commands, members) = match &entry.payload {
+        EntryPayload::Blank => (None, None),
+        EntryPayload::Normal(commands) => (Some(pb::EntryCommands::clone(commands)), None),
+        EntryPayload::Membership(members) => (None, Some(members_message(members))),
+    };
+    pb::PartitionEntry { id: Some(convert::log_id_message(&entry.log_id)), commands, members }
+}
+
+pub(super) fn entry(message: pb::PartitionEntry) -> io::Result<GroupEntry> {
+    let log_id = convert::log_id(message.id.ok_or_else(|| damaged("an entry has no position"))?);
+    let payload = match (message.commands, message.members) {
+        (Some(commands), _) => EntryPayload::Normal(Arc::new(commands)),
+        (None, Some(message)) => EntryPayload::Membership(members(&message)),
+        (None, None) => EntryPayload::Blank,
+    };
+    Ok(GroupEntry { log_id, payload })
+}

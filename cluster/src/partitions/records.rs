@@ -1,0 +1,162 @@
+//! The keys of the shared tree.
+//!
+//! | Key | Value |
+//! | --- | --- |
+//! | prefix, key of the machine | its value. Each copy of a machine has a new random prefix, which is never 0 |
+//! | 0, `r`, replica | its `ReplicaRecord` |
+//! | 0, `a`, replica | that of a snapshot that is arriving; `applied` is set when it is whole |
+//! | 0, `g`, from, to | `to`: the keys between them are garbage |
+//!
+//! Numbers are eight bytes, big-endian.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message as _;
+use rookery_proto::rookery::cluster::v1::ReplicaRecord;
+
+use super::environment::{Scan, Tree, TreeWrite, damaged};
+
+/// The kind of a key that holds a replica's record.
+pub(super) const REPLICA: u8 = b'r';
+/// The kind of a key that holds the record of an arriving snapshot.
+pub(super) const ARRIVING: u8 = b'a';
+const GARBAGE: u8 = b'g';
+
+const PREFIX_BYTES: usize = 8;
+/// Keys that are removed in one write, and between two flushes.
+const REMOVED_AT_ONCE: usize = 1024;
+const REMOVED_PER_FLUSH: usize = 256 * REMOVED_AT_ONCE;
+
+/// What the machine of one replica has saved.
+#[derive(Clone)]
+pub struct Records {
+    tree: Arc<dyn Tree>,
+    prefix: u64,
+}
+
+/// Changes of [`Records`], which take effect together.
+#[derive(Debug, Default)]
+pub struct RecordChanges {
+    /// Keys to set or remove; each once.
+    pub writes: Vec<TreeWrite>,
+    /// Keys from the first up to but without the second, which are never read or written again. They are removed later.
+    pub garbage: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Records {
+    /// Those with this prefix.
+    pub fn new(tree: Arc<dyn Tree>, prefix: u64) -> Records {
+        Records { tree, prefix }
+    }
+
+    /// The value of a key.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        self.tree.get(&self.key(key))
+    }
+
+    /// The keys from `from` up to but without `to`.
+    #[must_use]
+    pub fn scan(&self, from: &[u8], to: &[u8]) -> Scan {
+        without_prefix(self.tree.scan(&self.key(from), &self.key(to)))
+    }
+
+    /// Makes the changes, together with `more`, whose keys are those of the tree.
+    pub fn change(&self, changes: RecordChanges, mut more: Vec<TreeWrite>) {
+        more.extend(changes.writes.into_iter().map(|(key, value)| (self.key(&key), value)));
+        more.extend(changes.garbage.iter().map(|(from, to)| garbage(&self.key(from), &self.key(to))));
+        self.tree.write(more);
+    }
+
+    pub(super) fn all(&self) -> Scan {
+        let (from, to) = bounds(self.prefix);
+        without_prefix(self.tree.scan(&from, &to))
+    }
+
+    fn key(&self, key: &[u8]) -> Vec<u8> {
+        [&self.prefix.to_be_bytes(), key].concat()
+    }
+}
+
+fn without_prefix(scan: Scan) -> Scan {
+    Box::new(scan.map(|found| found.map(|(key, value)| (key.slice(PREFIX_BYTES..), value))))
+}
+
+/// A prefix from a random number.
+pub(super) fn new_prefix(random: u64) -> u64 {
+    random.clamp(1, u64::MAX - 1)
+}
+
+fn bounds(prefix: u64) -> ([u8; PREFIX_BYTES], [u8; PREFIX_BYTES]) {
+    (prefix.to_be_bytes(), (prefix + 1).to_be_bytes())
+}
+
+fn own_key(kind: u8, rest: &[&[u8]]) -> Vec<u8> {
+    let mut key = vec![0; PREFIX_BYTES];
+    key.push(kind);
+    rest.iter().for_each(|part| key.extend_from_slice(part));
+    key
+}
+
+fn scan_kind(tree: &dyn Tree, kind: u8) -> impl Iterator<Item = io::Result<(Bytes, Bytes)>> {
+    let scan = tree.scan(&own_key(kind, &[]), &own_key(kind + 1, &[]));
+    scan.map(|found| found.map(|(key, value)| (key.slice(PREFIX_BYTES + 1..), value)))
+}
+
+/// Sets or removes a record of kind [`REPLICA`] or [`ARRIVING`].
+pub(super) fn replica_record(kind: u8, replica: u64, record: Option<&ReplicaRecord>) -> TreeWrite {
+    (own_key(kind, &[&replica.to_be_bytes()]), record.map(|record| record.encode_to_vec().into()))
+}
+
+/// All records of kind [`REPLICA`] or [`ARRIVING`], with their replicas.
+pub(super) fn replica_records(tree: &dyn Tree, kind: u8) -> io::Result<Vec<(u64, ReplicaRecord)>> {
+    let read = |(key, value): (Bytes, Bytes)| {
+        let replica = u64::from_be_bytes(key[..].try_into().map_err(damaged)?);
+        Ok((replica, ReplicaRecord::decode(value).map_err(damaged)?))
+    };
+    scan_kind(tree, kind).map(|found| found.and_then(read)).collect()
+}
+
+fn garbage(from: &[u8], to: &[u8]) -> TreeWrite {
+    (own_key(GARBAGE, &[from, to]), Some(Bytes::copy_from_slice(to)))
+}
+
+/// Makes garbage of all keys with a prefix.
+pub(super) fn discard(prefix: u64) -> TreeWrite {
+    let (from, to) = bounds(prefix);
+    garbage(&from, &to)
+}
+
+/// The ranges of keys that are garbage by now.
+pub(super) fn list_garbage(tree: &dyn Tree) -> io::Result<Vec<(Bytes, Bytes)>> {
+    let range = |(both, to): (Bytes, Bytes)| (both.slice(..both.len().saturating_sub(to.len())), to);
+    scan_kind(tree, GARBAGE).map(|found| found.map(range)).collect()
+}
+
+/// Removes garbage. It must have been listed before a flush that has ended, or a crash could bring back a machine that
+/// still needs it. Blocks.
+pub(super) fn collect_garbage(tree: &dyn Tree, ranges: &[(Bytes, Bytes)]) -> io::Result<()> {
+    let (mut writes, mut unflushed, mut removed_bytes) = (Vec::new(), 0, 0);
+    for (from, to) in ranges {
+        let note = std::iter::once(Ok((Bytes::from(garbage(from, to).0), Bytes::new())));
+        for found in tree.scan(from, to).chain(note) {
+            let (key, value) = found?;
+            removed_bytes += (key.len() + value.len()) as u64;
+            writes.push((key.to_vec(), None));
+            if writes.len() == REMOVED_AT_ONCE {
+                tree.write(std::mem::take(&mut writes));
+                unflushed += REMOVED_AT_ONCE;
+            }
+            if unflushed >= REMOVED_PER_FLUSH {
+                tree.flush()?;
+                unflushed = 0;
+            }
+        }
+    }
+    tree.write(writes);
+    tree.compact(removed_bytes)
+}

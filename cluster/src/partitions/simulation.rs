@@ -1,0 +1,176 @@
+//! Disks in memory that forget what was not synced, for simulations of partitions and of their owners.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::environment::{Scan, SegmentFiles, Tree, TreeWrite};
+
+/// The files of one node. A clone is the same disk; [`Self::crash`] gives another.
+#[derive(Clone, Default)]
+pub struct MemoryDisk(Arc<Mutex<Content>>);
+
+#[derive(Clone, Default)]
+struct Content {
+    /// Each as it is read, and as it is on disk.
+    segments: BTreeMap<u64, (Vec<u8>, Vec<u8>)>,
+    tree: BTreeMap<Vec<u8>, Bytes>,
+    flushed: BTreeMap<Vec<u8>, Bytes>,
+    /// After this many more writes, syncs and flushes, all of them fail.
+    fails_after: Option<u32>,
+    skips_syncs: bool,
+}
+
+impl Content {
+    fn work(&mut self) -> io::Result<()> {
+        match &mut self.fails_after {
+            Some(0) => return Err(io::ErrorKind::StorageFull.into()),
+            Some(left) => *left -= 1,
+            None => {}
+        }
+        Ok(())
+    }
+
+    fn segment(&mut self, segment: u64) -> io::Result<&mut (Vec<u8>, Vec<u8>)> {
+        self.segments.get_mut(&segment).ok_or(io::ErrorKind::NotFound.into())
+    }
+}
+
+impl MemoryDisk {
+    /// The disk after a loss of power. `chance` decides how much of each unsynced end has reached it.
+    #[must_use]
+    pub fn crash(&self, chance: u64) -> MemoryDisk {
+        let mut content = self.0.lock().clone();
+        for (read, synced) in content.segments.values_mut() {
+            let unsynced = read.get(synced.len()..).filter(|_| !content.skips_syncs).unwrap_or_default();
+            synced.extend_from_slice(&unsynced[..chance as usize % (unsynced.len() + 1)]);
+            read.clone_from(synced);
+        }
+        (content.tree, content.fails_after) = (content.flushed.clone(), None);
+        MemoryDisk(Arc::new(Mutex::new(content)))
+    }
+
+    /// Opens the files as a new process would.
+    #[must_use]
+    pub fn open(&self) -> (Arc<dyn SegmentFiles>, Arc<dyn Tree>) {
+        let content = &mut *self.0.lock();
+        content.tree.clone_from(&content.flushed);
+        (Arc::new(self.clone()), Arc::new(self.clone()))
+    }
+
+    /// Deletes all files.
+    pub fn wipe(&self) {
+        *self.0.lock() = Content::default();
+    }
+
+    /// Lets writing fail after so many more operations, or work again.
+    pub fn fail_after(&self, operations: Option<u32>) {
+        self.0.lock().fails_after = operations;
+    }
+
+    /// From now on a sync of the log does nothing.
+    pub fn skip_syncs(&self) {
+        self.0.lock().skips_syncs = true;
+    }
+
+    /// Changes the bytes of a segment behind the back of its reader.
+    pub fn tamper(&self, segment: u64, change: impl FnOnce(&mut Vec<u8>)) {
+        if let Some((read, synced)) = self.0.lock().segments.get_mut(&segment) {
+            change(read);
+            synced.clone_from(read);
+        }
+    }
+
+    /// The bytes of the log, and those of the tree.
+    #[must_use]
+    pub fn bytes(&self) -> (usize, usize) {
+        let content = self.0.lock();
+        let log = content.segments.values().map(|(read, _)| read.len()).sum();
+        (log, content.tree.iter().map(|(key, value)| key.len() + value.len()).sum())
+    }
+}
+
+impl SegmentFiles for MemoryDisk {
+    fn list(&self) -> io::Result<Vec<u64>> {
+        Ok(self.0.lock().segments.keys().copied().collect())
+    }
+
+    fn create(&self, segment: u64) -> io::Result<()> {
+        let mut content = self.0.lock();
+        content.work()?;
+        content
+            .segments
+            .insert(segment, Default::default())
+            .map_or(Ok(()), |_| Err(io::ErrorKind::AlreadyExists.into()))
+    }
+
+    fn read(&self, segment: u64, offset: u64, bytes: usize) -> io::Result<Bytes> {
+        let mut content = self.0.lock();
+        let rest = content.segment(segment)?.0.get(offset as usize..).unwrap_or_default();
+        Ok(Bytes::copy_from_slice(&rest[..bytes.min(rest.len())]))
+    }
+
+    fn write(&self, segment: u64, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let mut content = self.0.lock();
+        content.work()?;
+        let (read, range) =
+            (&mut content.segment(segment)?.0, offset as usize..offset as usize + bytes.len());
+        read.resize(read.len().max(range.end), 0);
+        read[range].copy_from_slice(bytes);
+        Ok(())
+    }
+
+    fn truncate(&self, segment: u64, length: u64) -> io::Result<()> {
+        self.0.lock().segment(segment).map(|(read, _)| read.truncate(length as usize))
+    }
+
+    fn sync(&self, segment: u64) -> io::Result<()> {
+        let mut content = self.0.lock();
+        content.work()?;
+        if content.skips_syncs {
+            return Ok(());
+        }
+        content.segment(segment).map(|(read, synced)| synced.clone_from(read))
+    }
+
+    fn remove(&self, segment: u64) -> io::Result<()> {
+        self.0.lock().segments.remove(&segment).map(drop).ok_or(io::ErrorKind::NotFound.into())
+    }
+}
+
+impl Tree for MemoryDisk {
+    fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        Ok(self.0.lock().tree.get(key).cloned())
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8]) -> Scan {
+        let content = self.0.lock();
+        let found = content.tree.range(from.to_vec()..to.to_vec());
+        let found: Vec<_> = found.map(|(key, value)| Ok((key.clone().into(), value.clone()))).collect();
+        Box::new(found.into_iter())
+    }
+
+    fn write(&self, writes: Vec<TreeWrite>) {
+        let mut content = self.0.lock();
+        for (key, value) in writes {
+            match value {
+                Some(value) => content.tree.insert(key, value),
+                None => content.tree.remove(&key),
+            };
+        }
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        let content = &mut *self.0.lock();
+        content.work()?;
+        content.flushed.clone_from(&content.tree);
+        Ok(())
+    }
+
+    fn compact(&self, _removed_bytes: u64) -> io::Result<()> {
+        Ok(())
+    }
+}

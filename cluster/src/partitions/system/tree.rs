@@ -1,0 +1,177 @@
+//! The tree, in `lsm-tree`. The log is its journal, so nothing is written twice.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use lsm_tree::compaction::Leveled;
+use lsm_tree::config::{BlockSizePolicy, CompressionPolicy};
+use lsm_tree::{
+    AbstractTree as _, AnyTree, Cache, CompressionType, Config, Guard as _, SequenceNumberCounter,
+};
+use parking_lot::Mutex;
+
+use crate::partitions::environment::{Scan, Tree, TreeWrite, damaged};
+
+const CACHE_BYTES: u64 = 16 << 20;
+const BLOCK_BYTES: u32 = 16 * 1024;
+const TABLE_BYTES: u64 = 64 << 20;
+/// Less garbage than this is not worth writing all files again.
+const GARBAGE_BYTES_MIN: u64 = 1 << 20;
+/// Steps of compaction after one flush; each moves tables one level down.
+const COMPACTIONS_MAX: usize = 16;
+
+pub(super) struct LsmTree {
+    path: PathBuf,
+    tree: AnyTree,
+    /// Numbers the writes, and the versions of the tree.
+    sequence: SequenceNumberCounter,
+    /// Held for a write, for the beginning of a read, and while the memtable is exchanged.
+    turn: Mutex<()>,
+    /// What was removed since all files were last written again.
+    garbage_bytes: AtomicU64,
+}
+
+fn converted(error: lsm_tree::Error) -> io::Error {
+    match error {
+        lsm_tree::Error::Io(error) => error,
+        other => damaged(format_args!("the tree of the queues is damaged: {other}")),
+    }
+}
+
+impl LsmTree {
+    pub(super) fn open(path: &Path) -> io::Result<LsmTree> {
+        let sequence = SequenceNumberCounter::default();
+        let config = Config::new(path, sequence.clone(), SequenceNumberCounter::default())
+            .use_cache(Arc::new(Cache::with_capacity_bytes(CACHE_BYTES)))
+            .data_block_size_policy(BlockSizePolicy::all(BLOCK_BYTES))
+            .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4));
+        let tree = config.open().map_err(converted)?;
+        sequence.set(tree.get_highest_seqno().map_or(1, |highest| highest + 1));
+        Ok(LsmTree {
+            path: path.to_owned(),
+            tree,
+            sequence,
+            turn: Mutex::new(()),
+            garbage_bytes: AtomicU64::new(0),
+        })
+    }
+
+    /// No read that begins from now on needs what was replaced before this number. Those that have begun hold their files.
+    fn watermark(&self) -> u64 {
+        let _turn = self.turn.lock();
+        self.sequence.get()
+    }
+
+    /// Lets go of earlier versions, which hold memtables and files.
+    fn release(&self) -> io::Result<()> {
+        let watermark = self.watermark();
+        self.tree.get_version_history_lock().maintenance(&self.path, watermark).map_err(converted)
+    }
+}
+
+impl Tree for LsmTree {
+    fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        Ok(self.tree.get(key, u64::MAX).map_err(converted)?.map(Bytes::from_owner))
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8]) -> Scan {
+        let _turn = self.turn.lock();
+        let guards = self.tree.range(from..to, self.sequence.get(), None);
+        Box::new(guards.map(|guard| {
+            let (key, value) = guard.into_inner().map_err(converted)?;
+            Ok((Bytes::from_owner(key), Bytes::from_owner(value)))
+        }))
+    }
+
+    fn write(&self, writes: Vec<TreeWrite>) {
+        let _turn = self.turn.lock();
+        let number = self.sequence.next();
+        for (key, value) in writes {
+            match value {
+                Some(value) => self.tree.insert(key, &value[..], number),
+                None => self.tree.remove(key, number),
+            };
+        }
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        let flushing = self.tree.get_flush_lock();
+        let turn = self.turn.lock();
+        self.tree.rotate_memtable();
+        drop(turn);
+        self.tree.flush(&flushing, self.watermark()).map_err(converted)?;
+        drop(flushing);
+        self.release()
+    }
+
+    fn compact(&self, removed_bytes: u64) -> io::Result<()> {
+        let garbage_bytes = self.garbage_bytes.fetch_add(removed_bytes, Ordering::Relaxed) + removed_bytes;
+        // Levels are merged only as they grow, so queues that were drained would keep their space.
+        if garbage_bytes >= GARBAGE_BYTES_MIN.max(self.tree.disk_space() / 2) {
+            self.flush()?;
+            self.tree.major_compact(TABLE_BYTES, self.watermark()).map_err(converted)?;
+            self.garbage_bytes.store(0, Ordering::Relaxed);
+        }
+        let strategy = Arc::new(Leveled::default());
+        for _ in 0..COMPACTIONS_MAX {
+            let before = self.tree.current_version().id();
+            self.tree.compact(strategy.clone(), self.watermark()).map_err(converted)?;
+            if self.tree.current_version().id() == before {
+                break;
+            }
+        }
+        self.release()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partitions::records;
+
+    fn key(number: u32) -> Vec<u8> {
+        [&[1], &number.to_be_bytes()[..]].concat()
+    }
+
+    fn files_bytes(path: &Path) -> u64 {
+        let tables = std::fs::read_dir(path.join("tables")).unwrap();
+        tables.map(|entry| entry.unwrap().metadata().unwrap().len()).sum()
+    }
+
+    #[test]
+    fn what_was_flushed_is_there_after_a_crash_and_nothing_else() {
+        let directory = tempfile::tempdir().unwrap();
+        let tree = LsmTree::open(directory.path()).unwrap();
+        tree.write(vec![(key(1), Some("old".into())), (key(2), Some("gone".into()))]);
+        tree.flush().unwrap();
+        let before = tree.scan(&key(0), &key(9));
+        tree.write(vec![(key(1), Some("new".into())), (key(2), None)]);
+        tree.flush().unwrap();
+        tree.compact(u64::from(u32::MAX)).unwrap();
+        tree.write(vec![(key(3), Some("lost".into()))]);
+        let values = |scan: Scan| scan.map(|found| found.unwrap().1).collect::<Vec<_>>();
+        assert_eq!(values(before), ["old", "gone"], "a scan keeps its point in time");
+        drop(tree);
+
+        let tree = LsmTree::open(directory.path()).unwrap();
+        assert_eq!(values(tree.scan(&key(0), &key(9))), ["new"]);
+        tree.write(vec![(key(1), Some("newer".into()))]);
+        assert_eq!(tree.get(&key(1)).unwrap().unwrap(), "newer");
+    }
+
+    #[test]
+    fn garbage_gives_its_space_back_without_further_writes() {
+        let directory = tempfile::tempdir().unwrap();
+        let tree = LsmTree::open(directory.path()).unwrap();
+        let noise = || (0..1024).flat_map(|_| rand::random::<u128>().to_le_bytes()).collect();
+        tree.write((0..128).map(|number| (key(number), Some(noise()))).collect());
+        tree.flush().unwrap();
+        assert!(files_bytes(directory.path()) > 2 << 20);
+        records::collect_garbage(&tree, &[(key(0).into(), key(120).into())]).unwrap();
+        assert!(files_bytes(directory.path()) < 256 * 1024);
+        assert_eq!(tree.scan(&key(0), &key(128)).count(), 8);
+    }
+}

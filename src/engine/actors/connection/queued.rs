@@ -1,0 +1,177 @@
+//! Queues, as a connection meets them: it publishes to some, and is sent that of its persistent session.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use super::Flow;
+use super::refuse::{over_rate, version};
+use super::session::LiveSession;
+use crate::actors::address::slot::{LocalSlot, OutboxSlot};
+use crate::actors::close::CloseReason;
+use crate::actors::environment::Environment;
+use crate::actors::message::OutgoingMessage;
+use crate::actors::message::route::{PacketOptions, QueuedRoute};
+use crate::actors::refusal::MessageRefusal;
+use crate::actors::routing::fan_out;
+use crate::actors::shard::ShardState;
+use crate::actors::shard::frame::{AcknowledgedFrame, encode_acknowledged, encode_plain};
+use crate::actors::shard::link::RetainedTurn;
+use crate::actors::shard::outbox::PublishAnswer;
+use crate::actors::space_actor::activity::Activity;
+use crate::domain::permission::{Action, free_rights};
+use crate::domain::queue::QueuedMessage;
+use crate::mqtt::packet::publish::PublishRef;
+use crate::mqtt::properties::Properties;
+use crate::mqtt::qos::QoS;
+use crate::mqtt::reason::Reason;
+use crate::store::queues::PartitionLoad;
+
+/// Most queued messages that are sent in one go before the thread's other connections get their turn.
+const SENT_AT_ONCE_MAX: usize = 256;
+
+impl LiveSession {
+    /// Publishes a message with QoS 1 or 2 that has queues on its route. It is answered when they all have it.
+    #[inline(never)]
+    pub(super) fn publish_queued(
+        &mut self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        route: &QueuedRoute,
+        packet: &PublishRef<'_>,
+    ) -> Flow {
+        let (settings, load) = (&environment.settings, route.load(&environment.queues));
+        if load.0 == PartitionLoad::Full || shard.is_withheld(slot) {
+            return self.refuse_full(environment, shard, slot, packet, load.1);
+        }
+        if load.0 == PartitionLoad::Congested {
+            shard.wait_for_partitions(slot);
+            return Flow::Later;
+        }
+        if let Some(node_id) = shard.congested_node(&route.direct, packet.qos) {
+            shard.wait_for_node(slot, node_id);
+            return Flow::Later;
+        }
+        if !self.is_within_rate(settings) {
+            return over_rate(shard, slot, packet.qos);
+        }
+        let Some((packet_identifier, pending)) = packet.packet_identifier.zip(shard.next_pending(slot))
+        else {
+            return Flow::Continue;
+        };
+        self.logged.note_passed();
+        shard.handle().counters.messages_received.add(1);
+        self.note(shard, Activity::Publish);
+        let (properties, payload) =
+            (packet.properties.to_vec().into(), Bytes::copy_from_slice(packet.payload));
+        let message =
+            Arc::new(QueuedMessage::new(shard.time(), route.topic.clone(), packet.qos, properties, payload));
+        let origin = self.persistent.map(|attachment| attachment.session);
+        let mut missing = shard.queue_message(
+            (&route.copies, route.stamp),
+            (&message, origin),
+            pending,
+            self.session_lease.epoch,
+        );
+        if !route.direct.is_empty() {
+            let message = OutgoingMessage::new(packet.payload, packet.properties, packet.qos);
+            let message = OutgoingMessage { publisher: Some(slot), ..message };
+            missing += fan_out::deliver(shard, &route.direct, &message, Some(pending));
+        }
+        let answer = PublishAnswer::new(packet.qos, packet_identifier, Reason::Success);
+        shard.answer_publish(slot, answer, missing, settings.storing_messages_max);
+        Flow::Continue
+    }
+
+    /// The disk of a replica is full. That passes, so the message is never acknowledged as if it was taken.
+    #[cold]
+    fn refuse_full(
+        &mut self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        packet: &PublishRef<'_>,
+        partition: u16,
+    ) -> Flow {
+        let refusal = MessageRefusal::QueuesFull;
+        if version(shard, slot).has_properties() {
+            return self.refuse(environment, shard, slot, packet, refusal);
+        }
+        shard.handle().counters.messages_received.add(1);
+        shard.handle().counters.publishes_refused.add(1);
+        if self.persistent.is_none() {
+            return Flow::Close(CloseReason::NotStored("the disk of a queue is full".to_owned()));
+        }
+        // On a new connection it would repeat the message first, and never come to take its own, which frees the disk.
+        if !shard.is_withheld(slot) {
+            environment.event_log.message_refused(
+                &self.identity.principal,
+                self.session_lease.id,
+                packet.topic,
+                &refusal,
+            );
+            shard.withhold(slot, partition);
+        }
+        Flow::Continue
+    }
+
+    /// Sends what has come of the session's queue, as far as the client takes it.
+    pub(super) fn send_queued(
+        &self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        target: LocalSlot,
+    ) -> RetainedTurn {
+        shard.start_chunk();
+        for _ in 0..SENT_AT_ONCE_MAX {
+            match shard.next_queued(target) {
+                Ok(next) => {
+                    let frame = self.encode_queued(environment, shard, target, &next.message);
+                    shard.send_queued(target, &next, frame.as_ref());
+                }
+                Err(turn) => return turn,
+            }
+        }
+        RetainedTurn::Due
+    }
+
+    /// The packet of a message with QoS 1, if it is still to be sent. One with QoS 0 is sent here.
+    fn encode_queued(
+        &self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        target: LocalSlot,
+        queued: &QueuedMessage,
+    ) -> Option<AcknowledgedFrame> {
+        let Some(properties) = queued.properties_at(shard.time()) else {
+            shard.handle().counters.messages_dropped_expired.add(1);
+            return None;
+        };
+        let (topic, name) =
+            (std::str::from_utf8(&queued.topic).ok()?, std::str::from_utf8(queued.sent_name()).ok()?);
+        // Only the rights to free topics ever change.
+        let may_read =
+            |catalog: &_| free_rights(&self.identity.principal, catalog).allow(Action::Subscribe, topic);
+        if !topic.starts_with('$') && !environment.catalog.read(may_read) {
+            environment.queues.metrics().dropped_forbidden.fetch_add(1, Ordering::Relaxed);
+            return None;
+        }
+        let has_properties = shard.get(target)?.version().has_properties();
+        let identifiers = if has_properties { queued.identifiers[..].into() } else { Box::default() };
+        let options = PacketOptions { has_properties, identifiers, ..PacketOptions::default() };
+        let message =
+            OutgoingMessage::new(&queued.payload, Properties::from_checked(&properties), queued.qos);
+        let mut scratch = std::mem::take(&mut shard.scratch);
+        let frame = if queued.qos == QoS::AtMostOnce {
+            let shared = encode_plain(&mut scratch, name, &message, &options, queued.retain);
+            shard.deliver_plain(target, &scratch, &shared);
+            None
+        } else {
+            Some(encode_acknowledged(&mut scratch, name, &message, &options, queued.retain))
+        };
+        shard.scratch = scratch;
+        frame
+    }
+}

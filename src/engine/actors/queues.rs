@@ -1,0 +1,60 @@
+//! The node as its partitions see it: the catalog, and the subscribers in the indices of the spaces.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use crate::actors::address::own_node::OwnNode;
+use crate::actors::space::table::Spaces;
+use crate::clock;
+use crate::domain::address::CanonicalTopic;
+use crate::domain::catalog::{BackfillSettings, Catalog};
+use crate::domain::index::Matches;
+use crate::domain::principal::SpaceId;
+use crate::domain::session::SessionId;
+use crate::domain::stamp::Stamp;
+use crate::domain::timestamp::Timestamp;
+use crate::store::queues::QueueDirectory;
+use crate::store::{CatalogHandle, LeaseState};
+
+pub(super) struct NodeDirectory {
+    pub(super) own_node: OwnNode,
+    pub(super) catalog: CatalogHandle,
+    pub(super) spaces: Arc<Spaces>,
+    pub(super) settings: BackfillSettings,
+    pub(super) lease: watch::Receiver<LeaseState>,
+    pub(super) served: Option<u64>,
+}
+
+impl QueueDirectory for NodeDirectory {
+    fn served_epoch(&mut self) -> Option<(u32, u64)> {
+        if let LeaseState::Serving { epoch } = *self.lease.borrow() {
+            self.served = Some(epoch);
+        }
+        self.own_node.get().zip(self.served)
+    }
+
+    fn view(&self) -> Catalog {
+        self.catalog.view()
+    }
+
+    fn matches(&self, space: &SpaceId, topic: &CanonicalTopic, catalog: &Catalog) -> Matches<SessionId> {
+        self.spaces.find(space).map(|space| space.matches(topic, catalog)).unwrap_or_default()
+    }
+
+    fn settings(&self) -> BackfillSettings {
+        self.settings
+    }
+
+    fn now(&self) -> Timestamp {
+        clock::now()
+    }
+
+    fn report_taken(&self, reports: Vec<(u16, Stamp)>) {
+        self.catalog.spool_taken_async(reports, drop);
+    }
+
+    fn report_settled(&self, reports: Vec<(u16, Stamp)>) {
+        self.catalog.settle_partitions_async(reports, drop);
+    }
+}

@@ -1,0 +1,132 @@
+//! The stored messages that new subscriptions of a persistent session get, page by page, through its queue.
+//!
+//! Each topic has the value that it had when the subscriptions began. One that has changed since is skipped, because
+//! its new value comes through the spool.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use smol_str::SmolStr;
+
+use super::entity::StoredMessage;
+use super::retained::{is_valid, patterns};
+use super::state::Catalog;
+use crate::domain::address::CanonicalTopic;
+use crate::domain::interest::StoredFilter;
+use crate::domain::principal::SpaceId;
+use crate::domain::queue::QueuedMessage;
+use crate::domain::queue::command::Backfill;
+use crate::domain::queue::copies::{encode_identifiers, name_of};
+use crate::domain::resolve::{self, TopicOptions};
+use crate::domain::session::{Session, SessionId};
+use crate::domain::subscription::SubscriptionOptions;
+use crate::mqtt::qos::QoS;
+
+/// A page ends at this many bytes, or when this many topics were looked at.
+const PAGE_BYTES: usize = 256 * 1024;
+const LOOKS_MAX: usize = 1024;
+
+/// What a node's configuration says about stored messages.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct BackfillSettings {
+    /// Switches of the topic rules.
+    pub topics: TopicOptions,
+    /// Whether messages of permanent topics are sent with RETAIN (U-T19).
+    pub retain_flag_on_stored: bool,
+}
+
+/// A filter over canonical topics, with the next message that it selects.
+struct Cursor<'a> {
+    filter: SmolStr,
+    /// Of a permanent topic.
+    stored: Option<StoredFilter>,
+    asked: SubscriptionOptions,
+    next: Option<&'a Arc<StoredMessage>>,
+}
+
+impl Catalog {
+    /// The next messages, about `count` at most, and the topic after which the following page begins, if there is one.
+    pub fn backfill(
+        &self,
+        session: SessionId,
+        backfill: &Backfill,
+        count: usize,
+        settings: BackfillSettings,
+    ) -> (Vec<QueuedMessage>, Option<SmolStr>) {
+        let Some(session) = self.session(session) else { return (Vec::new(), None) };
+        let space = session.principal.space();
+        let mut cursors = self.cursors(session, backfill, settings.topics);
+        let (mut messages, mut bytes) = (Vec::new(), 0);
+        for looks in 1.. {
+            let Some(stored) = cursors.iter().filter_map(|it| it.next).min_by_key(|it| &it.topic) else {
+                break;
+            };
+            let mut names: BTreeMap<Arc<str>, Vec<SubscriptionOptions>> = BTreeMap::new();
+            for cursor in
+                cursors.iter_mut().filter(|it| it.next.is_some_and(|next| Arc::ptr_eq(next, stored)))
+            {
+                if let Some(name) = self.name_for(cursor, &space, stored) {
+                    names.entry(name).or_default().push(cursor.asked);
+                }
+                cursor.next = self.stored_after(&space, &cursor.filter, &stored.topic);
+            }
+            let properties =
+                stored.sendable_at(stored.at).filter(|_| (stored.index, stored.offset) <= backfill.since);
+            for ((name, asked), properties) in names.iter().zip(properties.iter().cycle()) {
+                let topic = Bytes::copy_from_slice(stored.topic.as_bytes());
+                let message = QueuedMessage {
+                    name: name_of(&stored.topic, name),
+                    retain: settings.retain_flag_on_stored || !stored.topic.starts_with('$'),
+                    identifiers: encode_identifiers(asked.iter()),
+                    ..QueuedMessage::new(
+                        stored.at,
+                        topic,
+                        stored.qos,
+                        properties.clone(),
+                        stored.payload.clone(),
+                    )
+                };
+                bytes += message.bytes();
+                messages.push(message);
+            }
+            let is_full = messages.len() >= count || bytes >= PAGE_BYTES || looks == LOOKS_MAX;
+            if is_full && cursors.iter().any(|cursor| cursor.next.is_some()) {
+                return (messages, Some(SmolStr::new(&*stored.topic)));
+            }
+        }
+        (messages, None)
+    }
+
+    fn cursors(&self, session: &Session, backfill: &Backfill, topics: TopicOptions) -> Vec<Cursor<'_>> {
+        let (principal, space, mut cursors) = (&session.principal, session.principal.space(), Vec::new());
+        let is_wanted = |filter: &str| backfill.filters.iter().any(|wanted| wanted == filter);
+        for (filter, asked) in session.subscriptions.iter() {
+            if asked.qos == QoS::AtMostOnce || !is_wanted(filter) {
+                continue;
+            }
+            let permanent = resolve::filter(principal, filter, self, topics).ok().and_then(|it| it.stored());
+            let permanent =
+                permanent.into_iter().flat_map(|it| it.filters).map(|it| (it.filter().into(), Some(it)));
+            let free = if self.keeps_retained(&space) {
+                patterns(self, principal, &filter.into())
+            } else {
+                Vec::new()
+            };
+            for (filter, stored) in permanent.chain(free.into_iter().map(|pattern| (pattern, None))) {
+                let next = self.stored_after(&space, &filter, &backfill.after);
+                cursors.push(Cursor { filter, stored, asked, next });
+            }
+        }
+        cursors
+    }
+
+    fn name_for(&self, cursor: &Cursor<'_>, space: &SpaceId, message: &StoredMessage) -> Option<Arc<str>> {
+        match (&cursor.stored, space) {
+            (Some(stored), SpaceId::Registry(registry)) => {
+                CanonicalTopic::parse(&message.topic, registry).ok().map(|topic| stored.name(&topic))
+            }
+            _ => is_valid(self, space, message).then(|| Arc::clone(&message.topic)),
+        }
+    }
+}

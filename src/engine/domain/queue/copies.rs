@@ -1,0 +1,115 @@
+//! Which queues get a message, and in what form.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::command::QueueCommand;
+use super::message::QueuedMessage;
+use super::{QueueAddress, QueueId};
+use crate::domain::index::Matches;
+use crate::domain::session::SessionId;
+use crate::domain::subscription::{Grant, SubscriptionOptions};
+use crate::mqtt::characters::is_sendable;
+use crate::mqtt::packet::publish::put_subscription_identifier;
+use crate::mqtt::qos::QoS;
+
+/// The queues of one partition that get a message in the same form.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QueueCopy {
+    /// Their partition.
+    pub partition: u16,
+    queues: Vec<QueueId>,
+    form: CopyForm,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
+struct CopyForm {
+    name: Bytes,
+    identifiers: Bytes,
+    retain_as_published: bool,
+    /// For a session with No Local: whether this is the form of its own messages, or of all others.
+    is_own: Option<(SessionId, bool)>,
+}
+
+/// Whether a subscriber gets messages with QoS 1 and 2 through a queue.
+#[inline]
+pub fn is_queued(session: SessionId, granted: Grant) -> bool {
+    QueueAddress::of(session).is_some() && granted.qos() != QoS::AtMostOnce
+}
+
+/// Subscription identifiers in the encoding of MQTT 5.
+pub fn encode_identifiers<'a>(asked: impl Iterator<Item = &'a SubscriptionOptions>) -> Bytes {
+    let mut encoded = Vec::new();
+    let identifiers: BTreeSet<u32> = asked.filter_map(|asked| asked.identifier).collect();
+    identifiers.into_iter().for_each(|identifier| put_subscription_identifier(&mut encoded, identifier));
+    encoded.into()
+}
+
+/// The name of a [`QueuedMessage`].
+pub fn name_of(topic: &str, name: &str) -> Bytes {
+    if name == topic { Bytes::new() } else { Bytes::copy_from_slice(name.as_bytes()) }
+}
+
+/// The copies of a message of `topic`, in the order of their partitions. `asked` gives the options of the subscriptions
+/// through which a session gets a name, or `None` if the grant says all.
+pub fn copies(
+    topic: &str,
+    found: &Matches<SessionId>,
+    mut asked: impl FnMut(SessionId, Grant, &str) -> Option<Vec<SubscriptionOptions>>,
+) -> Vec<QueueCopy> {
+    let mut sorted: BTreeMap<(u16, CopyForm), Vec<QueueId>> = BTreeMap::new();
+    for group in found.groups.iter().filter(|group| is_sendable(&group.name)) {
+        let name = name_of(topic, &group.name);
+        for &(session, granted) in
+            group.targets.iter().filter(|(session, granted)| is_queued(*session, *granted))
+        {
+            let Some(QueueAddress { partition, queue }) = QueueAddress::of(session) else { continue };
+            let mut add = |form| sorted.entry((partition, form)).or_default().push(queue);
+            let Some(mut asked) = asked(session, granted, &group.name) else {
+                add(CopyForm { name: name.clone(), ..CopyForm::default() });
+                continue;
+            };
+            let has_no_local = asked.iter().any(|asked| asked.no_local);
+            form(&name, &asked, has_no_local.then_some((session, false))).into_iter().for_each(&mut add);
+            if has_no_local {
+                asked.retain(|asked| !asked.no_local);
+                form(&name, &asked, Some((session, true))).into_iter().for_each(add);
+            }
+        }
+    }
+    sorted.into_iter().map(|((partition, form), queues)| QueueCopy { partition, queues, form }).collect()
+}
+
+fn form(name: &Bytes, asked: &[SubscriptionOptions], is_own: Option<(SessionId, bool)>) -> Option<CopyForm> {
+    asked.iter().any(|asked| asked.qos != QoS::AtMostOnce).then(|| CopyForm {
+        name: name.clone(),
+        identifiers: encode_identifiers(asked.iter()),
+        retain_as_published: asked.iter().any(|asked| asked.retain_as_published),
+        is_own,
+    })
+}
+
+impl QueueCopy {
+    /// The command that adds a message as it was published, by the client of `origin`, if these queues get it.
+    pub fn append(&self, published: &Arc<QueuedMessage>, origin: Option<SessionId>) -> Option<QueueCommand> {
+        let CopyForm { name, identifiers, retain_as_published, is_own } = &self.form;
+        if is_own.is_some_and(|(session, is_own)| is_own != (Some(session) == origin)) {
+            return None;
+        }
+        let retain = published.retain && *retain_as_published;
+        let message = if name.is_empty() && identifiers.is_empty() && retain == published.retain {
+            Arc::clone(published)
+        } else {
+            let (name, identifiers) = (name.clone(), identifiers.clone());
+            Arc::new(QueuedMessage { name, identifiers, retain, ..QueuedMessage::clone(published) })
+        };
+        Some(QueueCommand::Append(self.queues.clone(), message))
+    }
+
+    /// How many queues they are.
+    pub fn queues(&self) -> usize {
+        self.queues.len()
+    }
+}

@@ -1,0 +1,101 @@
+//! The leader answers operators.
+
+use std::cmp::Reverse;
+use std::collections::VecDeque;
+use std::io;
+
+use rookery_cluster::partitions::Asker;
+
+use super::turn::{LeaderTurn, READ_BYTES};
+use crate::domain::queue::command::{NewHead, QueueChange, QueueCommand, TrimReason};
+use crate::domain::queue::feed::QueuePage;
+use crate::domain::queue::{QueueAddress, QueueId, QueueReport};
+use crate::store::wire::queue_request::{QueueAnswer, QueueRequest};
+
+/// Requests that may wait; more get no answer.
+const WAITING_MAX: usize = 1024;
+/// A peek ends with the message that reaches this size.
+const PEEKED_BYTES: usize = 1 << 20;
+
+#[derive(Default)]
+pub(super) struct Inspections {
+    waiting: VecDeque<(Asker, QueueRequest)>,
+    /// Purges that are not applied yet: the number up to which they drop, and how many messages that is.
+    purging: Vec<(Asker, QueueId, u64, u64)>,
+}
+
+impl Inspections {
+    pub(super) fn ask(&mut self, asker: Asker, request: QueueRequest) {
+        if self.waiting.len() + self.purging.len() < WAITING_MAX {
+            self.waiting.push_back((asker, request));
+        }
+    }
+
+    /// Returns whether requests are left.
+    pub(super) fn answer(&mut self, turn: &mut LeaderTurn<'_>) -> io::Result<bool> {
+        let machine = &turn.saved.machine;
+        let is_done = |id, to| machine.queue(id).is_none_or(|queue| queue.state.head.number >= to);
+        for (asker, _, _, purged) in self.purging.extract_if(.., |(_, id, to, _)| is_done(*id, *to)) {
+            turn.actions.answer(asker, QueueAnswer { purged, ..QueueAnswer::default() }.encode());
+        }
+        while let Some((asker, request)) = self.waiting.pop_front_if(|_| turn.step()) {
+            let mut answer = QueueAnswer::default();
+            match request {
+                QueueRequest::Describe(queues) => answer.reports = reports(queues, turn)?,
+                QueueRequest::Largest(count) => {
+                    let used = machine.queues().filter(|(_, queue)| queue.state.messages() > 0);
+                    let mut sizes: Vec<_> =
+                        used.map(|(id, queue)| (Reverse(queue.state.bytes()), id)).collect();
+                    sizes.sort_unstable();
+                    answer.reports = reports(sizes.iter().take(count as usize).map(|(_, id)| *id), turn)?;
+                }
+                QueueRequest::Peek(id, count) => answer.page = peek(id, count as usize, turn)?,
+                QueueRequest::Purge(id)
+                    if let Some(queue) = machine.queue(id)
+                        && queue.state.messages() > 0 =>
+                {
+                    let head = NewHead { position: queue.state.end, oldest_at: queue.state.oldest_at };
+                    let trim = QueueChange::Trim(head, TrimReason::Purged, turn.now);
+                    turn.propose(queue.state.created, vec![QueueCommand::Change(id, trim)]);
+                    self.purging.push((asker, id, queue.state.end.number, queue.state.messages()));
+                    continue;
+                }
+                QueueRequest::Purge(_) | QueueRequest::Fetch(_) => {}
+            }
+            turn.actions.answer(asker, answer.encode());
+        }
+        Ok(!self.waiting.is_empty())
+    }
+}
+
+fn peek(id: QueueId, count: usize, turn: &mut LeaderTurn<'_>) -> io::Result<QueuePage> {
+    let Some(queue) = turn.saved.machine.queue(id).filter(|_| count > 0) else {
+        return Ok(QueuePage::default());
+    };
+    let (first, mut messages, mut bytes) = (queue.state.head, Vec::new(), 0);
+    turn.saved.read((id, queue), first.number, |message| {
+        bytes += message.bytes();
+        messages.push(message);
+        messages.len() < count && bytes < PEEKED_BYTES
+    })?;
+    turn.spent_bytes += bytes.max(READ_BYTES);
+    Ok(QueuePage { first, messages, sent: queue.state.sent })
+}
+
+fn reports(
+    queues: impl IntoIterator<Item = QueueId>,
+    turn: &mut LeaderTurn<'_>,
+) -> io::Result<Vec<QueueReport>> {
+    let report = |id| {
+        let state = turn.saved.machine.queue(id).map(|queue| queue.state.clone()).unwrap_or_default();
+        Ok(QueueReport {
+            address: QueueAddress { partition: turn.partition, queue: id },
+            messages: state.messages(),
+            bytes: state.bytes(),
+            oldest_at: peek(id, 1, turn)?.messages.first().map(|message| message.at),
+            dropped: state.dropped,
+            last_dropped_at: state.last_dropped_at,
+        })
+    };
+    queues.into_iter().map(report).collect()
+}

@@ -1,0 +1,304 @@
+//! The replicas of a node as the machine that is replicated, and their leaders.
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rookery_cluster::partitions::{
+    Asker, CommandOrigin, NodeEpoch, PartitionActions, PartitionLayout, PartitionOwner, RecordChanges,
+    Records, ReplicaSet,
+};
+
+use super::directory::{QueueDirectory, QueueSignals};
+use super::drops::DropLog;
+use super::feeds::Feeds;
+use super::inspection::Inspections;
+use super::metrics::QueueMetrics;
+use super::saved::{SavedPartition, damaged};
+use super::spool::{SpoolReader, SpooledCopies};
+use super::turn::LeaderTurn;
+use super::upkeep::Upkeep;
+use crate::domain::catalog::Catalog;
+use crate::domain::placement::Placement;
+use crate::domain::queue::QueueAddress;
+use crate::domain::queue::partition::QueueEffect;
+use crate::domain::stamp::Stamp;
+use crate::store::wire::queue::decode_batch;
+use crate::store::wire::queue_request::QueueRequest;
+
+/// Each report is an entry of the catalog. So they are made once a second, or at this pace while a client waits.
+const REPORT_PAUSE: Duration = Duration::from_secs(1);
+const URGENT_REPORT_PAUSE: Duration = Duration::from_millis(20);
+/// How often the gauges are set.
+const GAUGE_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+struct Leader {
+    feeds: Feeds,
+    upkeep: Upkeep,
+    spool: SpoolReader,
+    inspections: Inspections,
+    /// How far the catalog was told that the spool is taken.
+    reported: Stamp,
+}
+
+struct Replica {
+    saved: SavedPartition,
+    leader: Option<Leader>,
+}
+
+impl Replica {
+    fn look_at_all(&mut self) {
+        if let Some(leader) = &mut self.leader {
+            leader.spool.has_more = true;
+            self.saved.machine.queues().for_each(|(id, _)| leader.upkeep.look_at(id));
+        }
+    }
+}
+
+pub(super) struct QueueOwner {
+    directory: Box<dyn QueueDirectory>,
+    signals: QueueSignals,
+    metrics: Arc<QueueMetrics>,
+    replicas: BTreeMap<u16, Replica>,
+    drops: DropLog,
+    served: Option<(u32, u64)>,
+    epoch: Option<NodeEpoch>,
+    placements: Vec<Placement>,
+    /// Partitions that are as wanted, and whether the catalog was told since the last pause.
+    settled: BTreeMap<u16, (Stamp, bool)>,
+    reported_at: Duration,
+    checked_at: Duration,
+}
+
+impl QueueOwner {
+    pub(super) fn new(
+        directory: Box<dyn QueueDirectory>,
+        signals: QueueSignals,
+        metrics: Arc<QueueMetrics>,
+    ) -> Self {
+        Self {
+            directory,
+            signals,
+            drops: DropLog::new(Arc::clone(&metrics)),
+            metrics,
+            replicas: BTreeMap::new(),
+            served: None,
+            epoch: None,
+            placements: Vec::new(),
+            settled: BTreeMap::new(),
+            reported_at: Duration::ZERO,
+            checked_at: Duration::ZERO,
+        }
+    }
+
+    /// Returns whether the placement has changed.
+    fn take_news(&mut self) -> bool {
+        let Some(news) = self.signals.take() else { return false };
+        for address in news.ended.into_iter().filter_map(QueueAddress::of) {
+            let leader =
+                self.replicas.get_mut(&address.partition).and_then(|replica| replica.leader.as_mut());
+            leader.into_iter().for_each(|leader| leader.upkeep.look_at(address.queue));
+        }
+        for replica in self.replicas.values_mut() {
+            replica.leader.iter_mut().for_each(|leader| leader.spool.has_more |= news.spool);
+            if news.limits {
+                replica.look_at_all();
+            }
+        }
+        news.placement
+    }
+
+    fn note_placements(&mut self, placements: &[Placement]) {
+        for (partition, (before, after)) in (0..).zip(self.placements.iter().zip(placements)) {
+            let has_moved = before.is_founded() && after.voters.iter().any(|it| !before.voters.contains(it));
+            if has_moved && self.settled.contains_key(&partition) {
+                self.metrics.moves.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+        self.placements = placements.to_vec();
+        let is_open = |partition: u16, version| {
+            placements.get(usize::from(partition)).is_some_and(|it| it.version == version && !it.is_settled)
+        };
+        self.settled.retain(|partition, (version, _)| is_open(*partition, *version));
+    }
+
+    /// Returns whether a report that a client waits for has to wait itself.
+    fn report(&mut self, elapsed: Duration) -> bool {
+        let mut settled = Vec::new();
+        for (partition, (version, is_told)) in &mut self.settled {
+            settled.extend((!std::mem::replace(is_told, true)).then_some((*partition, *version)));
+        }
+        if !settled.is_empty() {
+            self.directory.report_settled(settled);
+        }
+        let leaders = self.replicas.iter_mut().filter_map(|(partition, Replica { saved, leader })| {
+            let taken = leader.as_ref()?.spool.taken(saved.machine.state.taken);
+            Some((*partition, taken, leader.as_mut()?)).filter(|(_, taken, leader)| *taken > leader.reported)
+        });
+        let leaders: Vec<_> = leaders.collect();
+        let is_urgent = leaders.iter().any(|(_, _, leader)| leader.spool.awaited > leader.reported);
+        let pause = if is_urgent { URGENT_REPORT_PAUSE } else { REPORT_PAUSE };
+        if leaders.is_empty() || elapsed - self.reported_at < pause {
+            return is_urgent;
+        }
+        self.reported_at = elapsed;
+        let mut reports = Vec::with_capacity(leaders.len());
+        for (partition, taken, leader) in leaders {
+            leader.reported = taken;
+            reports.push((partition, taken));
+        }
+        self.directory.report_taken(reports);
+        false
+    }
+
+    /// Sets the gauges, and has the reports repeated that the catalog lacks.
+    fn check(&mut self, catalog: &Catalog) {
+        let (now, mut messages, mut bytes) = (self.directory.now(), 0, 0);
+        let mut oldest_at = now;
+        for (partition, Replica { saved, leader }) in &mut self.replicas {
+            let Some(leader) = leader else { continue };
+            leader.reported = catalog.spool_taken(*partition);
+            for (_, queue) in saved.machine.queues() {
+                (messages, bytes) = (messages + queue.state.messages(), bytes + queue.state.bytes());
+                oldest_at = oldest_at.min(queue.oldest_at().unwrap_or(now));
+            }
+        }
+        self.settled.values_mut().for_each(|(_, is_told)| *is_told = false);
+        self.metrics.queued_messages.store(messages, Ordering::Relaxed);
+        self.metrics.queued_bytes.store(bytes, Ordering::Relaxed);
+        self.metrics.oldest_seconds.store(now.seconds() - oldest_at.seconds(), Ordering::Relaxed);
+        self.drops.write(catalog, now);
+    }
+}
+
+impl PartitionOwner for QueueOwner {
+    fn layout(&mut self) -> Option<PartitionLayout> {
+        let served = self.directory.served_epoch();
+        if !self.take_news() && served == self.served {
+            return None;
+        }
+        let catalog = self.directory.view();
+        let current = served.filter(|(node, epoch)| catalog.epoch_of_node(*node) == Some(*epoch));
+        let point = catalog.stamp().entry();
+        let known = |index| self.epoch.filter(|known| known.index == index);
+        self.epoch = current.map(|(_, index)| known(index).unwrap_or(NodeEpoch { index, point }));
+        self.served = served;
+        self.note_placements(catalog.placements());
+        let set = |placement: &Placement| ReplicaSet {
+            point: placement.version.entry(),
+            wanted: placement.wanted.clone(),
+            replicas: placement.replicas.clone(),
+            is_founded: placement.is_founded(),
+            is_settled: placement.is_settled,
+        };
+        Some(PartitionLayout {
+            node_id: served.map_or(0, |(node, _)| node.into()),
+            epoch: self.epoch,
+            point,
+            serving: catalog.epochs().map(|(node, _)| node.into()).collect(),
+            partitions: self.placements.iter().map(set).collect(),
+        })
+    }
+
+    fn settled(&mut self, partition: u16, point: u128) {
+        if let Some(placement) =
+            self.placements.get(usize::from(partition)).filter(|it| it.version.entry() == point)
+        {
+            self.settled.entry(partition).or_insert((placement.version, false));
+        }
+    }
+
+    fn open(&mut self, partition: u16, records: Records) -> io::Result<()> {
+        self.replicas.insert(partition, Replica { saved: SavedPartition::open(records)?, leader: None });
+        Ok(())
+    }
+
+    fn close(&mut self, partition: u16) {
+        self.replicas.remove(&partition);
+        if self.replicas.is_empty() {
+            self.check(&self.directory.view());
+        }
+    }
+
+    fn apply(&mut self, partition: u16, origin: Option<CommandOrigin>, command: Bytes) -> io::Result<()> {
+        let Some(Replica { saved, leader }) = self.replicas.get_mut(&partition) else { return Ok(()) };
+        let origin = origin.map(|origin| (origin.node_id as u32, origin.epoch));
+        saved.machine.apply(origin, decode_batch(command).map_err(damaged)?, |queue, effect| {
+            let Some(leader) = leader else { return };
+            leader.upkeep.look_at(queue);
+            leader.feeds.look_at(queue);
+            if let QueueEffect::Dropped(messages, reason) = effect {
+                self.drops.note(QueueAddress { partition, queue }, messages, reason);
+                if reason.is_none() {
+                    leader.feeds.forget(queue);
+                }
+            }
+        });
+        Ok(())
+    }
+
+    fn save(&mut self, partition: u16) -> io::Result<RecordChanges> {
+        self.replicas.get_mut(&partition).map_or(Ok(RecordChanges::default()), |replica| replica.saved.save())
+    }
+
+    fn unsaved_bytes(&self) -> usize {
+        self.replicas.values().map(|replica| replica.saved.machine.unsaved_bytes()).sum()
+    }
+
+    fn set_leads(&mut self, partition: u16, leads: bool) {
+        if let Some(replica) = self.replicas.get_mut(&partition) {
+            replica.leader = leads.then(Leader::default);
+            replica.look_at_all();
+        }
+    }
+
+    fn request(&mut self, partition: u16, asker: Asker, request: Bytes) {
+        let Some(leader) = self.replicas.get_mut(&partition).and_then(|it| it.leader.as_mut()) else {
+            return;
+        };
+        match QueueRequest::decode(request) {
+            Ok(QueueRequest::Fetch(fetch)) => leader.feeds.ask(asker, fetch),
+            Ok(request) => leader.inspections.ask(asker, request),
+            Err(error) => {
+                tracing::warn!(partition, node_id = asker.node_id, %error, "a request is not understood")
+            }
+        }
+    }
+
+    fn turn(&mut self, elapsed: Duration, actions: &mut dyn PartitionActions) -> io::Result<bool> {
+        let (catalog, mut copies, mut is_busy) = (OnceCell::new(), SpooledCopies::new(), false);
+        let (directory, now) = (&*self.directory, self.directory.now());
+        for (&partition, Replica { saved, leader }) in &mut self.replicas {
+            let Some(Leader { feeds, upkeep, spool, inspections, .. }) = leader else { continue };
+            let (actions, catalog) = (&mut *actions, &catalog);
+            let turn = &mut LeaderTurn {
+                partition,
+                saved,
+                directory,
+                actions,
+                catalog,
+                elapsed,
+                now,
+                spent_bytes: 0,
+            };
+            // Each has the whole budget, so that none starves another.
+            is_busy |= feeds.serve(turn)?;
+            turn.spent_bytes = 0;
+            is_busy |= spool.read(turn, &mut copies);
+            turn.spent_bytes = 0;
+            is_busy |= upkeep.run(turn)?;
+            turn.spent_bytes = 0;
+            is_busy |= inspections.answer(turn)?;
+        }
+        if elapsed - self.checked_at >= GAUGE_PAUSE {
+            self.checked_at = elapsed;
+            self.check(&self.directory.view());
+        }
+        Ok(self.report(elapsed) | is_busy)
+    }
+}

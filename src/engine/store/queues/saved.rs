@@ -1,0 +1,214 @@
+//! A partition with what its replica has saved of it.
+//!
+//! | Key | Value |
+//! | --- | --- |
+//! | `p` | what is on record of the partition |
+//! | `q`, queue | what is on record of the queue |
+//! | `m`, queue, number of the last message | a page of consecutive messages |
+//! | `u`, queue, the same number | the numbers of the shared messages that this page uses |
+//! | `s`, number | a page of one message that is saved once for several queues |
+//! | `c`, number | how often that is used |
+//!
+//! Numbers are eight bytes, big-endian. A page goes when its last message does.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rookery_cluster::partitions::{RecordChanges, Records};
+
+use crate::domain::queue::partition::{Partition, Queue, SavedMessages, UnsavedChanges};
+use crate::domain::queue::{QueueId, QueuedMessage};
+use crate::store::wire::queue::{self as wire, PageItem};
+
+/// A page ends with the message that reaches this size, or at this many.
+const PAGE_BYTES: usize = 16 * 1024;
+const PAGE_MESSAGES: usize = 256;
+/// A message is shared if its further copies would take this much.
+const SHARED_FROM_BYTES: usize = 4096;
+
+pub(super) struct SavedPartition {
+    pub(super) machine: Partition,
+    records: Records,
+    next_shared: u64,
+}
+
+pub(super) fn damaged(what: impl std::fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("a queue is damaged: {what}"))
+}
+
+fn key(kind: u8, numbers: &[u64]) -> Vec<u8> {
+    std::iter::once(kind).chain(numbers.iter().flat_map(|number| number.to_be_bytes())).collect()
+}
+
+fn last_number(bytes: &[u8]) -> io::Result<u64> {
+    bytes.last_chunk().map(|number| u64::from_be_bytes(*number)).ok_or_else(|| damaged("a number is cut off"))
+}
+
+/// The messages that one save writes once for several queues, by their address in memory.
+type SharedNumbers = HashMap<*const QueuedMessage, u64>;
+
+impl SavedPartition {
+    pub(super) fn open(records: Records) -> io::Result<Self> {
+        let header = records.get(b"p")?.map(wire::decode_partition).transpose().map_err(damaged)?;
+        let (state, next_shared) = header.unwrap_or_default();
+        let queues = records.scan(b"q", b"r").map(|found| {
+            let (key, value) = found?;
+            let (state, has_shared) = wire::decode_queue(value).map_err(damaged)?;
+            Ok((QueueId(last_number(&key)?), state, has_shared))
+        });
+        let queues: Vec<_> = queues.collect::<io::Result<_>>()?;
+        Ok(Self { machine: Partition::restored(state, queues.into_iter()), records, next_shared })
+    }
+
+    /// Gives `visit` the messages of a queue from number `from` on, until it says that it has enough.
+    pub(super) fn read(
+        &self,
+        (id, queue): (QueueId, &Queue),
+        mut from: u64,
+        mut visit: impl FnMut(Arc<QueuedMessage>) -> bool,
+    ) -> io::Result<()> {
+        let first_unsaved = queue.first_unsaved();
+        let mut pages = None;
+        while from < first_unsaved {
+            let scan = || self.records.scan(&key(b'm', &[id.0, from]), &key(b'm', &[id.0, first_unsaved]));
+            let missing = || damaged(format_args!("message {from} of queue {id} is missing"));
+            let (key, page) = pages.get_or_insert_with(scan).next().ok_or_else(missing)??;
+            let (items, wanted) = (wire::decode_page(page).map_err(damaged)?, last_number(&key)? + 1 - from);
+            let skipped = items.len().checked_sub(wanted as usize).ok_or_else(missing)?;
+            for item in items.into_iter().skip(skipped) {
+                if !visit(self.resolve(item)?) {
+                    return Ok(());
+                }
+            }
+            from += wanted;
+        }
+        let mut unsaved = queue.unsaved.iter().skip((from - first_unsaved) as usize);
+        unsaved.all(|message| visit(Arc::clone(message)));
+        Ok(())
+    }
+
+    fn resolve(&self, item: PageItem) -> io::Result<Arc<QueuedMessage>> {
+        let number = match item {
+            PageItem::Own(message) => return Ok(message),
+            PageItem::Shared(number) => number,
+        };
+        let page =
+            self.records.get(&key(b's', &[number]))?.map(wire::decode_page).transpose().map_err(damaged)?;
+        match page.unwrap_or_default().pop() {
+            Some(PageItem::Own(message)) => Ok(message),
+            _ => Err(damaged(format_args!("shared message {number} is missing"))),
+        }
+    }
+
+    /// What brings the records up to the machine.
+    pub(super) fn save(&mut self) -> io::Result<RecordChanges> {
+        let UnsavedChanges { dropped, changed } = self.machine.take_changes();
+        let (mut changes, mut released) = (RecordChanges::default(), BTreeMap::new());
+        for (id, saved) in dropped {
+            self.remove_pages(id, saved, saved.to, &mut changes, &mut released)?;
+            if self.machine.queue(id).is_none() {
+                changes.writes.push((key(b'q', &[id.0]), None));
+            }
+        }
+        let shared = self.share(&changed, &mut changes);
+        for (id, queue) in &changed {
+            self.remove_pages(*id, queue.saved, queue.state.head.number, &mut changes, &mut released)?;
+            let has_shared = write_pages(*id, queue, &shared, &mut changes);
+            let has_shared = self.machine.note_shared(*id, has_shared);
+            changes.writes.push((key(b'q', &[id.0]), Some(wire::encode_queue(&queue.state, has_shared))));
+        }
+        for (number, released) in released {
+            let count =
+                self.records.get(&key(b'c', &[number]))?.map_or(Ok(0), |count| last_number(&count))?;
+            let left = Some(count.saturating_sub(released)).filter(|left| *left > 0);
+            changes.writes.push((key(b'c', &[number]), left.map(|left| left.to_be_bytes().to_vec().into())));
+            if left.is_none() {
+                changes.garbage.push((key(b's', &[number]), key(b's', &[number + 1])));
+            }
+        }
+        changes
+            .writes
+            .push((b"p".to_vec(), Some(wire::encode_partition(&self.machine.state, self.next_shared))));
+        Ok(changes)
+    }
+
+    /// Removes the saved pages that end before `head`, and counts the shared messages that they used.
+    fn remove_pages(
+        &self,
+        id: QueueId,
+        saved: SavedMessages,
+        head: u64,
+        changes: &mut RecordChanges,
+        released: &mut BTreeMap<u64, u64>,
+    ) -> io::Result<()> {
+        let Range { start, end } = saved.from..head.min(saved.to);
+        if start >= end {
+            return Ok(());
+        }
+        let bounds = |kind| (key(kind, &[id.0, start]), key(kind, &[id.0, end]));
+        changes.garbage.push(bounds(b'm'));
+        if saved.has_shared {
+            let (from, to) = bounds(b'u');
+            for found in self.records.scan(&from, &to) {
+                for number in found?.1.as_chunks().0 {
+                    *released.entry(u64::from_be_bytes(*number)).or_default() += 1;
+                }
+            }
+            changes.garbage.push((from, to));
+        }
+        Ok(())
+    }
+
+    /// Writes the messages that are worth sharing.
+    fn share(&mut self, changed: &[(QueueId, Queue)], changes: &mut RecordChanges) -> SharedNumbers {
+        let candidates = || {
+            let unsaved = changed.iter().flat_map(|(_, queue)| &queue.unsaved);
+            unsaved.filter(|message| Arc::strong_count(message) > 1)
+        };
+        let (mut counts, mut shared) = (HashMap::new(), SharedNumbers::new());
+        candidates().for_each(|message| *counts.entry(Arc::as_ptr(message)).or_insert(0_usize) += 1);
+        for message in candidates() {
+            let count = counts.remove(&Arc::as_ptr(message)).unwrap_or(1);
+            if (count - 1) * message.bytes() >= SHARED_FROM_BYTES {
+                let (number, page) =
+                    (self.next_shared, wire::encode_page(&[PageItem::Own(Arc::clone(message))]));
+                self.next_shared += 1;
+                shared.insert(Arc::as_ptr(message), number);
+                changes.writes.push((key(b's', &[number]), Some(page)));
+                changes
+                    .writes
+                    .push((key(b'c', &[number]), Some((count as u64).to_be_bytes().to_vec().into())));
+            }
+        }
+        shared
+    }
+}
+
+/// Writes the unsaved messages of a queue. Returns whether any is shared.
+fn write_pages(id: QueueId, queue: &Queue, shared: &SharedNumbers, changes: &mut RecordChanges) -> bool {
+    let (mut items, mut used, mut bytes, mut has_shared) = (Vec::new(), Vec::new(), 0, false);
+    for (number, message) in (queue.first_unsaved()..).zip(&queue.unsaved) {
+        if let Some(shared) = shared.get(&Arc::as_ptr(message)) {
+            items.push(PageItem::Shared(*shared));
+            used.extend_from_slice(&shared.to_be_bytes());
+        } else {
+            items.push(PageItem::Own(Arc::clone(message)));
+            bytes += message.bytes();
+        }
+        if bytes >= PAGE_BYTES || items.len() == PAGE_MESSAGES || number + 1 == queue.state.end.number {
+            changes.writes.push((key(b'm', &[id.0, number]), Some(wire::encode_page(&items))));
+            if !used.is_empty() {
+                changes
+                    .writes
+                    .push((key(b'u', &[id.0, number]), Some(Bytes::from(std::mem::take(&mut used)))));
+                has_shared = true;
+            }
+            items.clear();
+            bytes = 0;
+        }
+    }
+    has_shared
+}

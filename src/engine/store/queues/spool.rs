@@ -1,0 +1,129 @@
+//! The leader takes what the catalog has published into its queues, in the catalog's order.
+//!
+//! The commands of an item and the note that it is taken are one batch, and a new leader begins after the last such
+//! note. So each item is taken once. One that concerns no queue of the partition costs no entry.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::turn::LeaderTurn;
+use super::upkeep::next_page;
+use crate::domain::address::CanonicalTopic;
+use crate::domain::catalog::SpoolItem;
+use crate::domain::principal::SpaceId;
+use crate::domain::queue::command::{Backfill, QueueCommand};
+use crate::domain::queue::copies::{self, QueueCopy};
+use crate::domain::queue::{QueueAddress, QueuedMessage};
+use crate::domain::stamp::Stamp;
+use crate::mqtt::properties::Properties;
+use crate::mqtt::topic;
+
+/// The copies of the items that were looked at in this turn, for all leaders on the node.
+pub(super) type SpooledCopies = BTreeMap<Stamp, Rc<Vec<QueueCopy>>>;
+
+#[derive(Default)]
+pub(super) struct SpoolReader {
+    /// Whether the spool may have items after `seen`.
+    pub(super) has_more: bool,
+    seen: Stamp,
+    /// The last item that commands were proposed for.
+    proposed: Stamp,
+    /// The last item that a client may wait for.
+    pub(super) awaited: Stamp,
+}
+
+impl SpoolReader {
+    /// Up to where the spool is in the queues.
+    pub(super) fn taken(&self, applied: Stamp) -> Stamp {
+        if applied >= self.proposed { self.seen.max(applied) } else { applied }
+    }
+
+    /// Returns whether items are left that could be taken now.
+    pub(super) fn read(&mut self, turn: &mut LeaderTurn<'_>, known: &mut SpooledCopies) -> bool {
+        let applied = turn.saved.machine.state.taken;
+        // One slice at a time, so that what waits for the log is bounded.
+        if !self.has_more || applied < self.proposed {
+            return false;
+        }
+        let catalog = turn.catalog();
+        self.seen = self.seen.max(applied).max(catalog.spool_taken(turn.partition));
+        let (mut commands, mut items) = (Vec::new(), catalog.spool_after(self.seen).peekable());
+        while let Some((stamp, item)) = items.next_if(|_| turn.step()) {
+            self.seen = stamp;
+            if let SpoolItem::Message { is_will: true, .. }
+            | SpoolItem::Message { retain: true, .. }
+            | SpoolItem::Subscribed { .. } = &**item
+            {
+                self.awaited = stamp;
+            }
+            take(stamp, item, turn, known, &mut commands);
+        }
+        self.has_more = items.peek().is_some();
+        if commands.is_empty() {
+            return self.has_more;
+        }
+        commands.push(QueueCommand::Taken(self.seen));
+        self.proposed = self.seen;
+        turn.propose(catalog.stamp(), commands);
+        false
+    }
+}
+
+fn take(
+    stamp: Stamp,
+    item: &SpoolItem,
+    turn: &mut LeaderTurn<'_>,
+    known: &mut SpooledCopies,
+    commands: &mut Vec<QueueCommand>,
+) {
+    match item {
+        SpoolItem::Fence { node } => commands.push(QueueCommand::Fence(*node, stamp)),
+        SpoolItem::Subscribed { session, filters, position } => {
+            if let Some(address) = QueueAddress::of(*session).filter(|it| it.partition == turn.partition) {
+                let (filters, since) = (filters.clone(), (position.index, position.offset));
+                let page = next_page(address, Backfill { filters, since, after: "".into() }, turn);
+                turn.spent_bytes += page.iter().map(command_bytes).sum::<usize>();
+                commands.extend(page);
+            }
+        }
+        SpoolItem::Message { space, topic, payload, properties, qos, retain, at, origin, .. } => {
+            let copies =
+                Rc::clone(known.entry(stamp).or_insert_with(|| Rc::new(find(stamp, space, topic, turn))));
+            let partition = turn.partition;
+            let mut published = None;
+            for copy in copies.iter().filter(|copy| copy.partition == partition) {
+                let published = published.get_or_insert_with(|| {
+                    let fewer = Properties::from_checked(properties).without_unsendable();
+                    let properties = fewer.map_or_else(|| properties.clone(), Bytes::from);
+                    let topic = Bytes::copy_from_slice(topic.as_bytes());
+                    let message = QueuedMessage::new(*at, topic, *qos, properties, payload.clone());
+                    Arc::new(QueuedMessage { retain: *retain, ..message })
+                });
+                let append = copy.append(published, *origin);
+                turn.spent_bytes += append.as_ref().map_or(0, command_bytes);
+                commands.extend(append);
+            }
+        }
+    }
+}
+
+fn command_bytes(command: &QueueCommand) -> usize {
+    if let QueueCommand::Append(queues, message) = command { message.bytes() + 8 * queues.len() } else { 0 }
+}
+
+/// The queues whose subscriptions are older than the item.
+fn find(stamp: Stamp, space: &SpaceId, topic: &str, turn: &LeaderTurn<'_>) -> Vec<QueueCopy> {
+    let canonical = match space {
+        SpaceId::Registry(registry) if topic.starts_with('$') => CanonicalTopic::parse(topic, registry).ok(),
+        _ => Some(CanonicalTopic::free(topic)),
+    };
+    let Some(canonical) = canonical else { return Vec::new() };
+    let catalog = turn.catalog();
+    copies::copies(topic, &turn.directory.matches(space, &canonical, catalog), |session, _, name| {
+        let older = catalog.subscribed_since(session).filter(|(_, _, since)| *since < stamp);
+        Some(older.filter(|(filter, ..)| topic::matches(filter, name)).map(|(_, asked, _)| asked).collect())
+    })
+}

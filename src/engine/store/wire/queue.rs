@@ -1,0 +1,224 @@
+//! The commands of partitions, and what their replicas save.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message as _;
+use rookery_proto::rookery::storage::v1 as pb;
+
+use super::persistent::{stamp_from_wire, stamp_to_wire};
+use super::resource::{qos_from_wire, time};
+use super::{WireError, required};
+use crate::domain::queue::command::{Backfill, NewHead, QueueBatch, QueueChange, QueueCommand, TrimReason};
+use crate::domain::queue::partition::{PartitionState, QueueState};
+use crate::domain::queue::{QueueId, QueuePosition, QueuedMessage};
+use crate::domain::stamp::Stamp;
+use pb::queue_command::trim::Reason;
+use pb::queue_command::{self as command, Body};
+
+pub(super) fn message_to_wire(message: &QueuedMessage) -> pb::QueuedMessage {
+    let QueuedMessage { at, topic, name, qos, retain, identifiers, properties, payload } = message.clone();
+    let (at, qos) = (at.nanoseconds, qos.bits().into());
+    pb::QueuedMessage { at, topic, name, qos, retain, identifiers, properties, payload }
+}
+
+pub(super) fn message_from_wire(message: pb::QueuedMessage) -> Result<Arc<QueuedMessage>, WireError> {
+    let pb::QueuedMessage { at, topic, name, qos, retain, identifiers, properties, payload } = message;
+    let (at, qos) = (time(at), qos_from_wire(qos)?);
+    Ok(Arc::new(QueuedMessage { at, topic, name, qos, retain, identifiers, properties, payload }))
+}
+
+pub(super) fn position_to_wire(QueuePosition { number, offset }: QueuePosition) -> pb::QueuePosition {
+    pb::QueuePosition { number, offset }
+}
+
+pub(super) fn position_from_wire(pb::QueuePosition { number, offset }: pb::QueuePosition) -> QueuePosition {
+    QueuePosition { number, offset }
+}
+
+fn head_from_wire(head: Option<pb::QueuePosition>, oldest_at: u64) -> Result<NewHead, WireError> {
+    Ok(NewHead { position: position_from_wire(required(head, "head")?), oldest_at: time(oldest_at) })
+}
+
+fn backfill_to_wire(backfill: &Backfill) -> pb::Backfill {
+    let (filters, (index, offset)) =
+        (backfill.filters.iter().map(ToString::to_string).collect(), backfill.since);
+    pb::Backfill { filters, index, offset, after: backfill.after.to_string() }
+}
+
+fn backfill_from_wire(pb::Backfill { filters, index, offset, after }: pb::Backfill) -> Backfill {
+    Backfill {
+        filters: filters.into_iter().map(Into::into).collect(),
+        since: (index, offset),
+        after: after.into(),
+    }
+}
+
+fn fence_to_wire(node: u32, stamp: Stamp) -> command::Fence {
+    command::Fence { node, stamp: Some(stamp_to_wire(stamp)) }
+}
+
+fn change_to_wire(change: &QueueChange) -> Body {
+    match change {
+        QueueChange::Attach { connection, node } => {
+            Body::Attach(command::Attach { connection: Some(stamp_to_wire(*connection)), node: *node })
+        }
+        QueueChange::Detach { connection, sent } => {
+            Body::Detach(command::Detach { connection: Some(stamp_to_wire(*connection)), sent: *sent })
+        }
+        QueueChange::Progress(NewHead { position, oldest_at }) => Body::Progress(command::Progress {
+            head: Some(position_to_wire(*position)),
+            oldest_at: oldest_at.nanoseconds,
+        }),
+        QueueChange::Trim(NewHead { position, oldest_at }, reason, at) => Body::Trim(command::Trim {
+            head: Some(position_to_wire(*position)),
+            oldest_at: oldest_at.nanoseconds,
+            reason: i32::from(match reason {
+                TrimReason::Full => Reason::Full,
+                TrimReason::Age => Reason::Age,
+                TrimReason::Purged => Reason::Purged,
+            }),
+            at: at.nanoseconds,
+        }),
+        QueueChange::Drop => Body::Drop(true),
+        QueueChange::Backfill(backfill) => Body::Backfill(backfill_to_wire(backfill)),
+        QueueChange::EndBackfill(backfill) => Body::EndBackfill(backfill_to_wire(backfill)),
+    }
+}
+
+fn command_to_wire(command: &QueueCommand) -> pb::QueueCommand {
+    let (queue, body) = match command {
+        QueueCommand::Append(queues, message) => {
+            let (queues, message) = (queues.iter().map(|id| id.0).collect(), Some(message_to_wire(message)));
+            (0, Body::Append(command::Append { queues, message }))
+        }
+        QueueCommand::Change(id, change) => (id.0, change_to_wire(change)),
+        QueueCommand::Fence(node, stamp) => (0, Body::Fence(fence_to_wire(*node, *stamp))),
+        QueueCommand::Taken(stamp) => (0, Body::Taken(stamp_to_wire(*stamp))),
+    };
+    pb::QueueCommand { queue, body: Some(body) }
+}
+
+fn command_from_wire(command: pb::QueueCommand) -> Result<QueueCommand, WireError> {
+    let change = match required(command.body, "queue command")? {
+        Body::Append(append) => {
+            let message = message_from_wire(required(append.message, "message")?)?;
+            return Ok(QueueCommand::Append(append.queues.into_iter().map(QueueId).collect(), message));
+        }
+        Body::Fence(fence) => return Ok(QueueCommand::Fence(fence.node, stamp_from_wire(fence.stamp)?)),
+        Body::Taken(stamp) => return Ok(QueueCommand::Taken(stamp_from_wire(Some(stamp))?)),
+        Body::Attach(it) => {
+            QueueChange::Attach { connection: stamp_from_wire(it.connection)?, node: it.node }
+        }
+        Body::Detach(it) => {
+            QueueChange::Detach { connection: stamp_from_wire(it.connection)?, sent: it.sent }
+        }
+        Body::Progress(progress) => QueueChange::Progress(head_from_wire(progress.head, progress.oldest_at)?),
+        Body::Trim(trim) => {
+            let reason = match Reason::try_from(trim.reason) {
+                Ok(Reason::Full) => TrimReason::Full,
+                Ok(Reason::Age) => TrimReason::Age,
+                Ok(Reason::Purged) => TrimReason::Purged,
+                Err(_) => return Err(WireError::UnknownValue { field: "reason", value: trim.reason.into() }),
+            };
+            QueueChange::Trim(head_from_wire(trim.head, trim.oldest_at)?, reason, time(trim.at))
+        }
+        Body::Drop(_) => QueueChange::Drop,
+        Body::Backfill(backfill) => QueueChange::Backfill(backfill_from_wire(backfill)),
+        Body::EndBackfill(backfill) => QueueChange::EndBackfill(backfill_from_wire(backfill)),
+    };
+    Ok(QueueCommand::Change(QueueId(command.queue), change))
+}
+
+/// The bytes of commands for a partition. Without commands there are none.
+pub fn encode_batch(batch: &QueueBatch) -> Bytes {
+    let stamp = (!batch.commands.is_empty()).then(|| stamp_to_wire(batch.stamp));
+    pb::QueueBatch { stamp, commands: batch.commands.iter().map(command_to_wire).collect() }
+        .encode_to_vec()
+        .into()
+}
+
+/// Reads what [`encode_batch`] wrote.
+///
+/// # Errors
+/// [`WireError`] for anything else.
+pub fn decode_batch(bytes: Bytes) -> Result<QueueBatch, WireError> {
+    let batch = pb::QueueBatch::decode(bytes)?;
+    let commands = batch.commands.into_iter().map(command_from_wire).collect::<Result<_, _>>()?;
+    Ok(QueueBatch { stamp: stamp_from_wire(batch.stamp)?, commands })
+}
+
+pub(in crate::store) fn encode_partition(state: &PartitionState, next_shared: u64) -> Bytes {
+    let fences = state.fences.iter().map(|(node, stamp)| fence_to_wire(*node, *stamp)).collect();
+    let (taken, first_number) = (Some(stamp_to_wire(state.taken)), state.first_number);
+    pb::PartitionRecord { taken, fences, first_number, next_shared }.encode_to_vec().into()
+}
+
+pub(in crate::store) fn decode_partition(bytes: Bytes) -> Result<(PartitionState, u64), WireError> {
+    let pb::PartitionRecord { taken, fences, first_number, next_shared } =
+        pb::PartitionRecord::decode(bytes)?;
+    let fences = fences.into_iter().map(|fence| Ok((fence.node, stamp_from_wire(fence.stamp)?)));
+    let fences = fences.collect::<Result<_, WireError>>()?;
+    Ok((PartitionState { taken: stamp_from_wire(taken)?, fences, first_number }, next_shared))
+}
+
+pub(in crate::store) fn encode_queue(state: &QueueState, has_shared: bool) -> Bytes {
+    let record = pb::QueueRecord {
+        head: Some(position_to_wire(state.head)),
+        end: Some(position_to_wire(state.end)),
+        oldest_at: state.oldest_at.nanoseconds,
+        created: Some(stamp_to_wire(state.created)),
+        connection: Some(stamp_to_wire(state.connection)),
+        node: state.node,
+        sent: state.sent,
+        dropped: state.dropped,
+        last_dropped_at: state.last_dropped_at.map(|at| at.nanoseconds),
+        backfills: state.backfills.iter().map(backfill_to_wire).collect(),
+        has_shared,
+    };
+    record.encode_to_vec().into()
+}
+
+pub(in crate::store) fn decode_queue(bytes: Bytes) -> Result<(QueueState, bool), WireError> {
+    let record = pb::QueueRecord::decode(bytes)?;
+    let state = QueueState {
+        head: position_from_wire(required(record.head, "head")?),
+        end: position_from_wire(required(record.end, "end")?),
+        oldest_at: time(record.oldest_at),
+        created: stamp_from_wire(record.created)?,
+        connection: stamp_from_wire(record.connection)?,
+        node: record.node,
+        sent: record.sent,
+        dropped: record.dropped,
+        last_dropped_at: record.last_dropped_at.map(time),
+        backfills: record.backfills.into_iter().map(backfill_from_wire).collect(),
+    };
+    if state.head.number > state.end.number {
+        return Err(WireError::Malformed { field: "head" });
+    }
+    Ok((state, record.has_shared))
+}
+
+/// A message in a saved page.
+#[derive(Debug)]
+pub(in crate::store) enum PageItem {
+    Own(Arc<QueuedMessage>),
+    /// It is saved once for several queues, under this number.
+    Shared(u64),
+}
+
+pub(in crate::store) fn encode_page(items: &[PageItem]) -> Bytes {
+    let item = |item: &PageItem| match item {
+        PageItem::Own(message) => pb::saved_page::Item { message: Some(message_to_wire(message)), shared: 0 },
+        PageItem::Shared(shared) => pb::saved_page::Item { message: None, shared: *shared },
+    };
+    pb::SavedPage { items: items.iter().map(item).collect() }.encode_to_vec().into()
+}
+
+pub(in crate::store) fn decode_page(bytes: Bytes) -> Result<Vec<PageItem>, WireError> {
+    let item = |item: pb::saved_page::Item| match item.message {
+        Some(message) => message_from_wire(message).map(PageItem::Own),
+        None => Ok(PageItem::Shared(item.shared)),
+    };
+    pb::SavedPage::decode(bytes)?.items.into_iter().map(item).collect()
+}

@@ -1,0 +1,116 @@
+//! What the leader of a partition is asked, and its answers.
+
+use bytes::Bytes;
+use prost::Message as _;
+use rookery_proto::rookery::storage::v1 as pb;
+
+use super::persistent::{stamp_from_wire, stamp_to_wire};
+use super::queue::{message_from_wire, message_to_wire, position_from_wire, position_to_wire};
+use super::resource::time;
+use super::{WireError, required};
+use crate::domain::queue::feed::QueuePage;
+use crate::domain::queue::{QueueAddress, QueueId, QueuePosition, QueueReport};
+use crate::domain::stamp::Stamp;
+use pb::queue_request::{self as request, Body};
+
+/// Asks for the next messages of a queue, as soon as there are any.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fetch {
+    /// The queue.
+    pub queue: QueueId,
+    /// When the connection that asks was opened. An older one than the last gets no answer.
+    pub connection: Stamp,
+    /// Where it has come to; `None` at first.
+    pub from: Option<QueuePosition>,
+    /// The page ends with the message that reaches this size.
+    pub bytes_max: u32,
+}
+
+/// A request to the leader of a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::store) enum QueueRequest {
+    Fetch(Fetch),
+    Describe(Vec<QueueId>),
+    Largest(u32),
+    Peek(QueueId, u32),
+    Purge(QueueId),
+}
+
+/// The answer to a request, which fills one of its parts.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(in crate::store) struct QueueAnswer {
+    pub page: QueuePage,
+    pub reports: Vec<QueueReport>,
+    pub purged: u64,
+}
+
+impl QueueRequest {
+    pub fn encode(&self) -> Bytes {
+        let body = match self {
+            Self::Fetch(Fetch { queue, connection, from, bytes_max }) => Body::Fetch(request::Fetch {
+                queue: queue.0,
+                connection: Some(stamp_to_wire(*connection)),
+                from: from.map(position_to_wire),
+                bytes_max: *bytes_max,
+            }),
+            Self::Describe(queues) => {
+                Body::Describe(request::Describe { queues: queues.iter().map(|id| id.0).collect() })
+            }
+            Self::Largest(count) => Body::Largest(*count),
+            Self::Peek(queue, count) => Body::Peek(request::Peek { queue: queue.0, count: *count }),
+            Self::Purge(queue) => Body::Purge(queue.0),
+        };
+        pb::QueueRequest { body: Some(body) }.encode_to_vec().into()
+    }
+
+    pub fn decode(bytes: Bytes) -> Result<Self, WireError> {
+        Ok(match required(pb::QueueRequest::decode(bytes)?.body, "queue request")? {
+            Body::Fetch(fetch) => Self::Fetch(Fetch {
+                queue: QueueId(fetch.queue),
+                connection: stamp_from_wire(fetch.connection)?,
+                from: fetch.from.map(position_from_wire),
+                bytes_max: fetch.bytes_max,
+            }),
+            Body::Describe(describe) => Self::Describe(describe.queues.into_iter().map(QueueId).collect()),
+            Body::Largest(count) => Self::Largest(count),
+            Body::Peek(peek) => Self::Peek(QueueId(peek.queue), peek.count),
+            Body::Purge(queue) => Self::Purge(QueueId(queue)),
+        })
+    }
+}
+
+impl QueueAnswer {
+    pub fn encode(&self) -> Bytes {
+        let report = |report: &QueueReport| pb::queue_answer::Report {
+            queue: report.address.queue.0,
+            messages: report.messages,
+            bytes: report.bytes,
+            oldest_at: report.oldest_at.map(|at| at.nanoseconds),
+            dropped: report.dropped,
+            last_dropped_at: report.last_dropped_at.map(|at| at.nanoseconds),
+        };
+        let answer = pb::QueueAnswer {
+            first: Some(position_to_wire(self.page.first)),
+            messages: self.page.messages.iter().map(|message| message_to_wire(message)).collect(),
+            sent: self.page.sent,
+            reports: self.reports.iter().map(report).collect(),
+            purged: self.purged,
+        };
+        answer.encode_to_vec().into()
+    }
+
+    pub fn decode(bytes: Bytes, partition: u16) -> Result<Self, WireError> {
+        let pb::QueueAnswer { first, messages, sent, reports, purged } = pb::QueueAnswer::decode(bytes)?;
+        let report = |report: pb::queue_answer::Report| QueueReport {
+            address: QueueAddress { partition, queue: QueueId(report.queue) },
+            messages: report.messages,
+            bytes: report.bytes,
+            oldest_at: report.oldest_at.map(time),
+            dropped: report.dropped,
+            last_dropped_at: report.last_dropped_at.map(time),
+        };
+        let messages = messages.into_iter().map(message_from_wire).collect::<Result<_, _>>()?;
+        let page = QueuePage { first: position_from_wire(required(first, "first")?), messages, sent };
+        Ok(Self { page, reports: reports.into_iter().map(report).collect(), purged })
+    }
+}
