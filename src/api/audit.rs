@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::id::TokenId;
+use rookery_engine::domain::session::SessionId;
 use rookery_engine::domain::token::ApiToken;
 use rookery_engine::observe::audit_log::{AuditLog, AuditRecord};
 use rookery_engine::observe::refusals::LogThrottle;
@@ -52,7 +53,10 @@ pub struct AuditedCall {
 impl AuditedCall {
     /// Says what the call is about. A resource that the call has deleted keeps the name that it had before.
     pub fn set_resource(&mut self, id: &str, catalog: &Catalog) {
-        let of_entity = catalog.principal(id).map(|entity| catalog.name_of(&entity).to_owned());
+        // A session is called as its owner is: once it has ended, its id tells nobody whose it was.
+        let owner = || Some(catalog.session(SessionId::parse(id)?)?.principal.clone());
+        let of_entity =
+            catalog.principal(id).or_else(owner).map(|entity| catalog.name_of(&entity).to_owned());
         match of_entity.or_else(|| Some(catalog.token(&TokenId::new(id))?.name.to_string())) {
             Some(name) => self.resource_name = name,
             None if self.resource_id != id => self.resource_name.clear(),

@@ -9,6 +9,7 @@
 //!
 //! Handlers use [`convert`], [`credential`], [`update_mask`] and [`packed`] between wire and domain, [`publish`] and
 //! [`follow`] to reach the message path, and [`operators`] to reach the node and its cluster.
+//! [`queue_reports`] asks what waits in queues, and [`partitions`] says how their partitions are.
 //!
 //! Invariants: this module knows no socket and no TLS; `net` hands it byte streams. Wire types stop here: below this
 //! module only domain types are seen. Without a token a caller learns the node's health and how to get one, and nothing
@@ -27,8 +28,10 @@ mod headers;
 pub mod iam;
 pub mod operators;
 pub mod packed;
+pub mod partitions;
 pub mod peer;
 pub mod publish;
+mod queue_reports;
 pub mod request_id;
 mod rest;
 pub mod server;

@@ -12,6 +12,8 @@ use rookery_proto::rookery::admin::v1::backup_service_server::BackupServiceServe
 use rookery_proto::rookery::admin::v1::cluster_service_server::ClusterServiceServer;
 use rookery_proto::rookery::admin::v1::connection_log_service_server::ConnectionLogServiceServer;
 use rookery_proto::rookery::admin::v1::node_service_server::NodeServiceServer;
+use rookery_proto::rookery::admin::v1::partition_service_server::PartitionServiceServer;
+use rookery_proto::rookery::admin::v1::queue_service_server::QueueServiceServer;
 use rookery_proto::rookery::admin::v1::session_service_server::SessionServiceServer;
 use rookery_proto::rookery::admin::v1::space_service_server::SpaceServiceServer;
 use rookery_proto::rookery::admin::v1::token_service_server::TokenServiceServer;
@@ -55,6 +57,8 @@ use super::grpc::iam_token::IamTokenApi;
 use super::grpc::message::MessageApi;
 use super::grpc::node::NodeApi;
 use super::grpc::operation::OperationApi;
+use super::grpc::partition::PartitionApi;
+use super::grpc::queue::QueueApi;
 use super::grpc::registry::RegistryApi;
 use super::grpc::registry_data::RegistryDataApi;
 use super::grpc::retained::RetainedApi;
@@ -215,6 +219,8 @@ fn services(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Resu
         .with(limited!(ClusterServiceServer, ClusterApi::new(backend.clone())))
         .with(limited!(NodeServiceServer, NodeApi::new(backend.clone())))
         .with(limited!(SessionServiceServer, SessionApi::new(backend.clone())))
+        .with(limited!(QueueServiceServer, QueueApi::new(backend.clone())))
+        .with(limited!(PartitionServiceServer, PartitionApi::new(backend.clone())))
         .with(limited!(SpaceServiceServer, SpaceApi::new(backend.clone())))
         .with(limited!(BackupServiceServer, BackupApi::new(backend.clone())))
         .with(limited!(ConnectionLogServiceServer, ConnectionLogApi::new(backend.clone())))

@@ -285,7 +285,10 @@ impl NodeAnswers {
     /// What an operator should know of this node; empty if all is well.
     fn reason(&self, serving: bool, status: &rookery_engine::store::NodeStatus) -> String {
         let state = if serving { disk::shortage(status) } else { Some(self.why_fenced()) };
-        let reasons: Vec<String> = state.into_iter().chain(self.store.astray(&self.data_dir)).collect();
+        let queues =
+            self.store.queues().failure().map(|why| format!("its replicas of queues have failed: {why}"));
+        let reasons: Vec<String> =
+            state.into_iter().chain(queues).chain(self.store.astray(&self.data_dir)).collect();
         reasons.join("; ")
     }
 

@@ -9,6 +9,7 @@ use rookery_engine::actors::session::gate::ConnectGate;
 use rookery_engine::actors::shard::Shards;
 use rookery_engine::clock;
 use rookery_engine::observe::health::{Check, Checks};
+use rookery_engine::store::queues::Queues;
 use rookery_engine::store::{Lease, NodeState};
 
 use super::certificates::CertificateState;
@@ -32,6 +33,7 @@ pub fn readiness(parts: &ListenerParts<'_>, certificate: &Arc<CertificateState>)
         is_trusted(certificate),
         is_not_fenced(parts.environment.lease.clone()),
         storage_serves(parts),
+        queues_are_stored(parts.store.queues()),
         tasks_run(),
     ])
 }
@@ -96,6 +98,12 @@ fn is_trusted(certificate: &Arc<CertificateState>) -> Check {
 fn is_not_fenced(lease: Lease) -> Check {
     let run = move || if lease.is_valid() { Ok(None) } else { Err(fence::reason(&lease)) };
     Check { name: "lease", run: Arc::new(run) }
+}
+
+/// Names a failure of this node's replicas. The node stays ready: its clients reach the replicas of other nodes, and
+/// clean sessions need none.
+fn queues_are_stored(queues: Queues) -> Check {
+    Check { name: "queues", run: Arc::new(move || Ok(queues.failure())) }
 }
 
 fn storage_serves(parts: &ListenerParts<'_>) -> Check {

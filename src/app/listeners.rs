@@ -245,6 +245,7 @@ fn serve_api(
     let accepting = acceptor.spawn(task::essential("API listener", accepting).boxed());
     let backend = Backend {
         catalog: parts.store.catalog(),
+        queues: parts.store.queues(),
         publisher: Arc::new(MessagePath(Arc::clone(parts.environment))),
         sessions: Arc::new(ApiSessions::new(parts.environment, parts.arbiters)),
         passwords: Arc::clone(parts.verifier),

@@ -11,8 +11,8 @@
 //! * it serves the API: [`publisher`] and [`api_sessions`] lead into the message path, [`operators`] to the cluster;
 //!   [`answers`] replies to other nodes, from [`connection_log`], [`audit_log`] and [`device_history`];
 //! * it watches itself: [`serving`] (whether it serves, and why not), [`health`], [`balancers`] (closing ports
-//!   meanwhile), [`samples`] (metrics), [`disk`], [`astray`] (being in the wrong cluster), [`certificates`] (renewed
-//!   files), [`renewal`] (SIGHUP);
+//!   meanwhile), [`samples`] and [`queue_samples`] (metrics), [`disk`], [`astray`] (being in the wrong cluster),
+//!   [`certificates`] (renewed files), [`renewal`] (SIGHUP);
 //! * it ends: [`drain`], then [`stop`].
 
 mod answers;
@@ -33,6 +33,7 @@ mod operators;
 mod parts;
 mod peers;
 mod publisher;
+mod queue_samples;
 mod release;
 mod renewal;
 mod samples;

@@ -18,7 +18,7 @@ use rookery_engine::verify::password::PasswordVerifier;
 
 use super::certificates::CertificateState;
 use super::parts::ListenerParts;
-use super::{health, serving};
+use super::{health, queue_samples, serving};
 use crate::logging;
 use crate::ops::Operations;
 
@@ -53,6 +53,7 @@ pub fn operations(
     let environment = Arc::clone(parts.environment);
     let for_traffic = Arc::clone(&environment);
     let spaces = move || space_samples(&environment);
+    let (queues, drops) = queue_samples::sources(parts.store);
     let sources: Vec<rookery_engine::observe::metrics::Source> = vec![
         Arc::new(move || totals(&shards).samples()),
         Arc::new(move || forwarding_samples(&all_shards, &forwarding.counters)),
@@ -61,10 +62,11 @@ pub fn operations(
         Arc::new(passwords),
         Arc::new(audit),
         Arc::new(spaces),
+        queues,
         Arc::new(move || certificate.samples()),
     ];
     Operations {
-        metrics: Metrics::new(sources, vec![Arc::new(move || traffic(&for_traffic))]),
+        metrics: Metrics::new(sources, vec![drops, Arc::new(move || traffic(&for_traffic))]),
         alive: health::liveness(parts),
         ready,
     }
@@ -196,6 +198,11 @@ fn storage_samples(status: &NodeStatus) -> Vec<Sample> {
         Sample::gauge("raft_log_index", "Last log entry", status.log_index.unwrap_or(0)),
         Sample::gauge("raft_applied_index", "Last applied entry", status.applied_index.unwrap_or(0)),
         Sample::gauge("raft_snapshot_index", "Last entry in a snapshot", status.snapshot_index.unwrap_or(0)),
+        Sample::gauge(
+            "disk_size_bytes",
+            "Size of the file system of the data directory",
+            status.disk_total_bytes,
+        ),
         Sample::gauge("disk_free_bytes", "Free space for the data directory", status.disk_free_bytes),
         Sample::gauge(
             "disk_reserve_bytes",

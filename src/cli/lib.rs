@@ -56,6 +56,7 @@ use self::arguments::import::ImportCommand;
 use self::arguments::message::MessageCommand;
 use self::arguments::mqtt::MqttCommand;
 use self::arguments::presence::RefusedArguments;
+use self::arguments::queue::{PartitionCommand, QueuesCommand};
 use self::arguments::registry::RegistryCommand;
 use self::arguments::server::{DemoArguments, ServeArguments};
 use self::client::Client;
@@ -116,6 +117,10 @@ pub enum CliCommand {
     Refused(RefusedArguments),
     #[command(subcommand, visible_alias = "sessions")]
     Session(SessionCommand),
+    #[command(subcommand, visible_alias = "queues")]
+    Queue(QueuesCommand),
+    #[command(subcommand, visible_alias = "partitions")]
+    Partition(PartitionCommand),
     #[command(subcommand, visible_alias = "spaces")]
     Space(SpaceCommand),
     #[command(subcommand, visible_alias = "backups")]
@@ -252,6 +257,8 @@ async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
         CliCommand::Top(arguments) => session(cli, formats)?.top(arguments).await,
         CliCommand::Refused(arguments) => session(cli, formats)?.refused(arguments).await,
         CliCommand::Session(command) => session(cli, formats)?.session(command).await,
+        CliCommand::Queue(command) => session(cli, formats)?.queue(command).await,
+        CliCommand::Partition(command) => session(cli, formats)?.partition(command).await,
         CliCommand::Space(command) => session(cli, formats)?.space(command).await,
     }
 }

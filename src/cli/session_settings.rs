@@ -1,21 +1,12 @@
 //! `session_expiry`, `device_queue` and `backend_queue` of a registry or broker, as flags and fleet files write them.
 
 use clap::Args;
+use rookery_engine::domain::amount::{self, BYTE_UNITS, FOREVER_S, TIME_UNITS, UNLIMITED};
 use rookery_engine::domain::queue::{QueueLimits, WEEK_S};
-use rookery_engine::input::amount::{self, BYTE_UNITS};
 use rookery_proto::rookery::fleet::v1 as pb;
-
-use crate::output::value::{Spelling, Value};
 
 /// The keys of a queue's limits.
 pub const LIMIT_KEYS: [&str; 3] = ["messages", "bytes", "age"];
-
-/// The time that is never over, as in MQTT 5.
-pub const FOREVER_S: u32 = u32::MAX;
-
-const UNLIMITED: &str = "unlimited";
-
-const TIME_UNITS: [(&str, u64); 5] = [("s", 1), ("m", 60), ("min", 60), ("h", 3600), ("d", 86_400)];
 
 /// Those of the settings that are given.
 #[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -104,11 +95,6 @@ fn limits(text: &str) -> Result<pb::QueueLimits, SettingError> {
     Ok(limits)
 }
 
-/// A time as [`seconds`] reads it.
-pub fn time_text(seconds: u32) -> String {
-    if seconds == FOREVER_S { UNLIMITED.to_owned() } else { amount::text(seconds.into(), &TIME_UNITS) }
-}
-
 impl GivenSessionSettings {
     /// Only the expiry.
     pub fn expiring(expiry_s: u32) -> Self {
@@ -132,37 +118,12 @@ impl GivenSessionSettings {
             backend_queue: differing(self.backend_queue, QueueLimits::BACKEND),
         }
     }
-
-    /// As the keys of a fleet file.
-    pub fn fields(self, spelling: Spelling) -> impl Iterator<Item = (String, Value)> {
-        let names = match spelling {
-            Spelling::Snake => ["session_expiry", "device_queue", "backend_queue"],
-            Spelling::Camel => ["sessionExpiry", "deviceQueue", "backendQueue"],
-        };
-        let expiry = self.expiry_s.map(|seconds| match seconds {
-            0 => Value::Number(0.into()),
-            _ => Value::Text(time_text(seconds)),
-        });
-        given(names, [expiry, self.device_queue.map(limits_value), self.backend_queue.map(limits_value)])
-    }
-}
-
-fn limits_value(limits: pb::QueueLimits) -> Value {
-    let messages = limits.messages.map(|count| match count {
-        0 => Value::Text(UNLIMITED.to_owned()),
-        _ => Value::Number(count.into()),
-    });
-    let bytes = limits.bytes.map(|bytes| Value::Text(amount::text(bytes, &BYTE_UNITS)));
-    let age = limits.age_s.map(|seconds| Value::Text(time_text(seconds)));
-    Value::Object(given(LIMIT_KEYS, [messages, bytes, age]).collect())
-}
-
-fn given(names: [&'static str; 3], values: [Option<Value>; 3]) -> impl Iterator<Item = (String, Value)> {
-    names.into_iter().zip(values).filter_map(|(name, value)| Some((name.to_owned(), value?)))
 }
 
 #[cfg(test)]
 mod tests {
+    use rookery_engine::domain::amount::time_text;
+
     use super::*;
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use rookery_engine::input::amount::{self, BYTE_UNITS};
+use rookery_engine::domain::amount::{self, BYTE_UNITS};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 

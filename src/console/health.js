@@ -41,6 +41,10 @@ export function troubles(status) {
       found.push({ text: t('trouble.node', { node: name, state: stateText(state) }) + why, isBad: true });
   }
   found.push(...contradictions(nodes));
+  const { leaderless, full, underReplicated } = status.queues ?? {};
+  if (leaderless) found.push({ text: t('trouble.leaderless', { n: leaderless }), isBad: true });
+  if (full) found.push({ text: t('trouble.partitions_full', { n: full }), isBad: true });
+  if (underReplicated) found.push({ text: t('trouble.under_replicated', { n: underReplicated }) });
   if (nodes.length > 1 && spare(status) === 0) found.push({ text: t('trouble.no_spare') });
   for (const { name, certificateExpiresAt: end } of nodes) {
     if (!end || new Date(end) - Date.now() > CERTIFICATE_SOON_MS) continue;

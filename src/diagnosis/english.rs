@@ -4,6 +4,7 @@ use rookery_engine::domain::connection_event::{End, MessageFault, Refusal};
 use rookery_engine::domain::timestamp::Timestamp;
 
 use super::message::RefusedMessage;
+use super::sessions::KeptSession;
 use super::words::{Words, minute, short};
 use super::{Finding, Permission, Resemblance, Rival};
 
@@ -62,6 +63,38 @@ pub(super) fn say(finding: &Finding) -> Words {
             "Look after the server first, then ask again.",
         ),
     }
+}
+
+pub(super) fn kept_session(session: &KeptSession) -> Words {
+    let state = match (session.is_offline, session.expires_at) {
+        (true, Some(end)) => format!("is kept until {}", time(end)),
+        (true, None) => "is kept until it returns".to_owned(),
+        (false, _) => "is connected".to_owned(),
+    };
+    let its = format!("Its session \"{}\" {state}", short(&session.client_id));
+    let Some(queue) = session.queue else {
+        return Words::new(
+            format!("{its}, but the partition with its queue does not answer."),
+            "Run `rookery partition list`, which names the nodes that the queue needs.",
+        );
+    };
+    let waiting = match queue.waiting {
+        0 => "no message waits".to_owned(),
+        1 => "1 message waits".to_owned(),
+        count => format!("{count} messages wait"),
+    };
+    let Some((dropped, at)) = queue.dropped else {
+        return Words::new(format!("{its}, and {waiting} in it."), "");
+    };
+    let verb = if dropped == 1 { "was" } else { "were" };
+    Words::new(
+        format!("{its}, and {waiting} in it; {dropped} {verb} dropped, the last at {}.", time(at)),
+        "If more should wait for it, raise device_queue of its registry.",
+    )
+}
+
+pub(super) fn more_sessions(count: usize) -> Words {
+    Words::new(format!("Further such sessions: {count}."), "")
 }
 
 fn unexplained(at: &str, silent_nodes: &str) -> Words {

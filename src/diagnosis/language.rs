@@ -3,6 +3,7 @@
 use rookery_engine::domain::connection_event::Refusal;
 
 use super::message::RefusedMessage;
+use super::sessions::{KeptSession, notable};
 use super::words::Words;
 use super::{Finding, english, russian};
 
@@ -40,6 +41,26 @@ pub fn with_message(words: &Words, message: &RefusedMessage, language: Language)
     };
     let advice = format!("{} {}", more.advice, words.advice);
     Words::new(format!("{} {}", words.sentence, more.sentence), advice.trim_end())
+}
+
+/// Adds what waits for the persistent sessions of a device, and what they have lost.
+pub fn with_sessions(mut words: Words, sessions: &[KeptSession], language: Language) -> Words {
+    let (named, more) = notable(sessions);
+    let named = named.into_iter().map(|session| match language {
+        Language::English => english::kept_session(session),
+        Language::Russian => russian::kept_session(session),
+    });
+    let rest = (more > 0).then(|| match language {
+        Language::English => english::more_sessions(more),
+        Language::Russian => russian::more_sessions(more),
+    });
+    for Words { sentence, advice } in named.chain(rest) {
+        words.sentence = format!("{} {sentence}", words.sentence);
+        if !words.advice.contains(&advice) {
+            words.advice = format!("{} {advice}", words.advice).trim_start().to_owned();
+        }
+    }
+    words
 }
 
 /// What is wrong with a refused client, as the rest of a sentence about it, and what to do. `None` if the refusal is

@@ -2,13 +2,14 @@
 //!
 //! A finding has values, never texts, so each language says it in its own way ([`language`]).
 //!
-//! [`message`] covers a message that was refused while its device stayed connected. [`words`] is what the languages
-//! share; [`english`] and [`russian`] have the sentences.
+//! [`message`] covers a message that was refused while its device stayed connected, [`sessions`] what is kept for
+//! a device. [`words`] is what the languages share; [`english`] and [`russian`] have the sentences.
 
 mod english;
 pub mod language;
 pub mod message;
 mod russian;
+pub mod sessions;
 mod words;
 
 use rookery_engine::domain::connection_event::{ConnectionEvent, End, Refusal};

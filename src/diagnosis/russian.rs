@@ -4,6 +4,7 @@ use rookery_engine::domain::connection_event::{End, MessageFault, Refusal};
 use rookery_engine::domain::timestamp::Timestamp;
 
 use super::message::RefusedMessage;
+use super::sessions::KeptSession;
 use super::words::{Words, minute, short};
 use super::{Finding, Permission, Resemblance, Rival};
 
@@ -71,6 +72,33 @@ pub(super) fn say(finding: &Finding) -> Words {
             "Сначала проверьте эти серверы, потом спросите снова.",
         ),
     }
+}
+
+pub(super) fn kept_session(session: &KeptSession) -> Words {
+    let state = match (session.is_offline, session.expires_at) {
+        (true, Some(end)) => format!("сохранена и истечёт {}", Moment::new(end).at),
+        (true, None) => "сохранена до его возвращения".to_owned(),
+        (false, _) => "подключена".to_owned(),
+    };
+    let its = format!("Сессия устройства «{}» {state}", short(&session.client_id));
+    let Some(queue) = session.queue else {
+        return Words::new(
+            format!("{its}, но раздел с её очередью не отвечает."),
+            "Какие узлы нужны очереди, покажет команда `rookery partition list`.",
+        );
+    };
+    let waiting = format!("{its}; сообщений в очереди: {}", queue.waiting);
+    match queue.dropped {
+        None => Words::new(format!("{waiting}."), ""),
+        Some((dropped, at)) => Words::new(
+            format!("{waiting}, отброшено: {dropped}, последнее — {}.", Moment::new(at).at),
+            "Если в очереди должно помещаться больше, увеличьте device_queue реестра.",
+        ),
+    }
+}
+
+pub(super) fn more_sessions(count: usize) -> Words {
+    Words::new(format!("Других таких сессий: {count}."), "")
 }
 
 fn unexplained(moment: &Moment, silent_nodes: &str) -> Words {

@@ -20,15 +20,15 @@ use tonic::{Code, Request, Status, Streaming};
 use crate::management::node;
 
 /// Two folders with a registry and a device each, and nobody else in them.
-struct Plants {
-    administrator: Api,
+pub struct Plants {
+    pub administrator: Api,
     folders: [String; 2],
-    registries: [Entity; 2],
-    devices: [Entity; 2],
+    pub registries: [Entity; 2],
+    pub devices: [Entity; 2],
 }
 
 impl Plants {
-    async fn create(name: &str) -> Self {
+    pub async fn create(name: &str) -> Self {
         let administrator = Api::connect(node());
         let folders = ["own", "foreign"].map(|folder| format!("{name}-{folder}"));
         let (mut registries, mut devices) = (Vec::new(), Vec::new());
@@ -44,7 +44,7 @@ impl Plants {
     }
 
     /// A token with roles in the first folder, and the API for who has it.
-    async fn token(&self, name: &str, roles: &[Role]) -> (admin::Token, Api) {
+    pub async fn token(&self, name: &str, roles: &[Role]) -> (admin::Token, Api) {
         let grant = |role: &Role| admin::Grant { folder_id: self.folders[0].clone(), role: (*role).into() };
         let grants = roles.iter().map(grant).collect();
         let request = admin::CreateTokenRequest { grants, name: name.to_owned(), ..Default::default() };
@@ -60,7 +60,7 @@ impl Plants {
         TokenServiceClient::with_interceptor(channel, bearer).revoke(revoke).await.expect("it is revoked");
     }
 
-    async fn audit(&self, query: admin::ListAuditRecordsRequest) -> Vec<admin::AuditRecord> {
+    pub async fn audit(&self, query: admin::ListAuditRecordsRequest) -> Vec<admin::AuditRecord> {
         let (channel, bearer) = self.administrator.parts();
         let found = AuditServiceClient::with_interceptor(channel, bearer).list(query).await;
         found.expect("an administrator reads it").into_inner().records
@@ -73,7 +73,7 @@ async fn registry_in(api: &Api, folder: &str) -> Result<Entity, Status> {
     Ok(Entity::Registry(result::<devices::Registry>(operation).id))
 }
 
-fn code<T>(result: Result<T, Status>) -> Code {
+pub fn code<T>(result: Result<T, Status>) -> Code {
     result.map_or_else(|status| status.code(), |_| Code::Ok)
 }
 

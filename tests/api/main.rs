@@ -4,4 +4,5 @@ mod access;
 mod descriptors;
 mod management;
 mod messages;
+mod queues;
 mod rules;

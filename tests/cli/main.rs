@@ -10,6 +10,7 @@ mod kubernetes;
 mod messages;
 mod operators;
 mod parallel;
+mod queues;
 mod reference;
 mod refusals;
 mod resources;

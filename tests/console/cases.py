@@ -407,6 +407,59 @@ def mqttjs():
             assert found == {"received": [[f"page/{qos}", qos, True] for qos in range(3)], "refusal": refusal}, found
 
 
+def sleeping_device():
+    """Limits are set, and what waits is counted, shown as text, purged and deleted with its session."""
+    registry, device = fleet("sleepy")
+    password = "Passw0rdForDevice"
+    call("POST", f"/iot-devices/v1/devices/{device['id']}/passwords", {"password": password})
+    offline = f"/rookery/v1/sessions?offline=true&entityId={device['id']}"
+    with Browser(PLAN["url"]) as browser:
+        browser.sign_in(PLAN["token"])
+        browser.open(f"registries/{registry['id']}")
+        browser.says("65,536 messages · 16 MiB · 7 days")
+        browser.press("Change the limits")
+        browser.write("Kept for at most", "1.5")
+        browser.press("Save")
+        browser.says("A whole number from 0 to 49,710.")
+        browser.write("Kept for at most", "2")
+        browser.visible("[name=deviceQueueMessages]")[0].send_keys(Keys.CONTROL, "a", Keys.NULL, "2")
+        browser.press("Save")
+        browser.says("2 messages · 16 MiB · 7 days")
+        assert call("GET", f"/rookery/v1/spaces/{registry['id']}/settings")["sessionExpiryS"] == 2 * 86400
+
+        login = ["-h", "localhost", "-p", str(PLAN["mqtts"]), "--cafile", PLAN["ca"], "-u", device["id"], "-P", password]
+        subscribe = ["-c", "-i", HOSTILE, "-q", "1", "-t", "$me/device/commands", "-E"]
+        subprocess.run(["mosquitto_sub", *login, *subscribe], check=True, timeout=60)
+        browser.wait(lambda: call("GET", offline)["sessions"], "offline session")
+        for text in ("first", "second", HOSTILE + "!"):
+            payload = base64.b64encode(text.encode()).decode()
+            message = {"topic": f"$devices/{device['id']}/commands", "qos": 1, "payload": payload}
+            call("POST", "/rookery/v1/messages:publish", {"entityId": registry["id"], "message": message})
+
+        browser.open(f"devices/{device['id']}")
+        browser.says("2 messages · 1 dropped · the session expires")
+        browser.press("Show messages")
+        browser.wait(lambda: len(browser.visible("dialog summary")) == 2, "two messages")
+        browser.visible("dialog summary")[1].click()
+        assert browser.wait(lambda: browser.visible("dialog pre"), "payload")[0].text == HOSTILE + "!"
+        browser.open("cluster")
+        browser.says("The queues cannot do without any of the nodes that hold them.")
+        browser.open("sessions?view=queues")
+        browser.says("sleepy-pump")
+        browser.press("Purge")
+        browser.says("Drop the waiting messages?")
+        browser.press("Purge")
+        browser.says("No message waits")
+        browser.wait(lambda: not browser.visible("dialog"), "end of the dialog")
+        browser.driver.find_element(By.CSS_SELECTOR, "input[value=offline]").click()
+        browser.press("Delete the session")
+        browser.says("Delete this session?")
+        browser.press("Delete the session")
+        browser.says("No session waits for its client")
+        assert browser.script("return window.ran") is None and not browser.complaints()
+    assert not call("GET", offline)["sessions"]
+
+
 CASES = [
     first_message,
     hostile_names,
@@ -421,5 +474,6 @@ CASES = [
     contractor,
     viewer,
     mqttjs,
+    sleeping_device,
 ]
 {case.__name__: case for case in CASES}[sys.argv[1]]()

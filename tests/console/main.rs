@@ -85,6 +85,11 @@ fn without_a_majority_nothing_is_claimed() {
 }
 
 #[test]
+fn what_waits_for_a_sleeping_device() {
+    run("sleeping_device", node());
+}
+
+#[test]
 fn a_role_in_one_folder() {
     run("contractor", node());
 }

@@ -85,6 +85,8 @@ pub struct NodeStatus {
     pub replicated: BTreeMap<u64, u64>,
     /// Bytes free on the file system of the data directory, at most a second old.
     pub disk_free_bytes: u64,
+    /// Size of that file system.
+    pub disk_total_bytes: u64,
     /// Below this many free bytes commands are refused.
     pub disk_reserve_bytes: u64,
     /// Why the storage failed, while the state is [`NodeState::StorageFailed`] or [`NodeState::ReplicaFailed`]; what

@@ -95,6 +95,7 @@ impl NodeView {
             let before = status.clone();
             change(status);
             status.disk_free_bytes = self.guard.free_bytes();
+            status.disk_total_bytes = self.guard.total_bytes();
             *status != before
         });
     }
@@ -162,6 +163,7 @@ fn first_status(guard: &DiskGuard) -> NodeStatus {
         snapshot_index: None,
         replicated: BTreeMap::new(),
         disk_free_bytes: guard.free_bytes(),
+        disk_total_bytes: guard.total_bytes(),
         disk_reserve_bytes: guard.reserve_bytes(),
         failure: None,
     }

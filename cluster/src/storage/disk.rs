@@ -30,6 +30,7 @@ pub(crate) struct DiskGuard {
     path: PathBuf,
     reserve_bytes: u64,
     free_bytes: AtomicU64,
+    total_bytes: AtomicU64,
 }
 
 /// Free space is below the reserve.
@@ -53,6 +54,7 @@ impl DiskGuard {
             path: path.to_owned(),
             reserve_bytes: reserve_bytes.unwrap_or(default_reserve),
             free_bytes: AtomicU64::new(space.free_bytes),
+            total_bytes: AtomicU64::new(space.total_bytes),
         })
     }
 
@@ -66,11 +68,19 @@ impl DiskGuard {
         self.free_bytes.load(Ordering::Relaxed)
     }
 
+    /// The size of the file system as last known; a volume may be enlarged.
+    pub(crate) fn total_bytes(&self) -> u64 {
+        self.total_bytes.load(Ordering::Relaxed)
+    }
+
     /// Measures again. When measuring fails the last value stays, because a failing `statvfs` says nothing about space
     /// and the next write will show a real problem.
     pub(crate) fn refresh(&self) -> u64 {
         match self.probe.measure(&self.path) {
-            Ok(space) => self.free_bytes.store(space.free_bytes, Ordering::Relaxed),
+            Ok(space) => {
+                self.free_bytes.store(space.free_bytes, Ordering::Relaxed);
+                self.total_bytes.store(space.total_bytes, Ordering::Relaxed);
+            }
             Err(error) => {
                 tracing::warn!(path = %self.path.display(), %error, "cannot measure free disk space");
             }

@@ -1407,6 +1407,9 @@ pub struct ClusterStatus {
     /// What the nodes write to their logs and send each other; rises when all members can write a newer format.
     #[prost(uint32, tag = "6")]
     pub format: u32,
+    /// Absent before the first persistent session.
+    #[prost(message, optional, tag = "7")]
+    pub queues: ::core::option::Option<QueueHealth>,
 }
 impl ::prost::Name for ClusterStatus {
     const NAME: &'static str = "ClusterStatus";
@@ -1416,6 +1419,43 @@ impl ::prost::Name for ClusterStatus {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.admin.v1.ClusterStatus".into()
+    }
+}
+/// The partitions in which queues are kept, counted. One may be in several of the counts.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueHealth {
+    #[prost(uint32, tag = "1")]
+    pub partitions: u32,
+    /// Their queues stand still, and so do the clients that publish to them.
+    #[prost(uint32, tag = "2")]
+    pub leaderless: u32,
+    /// With fewer serving replicas than they should have.
+    #[prost(uint32, tag = "3")]
+    pub under_replicated: u32,
+    /// Their replicas are being changed.
+    #[prost(uint32, tag = "4")]
+    pub moving: u32,
+    /// They refuse new messages because the disk of a replica is nearly full.
+    #[prost(uint32, tag = "5")]
+    pub full: u32,
+    /// How many more nodes, whichever they are, may be lost before a partition has no majority.
+    #[prost(uint32, tag = "6")]
+    pub survives_node_losses: u32,
+    /// Persistent sessions whose clients are away.
+    #[prost(uint64, tag = "7")]
+    pub offline_sessions: u64,
+    /// Not founded yet.
+    #[prost(uint32, tag = "8")]
+    pub starting: u32,
+}
+impl ::prost::Name for QueueHealth {
+    const NAME: &'static str = "QueueHealth";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.QueueHealth".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.QueueHealth".into()
     }
 }
 /// One node.
@@ -3306,9 +3346,10 @@ pub mod node_service_server {
 /// A session.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Session {
+    /// That of its connection; of an offline session, that of `persistence`.
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// Name of the node that holds it.
+    /// Name of the node that holds it. An offline session has neither this nor `connected_at` nor `address`.
     #[prost(string, tag = "2")]
     pub node: ::prost::alloc::string::String,
     /// Id of the registry or broker in whose topic space it is.
@@ -3334,6 +3375,9 @@ pub struct Session {
     /// The version of MQTT that the client speaks: `3.1`, `3.1.1` or `5`.
     #[prost(string, tag = "11")]
     pub mqtt_version: ::prost::alloc::string::String,
+    /// Absent if the session ends with its connection.
+    #[prost(message, optional, tag = "12")]
+    pub persistence: ::core::option::Option<Persistence>,
 }
 impl ::prost::Name for Session {
     const NAME: &'static str = "Session";
@@ -3343,6 +3387,65 @@ impl ::prost::Name for Session {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.admin.v1.Session".into()
+    }
+}
+/// What is kept of a session while its client is away.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Persistence {
+    /// Stays the same over all its connections.
+    #[prost(string, tag = "1")]
+    pub session_id: ::prost::alloc::string::String,
+    /// How long it is kept after its client has left; 4294967295: for ever.
+    #[prost(uint32, tag = "2")]
+    pub expiry_s: u32,
+    /// Absent while the client is connected.
+    #[prost(message, optional, tag = "3")]
+    pub offline_since: ::core::option::Option<::prost_types::Timestamp>,
+    /// When it ends unless the client returns; absent while that is connected, and if it is kept for ever.
+    #[prost(message, optional, tag = "4")]
+    pub expires_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// The partition that has its queue.
+    #[prost(uint32, tag = "5")]
+    pub partition: u32,
+    /// Absent in lists of connected sessions, and if the partition did not answer within five seconds.
+    #[prost(message, optional, tag = "6")]
+    pub queue: ::core::option::Option<QueueState>,
+}
+impl ::prost::Name for Persistence {
+    const NAME: &'static str = "Persistence";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.Persistence".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.Persistence".into()
+    }
+}
+/// The queue of a persistent session.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueState {
+    /// Those that wait, including those that were sent and not acknowledged.
+    #[prost(uint64, tag = "1")]
+    pub messages: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// When the first of them was published; absent if there is none.
+    #[prost(message, optional, tag = "3")]
+    pub oldest_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// Messages that it has dropped since the session began, and when the last one.
+    #[prost(uint64, tag = "4")]
+    pub dropped: u64,
+    #[prost(message, optional, tag = "5")]
+    pub last_dropped_at: ::core::option::Option<::prost_types::Timestamp>,
+}
+impl ::prost::Name for QueueState {
+    const NAME: &'static str = "QueueState";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.QueueState".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.QueueState".into()
     }
 }
 /// Selects sessions and the page. All given conditions must hold.
@@ -3366,6 +3469,9 @@ pub struct ListSessionsRequest {
     /// Name or identifier of a node.
     #[prost(string, tag = "6")]
     pub node: ::prost::alloc::string::String,
+    /// Persistent sessions whose clients are away, instead of those that are connected. Not with `node`.
+    #[prost(bool, tag = "7")]
+    pub offline: bool,
 }
 impl ::prost::Name for ListSessionsRequest {
     const NAME: &'static str = "ListSessionsRequest";
@@ -3445,7 +3551,7 @@ pub struct SessionDetails {
     pub session: ::core::option::Option<Session>,
     #[prost(message, repeated, tag = "2")]
     pub subscriptions: ::prost::alloc::vec::Vec<Subscription>,
-    /// Absent if its node did not answer.
+    /// What its connection holds in memory. Absent if it has none, or its node did not answer.
     #[prost(message, optional, tag = "3")]
     pub queues: ::core::option::Option<SessionQueues>,
 }
@@ -3511,6 +3617,35 @@ impl ::prost::Name for KickSessionResponse {
         "type.googleapis.com/rookery.admin.v1.KickSessionResponse".into()
     }
 }
+/// Names the persistent session to end.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteSessionRequest {
+    #[prost(string, tag = "1")]
+    pub session_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for DeleteSessionRequest {
+    const NAME: &'static str = "DeleteSessionRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.DeleteSessionRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.DeleteSessionRequest".into()
+    }
+}
+/// The session has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteSessionResponse {}
+impl ::prost::Name for DeleteSessionResponse {
+    const NAME: &'static str = "DeleteSessionResponse";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.DeleteSessionResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.DeleteSessionResponse".into()
+    }
+}
 /// Selects the page.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListSpacesRequest {
@@ -3544,7 +3679,7 @@ pub struct Space {
     /// Sessions on all nodes.
     #[prost(uint64, tag = "4")]
     pub sessions: u64,
-    /// Subscriptions of these sessions.
+    /// Subscriptions of these sessions, and of those that are offline.
     #[prost(uint64, tag = "5")]
     pub subscriptions: u64,
     /// Devices of a registry.
@@ -3629,6 +3764,7 @@ impl ::prost::Name for GetRoutesResponse {
 /// Somebody who would get the message.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RouteTarget {
+    /// Empty for a persistent session whose client is away.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
@@ -3666,7 +3802,8 @@ pub mod session_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// The sessions of all nodes. Reading needs the role VIEWER, changing ADMIN. Any node answers.
+    /// The sessions of all nodes. Reading needs the role VIEWER, changing ADMIN. Any node answers. A persistent
+    /// session has an id of its own beside that of its connection; `session_id` may be either.
     #[derive(Debug, Clone)]
     pub struct SessionServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -3794,7 +3931,7 @@ pub mod session_service_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.SessionService", "Get"));
             self.inner.unary(req, path, codec).await
         }
-        /// Ends a session; its client may connect again.
+        /// Ends a connection; its client may connect again. A persistent session stays.
         pub async fn kick(
             &mut self,
             request: impl tonic::IntoRequest<super::KickSessionRequest>,
@@ -3817,6 +3954,31 @@ pub mod session_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("rookery.admin.v1.SessionService", "Kick"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Ends a persistent session with its subscriptions and waiting messages, and its connection if it has one.
+        pub async fn delete(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteSessionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteSessionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.SessionService/Delete",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.SessionService", "Delete"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -3850,7 +4012,15 @@ pub mod session_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// The sessions of all nodes. Reading needs the role VIEWER, changing ADMIN. Any node answers.
+    #[inline(never)]
+    fn delete_codec() -> crate::server::UnaryCodec<
+        super::DeleteSessionRequest,
+        super::DeleteSessionResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    /// The sessions of all nodes. Reading needs the role VIEWER, changing ADMIN. Any node answers. A persistent
+    /// session has an id of its own beside that of its connection; `session_id` may be either.
     pub trait SessionService: Send + Sync + 'static {
         /// Lists sessions by identifier.
         fn list(
@@ -3866,12 +4036,19 @@ pub mod session_service_server {
         ) -> impl Future<
             Output = Result<Response<super::SessionDetails>, Status>,
         > + Send;
-        /// Ends a session; its client may connect again.
+        /// Ends a connection; its client may connect again. A persistent session stays.
         fn kick(
             &self,
             request: Request<super::KickSessionRequest>,
         ) -> impl Future<
             Output = Result<Response<super::KickSessionResponse>, Status>,
+        > + Send;
+        /// Ends a persistent session with its subscriptions and waiting messages, and its connection if it has one.
+        fn delete(
+            &self,
+            request: Request<super::DeleteSessionRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::DeleteSessionResponse>, Status>,
         > + Send;
     }
     pub struct SessionServiceServer<T> {
@@ -3937,6 +4114,12 @@ pub mod session_service_server {
                     call.unary(
                         kick_codec(),
                         |it, request| async move { it.kick(request).await },
+                    )
+                }
+                "/rookery.admin.v1.SessionService/Delete" => {
+                    call.unary(
+                        delete_codec(),
+                        |it, request| async move { it.delete(request).await },
                     )
                 }
                 _ => unknown_method(),
@@ -4185,6 +4368,681 @@ pub mod space_service_server {
                     call.unary(
                         get_routes_codec(),
                         |it, request| async move { it.get_routes(request).await },
+                    )
+                }
+                _ => unknown_method(),
+            }
+        }
+    }
+}
+/// Selects queues. All given conditions must hold.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListQueuesRequest {
+    /// Most entries; 0 means 100.
+    #[prost(int64, tag = "1")]
+    pub limit: i64,
+    /// Id of a registry or broker.
+    #[prost(string, tag = "2")]
+    pub space_id: ::prost::alloc::string::String,
+    /// Id of a registry, device or broker.
+    #[prost(string, tag = "3")]
+    pub entity_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListQueuesRequest {
+    const NAME: &'static str = "ListQueuesRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.ListQueuesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.ListQueuesRequest".into()
+    }
+}
+/// The largest queues.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListQueuesResponse {
+    /// Their owners, each with `persistence.queue`.
+    #[prost(message, repeated, tag = "1")]
+    pub sessions: ::prost::alloc::vec::Vec<Session>,
+    /// Partitions that did not answer within five seconds: their queues are missing.
+    #[prost(uint32, repeated, tag = "2")]
+    pub silent_partitions: ::prost::alloc::vec::Vec<u32>,
+}
+impl ::prost::Name for ListQueuesResponse {
+    const NAME: &'static str = "ListQueuesResponse";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.ListQueuesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.ListQueuesResponse".into()
+    }
+}
+/// Names the queue to look into.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PeekQueueRequest {
+    #[prost(string, tag = "1")]
+    pub session_id: ::prost::alloc::string::String,
+    /// Most messages; 0 means 100. The answer ends with the one that reaches 1 MiB.
+    #[prost(int64, tag = "2")]
+    pub limit: i64,
+}
+impl ::prost::Name for PeekQueueRequest {
+    const NAME: &'static str = "PeekQueueRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.PeekQueueRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.PeekQueueRequest".into()
+    }
+}
+/// The beginning of a queue.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PeekQueueResponse {
+    /// The oldest first, with the full names of their topics. `at` is when a message was published, and `expires_in_s`
+    /// counts from then.
+    #[prost(message, repeated, tag = "1")]
+    pub messages: ::prost::alloc::vec::Vec<super::super::messages::v1::Message>,
+}
+impl ::prost::Name for PeekQueueResponse {
+    const NAME: &'static str = "PeekQueueResponse";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.PeekQueueResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.PeekQueueResponse".into()
+    }
+}
+/// Names the queue to empty.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeQueueRequest {
+    #[prost(string, tag = "1")]
+    pub session_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for PurgeQueueRequest {
+    const NAME: &'static str = "PurgeQueueRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.PurgeQueueRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.PurgeQueueRequest".into()
+    }
+}
+/// The queue was emptied.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeQueueResponse {
+    /// How many messages it had.
+    #[prost(uint64, tag = "1")]
+    pub purged: u64,
+}
+impl ::prost::Name for PurgeQueueResponse {
+    const NAME: &'static str = "PurgeQueueResponse";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.PurgeQueueResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.PurgeQueueResponse".into()
+    }
+}
+/// Asks for the partitions.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListPartitionsRequest {}
+impl ::prost::Name for ListPartitionsRequest {
+    const NAME: &'static str = "ListPartitionsRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.ListPartitionsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.ListPartitionsRequest".into()
+    }
+}
+/// The partitions.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListPartitionsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub partitions: ::prost::alloc::vec::Vec<Partition>,
+}
+impl ::prost::Name for ListPartitionsResponse {
+    const NAME: &'static str = "ListPartitionsResponse";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.ListPartitionsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.ListPartitionsResponse".into()
+    }
+}
+/// A replicated part of all queues. Nodes are given by their names.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Partition {
+    #[prost(uint32, tag = "1")]
+    pub number: u32,
+    /// Empty if it has none.
+    #[prost(string, tag = "2")]
+    pub leader: ::prost::alloc::string::String,
+    /// The nodes whose replicas vote.
+    #[prost(string, repeated, tag = "3")]
+    pub replicas: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Those of them that do not serve.
+    #[prost(string, repeated, tag = "4")]
+    pub missing: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The nodes that are to have its replicas.
+    #[prost(string, repeated, tag = "5")]
+    pub wanted: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The first that holds of `starting`, `leaderless`, `under-replicated`, `moving` and `ok`.
+    #[prost(string, tag = "6")]
+    pub state: ::prost::alloc::string::String,
+    /// Whether it refuses new messages because the disk of a replica is nearly full.
+    #[prost(bool, tag = "7")]
+    pub full: bool,
+}
+impl ::prost::Name for Partition {
+    const NAME: &'static str = "Partition";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.Partition".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.Partition".into()
+    }
+}
+/// Generated client implementations.
+#[cfg(feature = "clients")]
+pub mod queue_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Messages that wait for persistent sessions. Any node answers. `session_id` is the id of the persistent session, or of
+    /// its connection.
+    #[derive(Debug, Clone)]
+    pub struct QueueServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl QueueServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> QueueServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> QueueServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            QueueServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// The queues that are not empty, with their owners; the one with most bytes first. Needs the role VIEWER.
+        pub async fn list(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListQueuesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListQueuesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.QueueService/List",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.QueueService", "List"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The oldest messages of a queue; they stay in it. Needs the role EDITOR: contents are not for viewers.
+        pub async fn peek(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PeekQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PeekQueueResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.QueueService/Peek",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.QueueService", "Peek"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Drops all messages of a queue. The session and its subscriptions stay. Needs the role ADMIN.
+        pub async fn purge(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PurgeQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PurgeQueueResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.QueueService/Purge",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.QueueService", "Purge"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+pub mod queue_service_server {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn list_codec() -> crate::server::UnaryCodec<
+        super::ListQueuesRequest,
+        super::ListQueuesResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn peek_codec() -> crate::server::UnaryCodec<
+        super::PeekQueueRequest,
+        super::PeekQueueResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn purge_codec() -> crate::server::UnaryCodec<
+        super::PurgeQueueRequest,
+        super::PurgeQueueResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    /// Messages that wait for persistent sessions. Any node answers. `session_id` is the id of the persistent session, or of
+    /// its connection.
+    pub trait QueueService: Send + Sync + 'static {
+        /// The queues that are not empty, with their owners; the one with most bytes first. Needs the role VIEWER.
+        fn list(
+            &self,
+            request: Request<super::ListQueuesRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListQueuesResponse>, Status>,
+        > + Send;
+        /// The oldest messages of a queue; they stay in it. Needs the role EDITOR: contents are not for viewers.
+        fn peek(
+            &self,
+            request: Request<super::PeekQueueRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::PeekQueueResponse>, Status>,
+        > + Send;
+        /// Drops all messages of a queue. The session and its subscriptions stay. Needs the role ADMIN.
+        fn purge(
+            &self,
+            request: Request<super::PurgeQueueRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::PurgeQueueResponse>, Status>,
+        > + Send;
+    }
+    pub struct QueueServiceServer<T> {
+        service: Arc<T>,
+        limits: MessageLimits,
+    }
+    impl<T> QueueServiceServer<T> {
+        pub fn new(service: T) -> Self {
+            Self {
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
+            }
+        }
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
+            self
+        }
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
+            self
+        }
+    }
+    impl<T> Clone for QueueServiceServer<T> {
+        fn clone(&self) -> Self {
+            Self {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+            }
+        }
+    }
+    impl<T> tonic::server::NamedService for QueueServiceServer<T> {
+        const NAME: &str = "rookery.admin.v1.QueueService";
+    }
+    impl<T: QueueService> Service<http::Request<Body>> for QueueServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/rookery.admin.v1.QueueService/List" => {
+                    call.unary(
+                        list_codec(),
+                        |it, request| async move { it.list(request).await },
+                    )
+                }
+                "/rookery.admin.v1.QueueService/Peek" => {
+                    call.unary(
+                        peek_codec(),
+                        |it, request| async move { it.peek(request).await },
+                    )
+                }
+                "/rookery.admin.v1.QueueService/Purge" => {
+                    call.unary(
+                        purge_codec(),
+                        |it, request| async move { it.purge(request).await },
+                    )
+                }
+                _ => unknown_method(),
+            }
+        }
+    }
+}
+/// Generated client implementations.
+#[cfg(feature = "clients")]
+pub mod partition_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Where queues are kept. Needs the role VIEWER.
+    #[derive(Debug, Clone)]
+    pub struct PartitionServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl PartitionServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> PartitionServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> PartitionServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            PartitionServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// All partitions by number, as the answering node knows them; none before the first persistent session.
+        pub async fn list(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListPartitionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListPartitionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.PartitionService/List",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.PartitionService", "List"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+pub mod partition_service_server {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn list_codec() -> crate::server::UnaryCodec<
+        super::ListPartitionsRequest,
+        super::ListPartitionsResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    /// Where queues are kept. Needs the role VIEWER.
+    pub trait PartitionService: Send + Sync + 'static {
+        /// All partitions by number, as the answering node knows them; none before the first persistent session.
+        fn list(
+            &self,
+            request: Request<super::ListPartitionsRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListPartitionsResponse>, Status>,
+        > + Send;
+    }
+    pub struct PartitionServiceServer<T> {
+        service: Arc<T>,
+        limits: MessageLimits,
+    }
+    impl<T> PartitionServiceServer<T> {
+        pub fn new(service: T) -> Self {
+            Self {
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
+            }
+        }
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
+            self
+        }
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
+            self
+        }
+    }
+    impl<T> Clone for PartitionServiceServer<T> {
+        fn clone(&self) -> Self {
+            Self {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+            }
+        }
+    }
+    impl<T> tonic::server::NamedService for PartitionServiceServer<T> {
+        const NAME: &str = "rookery.admin.v1.PartitionService";
+    }
+    impl<T: PartitionService> Service<http::Request<Body>>
+    for PartitionServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/rookery.admin.v1.PartitionService/List" => {
+                    call.unary(
+                        list_codec(),
+                        |it, request| async move { it.list(request).await },
                     )
                 }
                 _ => unknown_method(),

@@ -122,7 +122,7 @@ impl Method {
         let (needed, relaxation) = needed(&service, name, &method.input());
         let scope = match (service.as_str(), name) {
             ("rookery.fleet.v1.FleetService", "Apply") => FolderScope::Handler,
-            ("rookery.admin.v1.SessionService", "List")
+            ("rookery.admin.v1.SessionService" | "rookery.admin.v1.QueueService", "List")
             | ("rookery.fleet.v1.StatusService", "ListDevices") => FolderScope::Filtered,
             _ if method.is_client_streaming() || !names_anything(&method.input()) => FolderScope::Cluster,
             _ => FolderScope::Named,
@@ -189,6 +189,8 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
         ("rookery.messages.v1.MessageService", "Publish") => {
             return (Needed::Action(ApiAction::Change), Relaxation::Publisher);
         }
+        // Contents of messages are for editors, here as in a live view.
+        ("rookery.admin.v1.QueueService", "Peek") => Needed::Action(ApiAction::Change),
         _ if service.starts_with("yandex.") && INSPECTIONS.contains(&method) => {
             if request.get_field_by_name(VIEW.0).is_some() {
                 return (Needed::Action(ApiAction::Read), Relaxation::View);

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::StoredMessage;
 use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::domain::queue::QueuedMessage;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::message_properties;
 use rookery_engine::mqtt::packet::publish::PublishRef;
@@ -43,6 +44,18 @@ pub fn stored(message: &StoredMessage, space: &SpaceId, now: Timestamp) -> Optio
         publisher_id: message.holder(space).to_owned(),
         ..message_properties::decode(Properties::from_checked(&properties))
     })
+}
+
+/// A message that waits in a queue.
+pub fn queued(message: QueuedMessage) -> pb::Message {
+    pb::Message {
+        topic: String::from_utf8_lossy(&message.topic).into_owned(),
+        qos: message.qos.bits().into(),
+        retain: message.retain,
+        at: Some(timestamp(message.at)),
+        payload: message.payload,
+        ..message_properties::decode(Properties::from_checked(&message.properties))
+    }
 }
 
 /// A message that a session has just received.

@@ -1,8 +1,8 @@
 //! Between wire types and domain types. Wire types are written `pb::…`, domain types by name.
 //!
 //! Reading order: [`attributes`] and [`credential`] are what the resources share; [`registry`], [`device`], [`broker`],
-//! [`settings`], [`rule`] and [`token`] convert one resource each; [`operation`] wraps results; [`message`] and
-//! [`fleet`] convert messages and the objects of fleet files.
+//! [`settings`], [`rule`] and [`token`] convert one resource each; [`operation`] wraps results; [`message`],
+//! [`session`] and [`fleet`] convert messages, sessions and the objects of fleet files.
 
 pub mod attributes;
 pub mod broker;
@@ -13,6 +13,7 @@ pub mod message;
 pub mod operation;
 pub mod registry;
 pub mod rule;
+pub mod session;
 pub mod settings;
 pub mod token;
 

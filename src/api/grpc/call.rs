@@ -6,6 +6,7 @@ use std::time::Duration;
 use prost::Name;
 use rookery_engine::domain::catalog::{Catalog, Change, IdempotencyKey, Rejection, Resource};
 use rookery_engine::domain::principal::Principal;
+use rookery_engine::store::queues::Queues;
 use rookery_engine::store::{CatalogHandle, MutationContext};
 use rookery_engine::verify::password::PasswordVerifier;
 use rookery_proto::yandex::cloud::operation as pb;
@@ -26,11 +27,16 @@ use crate::api::validate::{Alphabet, FieldViolation, check_in};
 /// Longest idempotency key, in bytes. Official clients send UUIDs.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 
+/// Default number of entries in lists without pages.
+const ENTRIES_DEFAULT: usize = 100;
+
 /// What the services work with.
 #[derive(Clone)]
 pub struct Backend {
     /// The catalog.
     pub catalog: CatalogHandle,
+    /// The queues of persistent sessions.
+    pub queues: Queues,
     /// The message path.
     pub publisher: Arc<dyn Publisher>,
     /// Sessions for callers.
@@ -98,6 +104,11 @@ fn idempotency_key(
             Err(FieldViolation::new("idempotency-key", rule))
         }
     }
+}
+
+/// How many entries a list without pages is to have.
+pub fn limit(asked: i64) -> usize {
+    usize::try_from(asked).ok().filter(|limit| *limit > 0).unwrap_or(ENTRIES_DEFAULT)
 }
 
 /// There is no resource of this kind with this id or name.

@@ -14,6 +14,7 @@ use super::call::{Backend, accept};
 use crate::api::convert::timestamp;
 use crate::api::error::ApiError;
 use crate::api::operators::{MemberChange, Overview, ask, find_member, member_name};
+use crate::api::partitions;
 
 /// The service.
 pub struct ClusterApi {
@@ -44,6 +45,16 @@ impl ClusterApi {
 
             Err(status) => unreachable_node(known, status.message()),
         }
+    }
+
+    /// `None` while there are no partitions. Without a majority nobody records which nodes are gone, so those that did
+    /// not answer count as gone too.
+    fn queue_health(&self, overview: &Overview, nodes: &[pb::NodeStatus]) -> Option<pb::QueueHealth> {
+        let silent: Vec<u64> = nodes.iter().filter(|it| it.state == "unreachable").map(|it| it.id).collect();
+        let catalog = self.backend.catalog.view();
+        let found = partitions::conditions(&catalog, &self.backend.queues, &overview.members, &silent);
+        let offline_sessions = catalog.offline_session_count() as u64;
+        (!found.is_empty()).then(|| pb::QueueHealth { offline_sessions, ..partitions::summary(&found) })
     }
 
     async fn change(&self, change: MemberChange) -> Result<(), Status> {
@@ -83,6 +94,7 @@ impl ClusterService for ClusterApi {
         let leads = |id: &u64| serves || nodes.iter().any(|node| node.id == *id && node.state == "leader");
         let leader =
             overview.leader_id.filter(leads).map(|id| member_name(&overview, id)).unwrap_or_default();
+        let queues = self.queue_health(&overview, &nodes);
         Ok(Response::new(pb::ClusterStatus {
             cluster_id: overview.cluster_id,
             leader,
@@ -90,6 +102,7 @@ impl ClusterService for ClusterApi {
             fenced_drop_ms: overview.fenced_drop_ms,
             nodes,
             format: overview.format,
+            queues,
         }))
     }
 

@@ -6,8 +6,8 @@
 //!   [`device_data`] and [`broker_data`] publish; [`operation`] and [`operation_filter`]; [`endpoint`] and
 //!   [`iam_token`], which official clients call first;
 //! * our additions for fleets: [`rule`], [`settings`], [`retained`], [`fleet`], [`message`], [`status`];
-//! * for operators: [`cluster`], [`node`], [`session`], [`space`], [`connection_log`], [`backup`], [`token`],
-//!   [`access`], [`audit`], [`health`].
+//! * for operators: [`cluster`], [`node`], [`session`], [`queue`], [`partition`], [`space`], [`connection_log`],
+//!   [`backup`], [`token`], [`access`], [`audit`], [`health`].
 
 pub mod access;
 pub mod audit;
@@ -28,6 +28,8 @@ pub mod node;
 pub mod operation;
 pub mod operation_filter;
 pub mod owned;
+pub mod partition;
+pub mod queue;
 pub mod registry;
 pub mod registry_data;
 pub mod retained;

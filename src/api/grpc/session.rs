@@ -1,18 +1,18 @@
 //! `rookery.admin.v1.SessionService`.
 
-use std::sync::Arc;
-
 use rookery_engine::domain::catalog::{Catalog, PageRequest, SessionFilter};
-use rookery_engine::domain::session::{Session, SessionId};
+use rookery_engine::domain::queue::QueueAddress;
+use rookery_engine::domain::session::SessionId;
 use rookery_proto::rookery::admin::v1::{self as pb, session_service_server::SessionService};
 use rookery_proto::rookery::node::v1::{answer, question};
 use smol_str::SmolStr;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
-use crate::api::convert;
+use super::call::{Backend, Call, accept};
+use crate::api::convert::session::SessionParts;
 use crate::api::error::ApiError;
-use crate::api::operators::{Overview, ask, find_member, member_name};
+use crate::api::operators::{ask, find_member};
+use crate::api::queue_reports::QueueReports;
 
 /// Most entries of one page of sessions.
 const SESSIONS_PAGE_SIZE_MAX: usize = 1000;
@@ -28,28 +28,47 @@ impl SessionApi {
         Self { backend }
     }
 
-    fn find(&self, id: &str) -> Result<Arc<Session>, Status> {
-        let not_found = || Status::not_found(format!("session_id: there is no session {id:?}"));
-        let id = SessionId::parse(id).ok_or_else(not_found)?;
-        self.backend.catalog.session(id).ok_or_else(not_found)
+    /// What a connection holds in memory. What the log knows is worth showing also when its node does not answer.
+    async fn outbox(&self, connection: Option<SessionId>) -> Option<pb::SessionQueues> {
+        let question = question::Question::SessionQueues(connection?.to_string());
+        match ask(&*self.backend.operators, connection?.node.into(), question).await {
+            Ok(answer::Answer::SessionQueues(queues)) => Some(queues),
+            _ => None,
+        }
     }
 }
 
-/// A session as the API shows it.
-pub(super) fn message(session: &Session, overview: &Overview, catalog: &Catalog) -> pb::Session {
-    pb::Session {
-        id: session.id.to_string(),
-        node: member_name(overview, session.id.node.into()),
-        space_id: session.principal.space().as_str().to_owned(),
-        entity_id: session.principal.id().to_owned(),
-        entity_type: convert::entity_type(&session.principal).to_owned(),
-        client_id: session.client_id.to_string(),
-        connected_at: Some(convert::timestamp(session.opened_at)),
-        address: session.peer.map(|address| address.to_string()).unwrap_or_default(),
-        subscriptions: u32::try_from(session.subscriptions.len()).unwrap_or(u32::MAX),
-        entity_name: catalog.name_of(&session.principal).to_owned(),
-        mqtt_version: session.version.to_string(),
-    }
+fn find<'a>(catalog: &'a Catalog, id: &str) -> Result<SessionParts<'a>, Status> {
+    let found = SessionId::parse(id).and_then(|id| SessionParts::find(catalog, id));
+    found.ok_or_else(|| Status::not_found(format!("session_id: there is no session {id:?}")))
+}
+
+/// The queue of a persistent session, by its id or that of its connection.
+pub(super) fn queue_of(catalog: &Catalog, id: &str) -> Result<QueueAddress, Status> {
+    QueueAddress::of(find(catalog, id)?.subscriber.id).ok_or_else(|| {
+        let text =
+            format!("session_id: {id:?} is not persistent: it has no queue, and ends when it is kicked");
+        Status::failed_precondition(text)
+    })
+}
+
+/// Selects the sessions of a space and an entity, as far as they are given, that the caller may see.
+pub(super) fn filter(
+    catalog: &Catalog,
+    call: Call,
+    space_id: &str,
+    entity_id: &str,
+) -> Result<SessionFilter, Status> {
+    let space = match space_id {
+        "" => None,
+        id => {
+            Some(catalog.principal(id).map(|it| it.space()).filter(|space| space.as_str() == id).ok_or_else(
+                || Status::not_found(format!("space_id: there is no registry or broker {id:?}")),
+            )?)
+        }
+    };
+    let entity = (!entity_id.is_empty()).then(|| SmolStr::new(entity_id));
+    Ok(SessionFilter { space, entity, reader: Some(call.caller.token), ..SessionFilter::default() })
 }
 
 impl SessionService for SessionApi {
@@ -61,33 +80,34 @@ impl SessionService for SessionApi {
         let overview = self.backend.operators.overview();
         let node = match request.node.as_str() {
             "" => None,
+            _ if request.offline => {
+                return Err(Status::invalid_argument("node: an offline session is on none"));
+            }
             node => Some(find_member(&overview, node)?),
         };
         let page = PageRequest::parse(request.page_size, SESSIONS_PAGE_SIZE_MAX, &request.page_token)
             .map_err(ApiError::from)?;
         let catalog = self.backend.catalog.view();
-        let space = |id: &str| catalog.principal(id).map(|principal| principal.space());
-        let space = match request.space_id.as_str() {
-            "" => None,
-            id => Some(space(id).filter(|space| space.as_str() == id).ok_or_else(|| {
-                Status::not_found(format!("space_id: there is no registry or broker {id:?}"))
-            })?),
-        };
         let filter = SessionFilter {
-            space,
-            entity: (!request.entity_id.is_empty()).then(|| SmolStr::new(&request.entity_id)),
             client_id_prefix: SmolStr::new(&request.client_id_prefix),
             node: node.map(|id| u32::try_from(id).unwrap_or(u32::MAX)),
-            reader: Some(call.caller.token),
+            is_offline: request.offline,
+            ..filter(&catalog, call, &request.space_id, &request.entity_id)?
         };
         // May walk all sessions of the cluster; the threads of this runtime also renew leases.
         let view = catalog.clone();
-        let listing = tokio::task::spawn_blocking(move || view.sessions(&filter, &page));
+        let listing = tokio::task::spawn_blocking(move || match filter.is_offline {
+            true => view.persistent_sessions(&filter, &page),
+            false => view.sessions(&filter, &page),
+        });
         let found = listing.await.map_err(|_| Status::internal("the listing failed"))?;
-        Ok(Response::new(pb::ListSessionsResponse {
-            sessions: found.items.iter().map(|session| message(session, &overview, &catalog)).collect(),
-            next_page_token: found.next_token_text(),
-        }))
+        // Connections have no queues of their own, so a list of them waits for no partition.
+        let reports = QueueReports::of(&self.backend.queues, found.items.iter().map(|it| it.id)).await;
+        let sessions = found.items.iter().filter_map(|session| {
+            Some(SessionParts::find(&catalog, session.id)?.to_pb(&overview, reports.found.get(&session.id)))
+        });
+        let next_page_token = found.next_token_text();
+        Ok(Response::new(pb::ListSessionsResponse { sessions: sessions.collect(), next_page_token }))
     }
 
     async fn get(
@@ -95,27 +115,24 @@ impl SessionService for SessionApi {
         request: Request<pb::GetSessionRequest>,
     ) -> Result<Response<pb::SessionDetails>, Status> {
         let (_, request) = accept(request)?;
-        let session = self.find(&request.session_id)?;
-        let question = question::Question::SessionQueues(request.session_id);
-        // What the log knows is worth showing also when the node does not answer.
-        let queues = match ask(&*self.backend.operators, session.id.node.into(), question).await {
-            Ok(answer::Answer::SessionQueues(queues)) => Some(queues),
-            _ => None,
-        };
-        let subscriptions = session.subscriptions.iter().map(|(filter, options)| pb::Subscription {
-            filter: filter.to_owned(),
-            qos: u32::from(options.qos.bits()),
-            identifier: options.identifier.unwrap_or(0),
-            no_local: options.no_local,
-            retain_as_published: options.retain_as_published,
-        });
+        let catalog = self.backend.catalog.view();
+        let session = find(&catalog, &request.session_id)?;
+        let (queues, reports) = tokio::join!(
+            self.outbox(session.connection.map(|it| it.id)),
+            QueueReports::of(&self.backend.queues, std::iter::once(session.subscriber.id))
+        );
+        let subscriptions =
+            session.subscriber.subscriptions.iter().map(|(filter, options)| pb::Subscription {
+                filter: filter.to_owned(),
+                qos: u32::from(options.qos.bits()),
+                identifier: options.identifier.unwrap_or(0),
+                no_local: options.no_local,
+                retain_as_published: options.retain_as_published,
+            });
+        let queue = reports.found.get(&session.subscriber.id);
         Ok(Response::new(pb::SessionDetails {
             subscriptions: subscriptions.collect(),
-            session: Some(message(
-                &session,
-                &self.backend.operators.overview(),
-                &self.backend.catalog.view(),
-            )),
+            session: Some(session.to_pb(&self.backend.operators.overview(), queue)),
             queues,
         }))
     }
@@ -125,10 +142,24 @@ impl SessionService for SessionApi {
         request: Request<pb::KickSessionRequest>,
     ) -> Result<Response<pb::KickSessionResponse>, Status> {
         let (call, request) = accept(request)?;
-        let session = self.find(&request.session_id)?;
-        tracing::info!(session = %session.id, subject = %call.caller.token.id, "Kick session");
-        let question = question::Question::Kick(request.session_id);
-        ask(&*self.backend.operators, session.id.node.into(), question).await?;
+        let connection = find(&self.backend.catalog.view(), &request.session_id)?.connection.map(|it| it.id);
+        let connection = connection.ok_or_else(|| {
+            let id = &request.session_id;
+            Status::failed_precondition(format!("session_id: {id:?} is offline; deleting it ends it"))
+        })?;
+        tracing::info!(session = %connection, subject = %call.caller.token.id, "Kick session");
+        let question = question::Question::Kick(connection.to_string());
+        ask(&*self.backend.operators, connection.node.into(), question).await?;
         Ok(Response::new(pb::KickSessionResponse {}))
+    }
+
+    async fn delete(
+        &self,
+        request: Request<pb::DeleteSessionRequest>,
+    ) -> Result<Response<pb::DeleteSessionResponse>, Status> {
+        let (_, request) = accept(request)?;
+        let session = queue_of(&self.backend.catalog.view(), &request.session_id)?.session();
+        self.backend.catalog.delete_session(session).await.map_err(ApiError::from)?;
+        Ok(Response::new(pb::DeleteSessionResponse {}))
     }
 }

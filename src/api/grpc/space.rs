@@ -8,8 +8,8 @@ use rookery_proto::rookery::admin::v1::{self as pb, space_service_server::SpaceS
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
+use crate::api::convert::session::SessionParts;
 use crate::api::error::{ApiError, topic_not_allowed};
-use crate::api::operators::member_name;
 
 /// Most entries of one page of spaces.
 const SPACES_PAGE_SIZE_MAX: usize = 1000;
@@ -111,10 +111,11 @@ impl SpaceService for SpaceApi {
         let matches = self.backend.operators.matches(&publisher.space(), &topic, &catalog);
         let overview = self.backend.operators.overview();
         let targets = matches.iter().take(TARGETS_MAX).map(|found| {
-            let session = catalog.session(found.session);
+            let parts = SessionParts::find(&catalog, found.session);
+            let session = parts.as_ref().map(SessionParts::listed);
             pb::RouteTarget {
-                node: member_name(&overview, found.session.node.into()),
-                session_id: found.session.to_string(),
+                node: parts.map(|it| it.node(&overview)).unwrap_or_default(),
+                session_id: session.map_or(found.session, |it| it.id).to_string(),
                 entity_id: session.map(|session| session.principal.id().to_owned()).unwrap_or_default(),
                 client_id: session.map(|session| session.client_id.to_string()).unwrap_or_default(),
                 topic: found.name.to_string(),

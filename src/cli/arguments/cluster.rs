@@ -9,7 +9,7 @@ use super::LimitArgument;
 /// The cluster: its nodes, their condition, and who belongs to it
 #[derive(Subcommand, Clone, Debug)]
 pub enum ClusterCommand {
-    /// Show the condition of every node
+    /// Show the condition of every node, and of the queues; fails if something is wrong
     Status,
     /// List the members, as the log has them
     Members,
@@ -175,6 +175,9 @@ pub enum SessionCommand {
         /// Those with the most bytes waiting for their clients, largest first; at most 1000
         #[arg(long, conflicts_with_all = ["space", "entity", "client_id", "node"])]
         by_backlog: bool,
+        /// Persistent sessions whose clients are away, with what waits for them
+        #[arg(long, conflicts_with_all = ["node", "by_backlog"])]
+        offline: bool,
         /// How many.
         #[command(flatten)]
         limit: LimitArgument,
@@ -184,11 +187,19 @@ pub enum SessionCommand {
         /// Id as `session list` shows it
         id: String,
     },
-    /// End sessions; their clients may connect again
+    /// End connections; their clients may connect again, and persistent sessions stay
     Kick {
         /// Ids as `session list` shows them
         #[arg(required = true)]
         ids: Vec<String>,
+    },
+    /// End persistent sessions for good, with their subscriptions and waiting messages
+    Delete {
+        /// Ids as `session list` or `queue list` shows them
+        #[arg(required = true)]
+        ids: Vec<String>,
+        #[command(flatten)]
+        confirmed: Confirmed,
     },
 }
 

@@ -5,8 +5,8 @@
 //!
 //! Reading order: [`server`] has `serve` and `demo`. [`target`] and [`credential`] are what [`registry`], [`device`]
 //! and [`broker`] share; [`rule`], [`logs`] and [`presence`] add commands to those, and [`text`] says how files are
-//! read. Then one file per group: [`fleet`], [`import`], [`message`], [`mqtt`], [`cluster`], [`backup`], [`admin`]
-//! (operations and tokens), [`audit`].
+//! read. Then one file per group: [`fleet`], [`import`], [`message`], [`mqtt`], [`cluster`], [`queue`], [`backup`],
+//! [`admin`] (operations and tokens), [`audit`].
 
 pub mod admin;
 pub mod audit;
@@ -21,6 +21,7 @@ pub mod logs;
 pub mod message;
 pub mod mqtt;
 pub mod presence;
+pub mod queue;
 pub mod registry;
 pub mod rule;
 pub mod server;

@@ -214,6 +214,9 @@ fn write_status(status: &Value) -> Result<(), CliError> {
         nodes.sort_by_key(|node| health::complaint(node).is_none());
     }
     write(&(terminal::fitted(&head) + &table::shown(NODE_COLUMNS, &nodes)))?;
+    if let Some(queues) = health::queues(status) {
+        write(&terminal::fitted(&format!("queues: {queues}\n")))?;
+    }
     if let Some(step) = health::next_step(status) {
         note(&terminal::fitted(&format!("next: {step}")));
     }

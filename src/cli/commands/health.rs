@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::error::CliError;
+use crate::output::counted;
 use crate::output::value::Value;
 
 /// The nodes of a status.
@@ -40,7 +41,42 @@ pub(super) fn complaints(status: &Value) -> Vec<String> {
     if status.text("leader").is_empty() {
         complaints.push("there is no leader".to_owned());
     }
+    if let Some(queues) = status.get("queues") {
+        let of_all = |count: u64| {
+            format!("{count} of {}", counted(queues.number("partitions").unwrap_or(0), "partition"))
+        };
+        if let Some(count @ 1..) = queues.number("leaderless") {
+            complaints.push(format!("no leader for {} (see `rookery partition list`)", of_all(count)));
+        }
+        if let Some(count @ 1..) = queues.number("full") {
+            complaints.push(format!("no disk space for new messages in {}", of_all(count)));
+        }
+    }
     complaints
+}
+
+/// How the queues are, in a line; `None` while there are no partitions. The status is spelled as in the definitions.
+pub(super) fn queues(status: &Value) -> Option<String> {
+    let queues = status.get("queues")?;
+    let count = |field| queues.number(field).unwrap_or(0);
+    let mut parts = vec![counted(queues.number("partitions")?, "partition")];
+    let states = [
+        ("starting", "starting"),
+        ("leaderless", "without a leader"),
+        ("under_replicated", "under-replicated"),
+        ("moving", "moving"),
+    ];
+    let states = states.into_iter().filter(|(field, _)| count(field) > 0);
+    parts.extend(states.map(|(field, words)| format!("{} {words}", count(field))));
+    let survives = match count("survives_node_losses") {
+        0 => "they survive the loss of no node".to_owned(),
+        nodes => format!("they survive the loss of {}", counted(nodes, "node")),
+    };
+    Some(format!(
+        "{}; {survives}; {}",
+        parts.join(", "),
+        counted(count("offline_sessions"), "offline session")
+    ))
 }
 
 /// What to do about nodes that do not answer, if there are any.
@@ -118,6 +154,20 @@ mod tests {
         let found = contradictions(&[node("n1", 7, "aa"), node("n2", 8, "cc"), node("n3", 7, "bb")]);
         assert_eq!(found.len(), 1);
         assert!(found[0].contains("n1 and n3 hold different states at index 7"), "{}", found[0]);
+    }
+
+    #[test]
+    fn a_partition_without_a_leader_is_wrong_and_one_that_starts_is_not() {
+        let status = |counts: &str| -> Value {
+            serde_json::from_str(&format!(r#"{{"leader":"n1","queues":{{"partitions":24,{counts}}}}}"#))
+                .unwrap()
+        };
+        let well = status(r#""starting":2,"survives_node_losses":1,"offline_sessions":7"#);
+        assert!(verdict(&well).is_ok());
+        let said = "24 partitions, 2 starting; they survive the loss of 1 node; 7 offline sessions";
+        assert_eq!(queues(&well).as_deref(), Some(said));
+        assert!(complaints(&status(r#""leaderless":3"#))[0].starts_with("no leader for 3 of 24 partitions"));
+        assert!(verdict(&status(r#""full":1"#)).is_err());
     }
 
     /// A node whose disk was full refused all changes, and `cluster status` ended with 0.

@@ -204,7 +204,7 @@ fn more(message: &DynamicMessage) -> Result<Vec<(String, Value)>, CliError> {
 }
 
 /// A message for a table: the beginning of its payload, or its size if it is not text.
-fn row(message: &DynamicMessage) -> Result<Value, CliError> {
+pub(super) fn row(message: &DynamicMessage) -> Result<Value, CliError> {
     let mut row = Value::from_message(message, Spelling::Snake)?;
     if let Value::Object(fields) = &mut row
         && let Some((_, shown)) = fields.iter_mut().find(|(name, _)| name == "payload")

@@ -3,7 +3,7 @@
 //! Reading order: [`list`] and [`change`] are the two shapes of most commands. Then, by subject:
 //! * the fleet: [`registry`] and [`broker`], which share [`space`], [`device`], their [`credential`]s, [`rule`],
 //!   [`export`] (data streams), [`message`];
-//! * its clients: [`presence`] (who is online, and why not), [`logs`], [`session`];
+//! * its clients: [`presence`] (who is online, and why not), [`logs`], [`session`], [`queue`];
 //! * the cluster: [`health`] judges it for [`status`], [`top`] and [`cluster`]; [`members`], [`leave`] and
 //!   [`rebalance`] change it;
 //! * administration: [`backup`] with its [`series`] of files, [`admin`] (operations and tokens), [`audit`].
@@ -24,6 +24,7 @@ mod logs;
 mod members;
 pub mod message;
 mod presence;
+mod queue;
 mod rebalance;
 pub mod registry;
 pub mod rule;

@@ -1,17 +1,20 @@
 //! `rookery session` and `rookery space`.
 
 use rookery_engine::domain::plain_text;
+use rookery_proto::rookery::admin::v1 as pb;
 use serde_json::json;
 
 use super::CommandContext;
+use super::list::note_more;
+use super::queue::{OFFLINE_COLUMNS, note_unknown_queues};
 use crate::arguments::Format;
 use crate::arguments::cluster::{SessionCommand, SpaceCommand};
 use crate::entity::{self, ENTITIES};
 use crate::error::CliError;
 use crate::output::table::{CONNECTED_AT, Column, ID, NAME};
 use crate::output::value::Value;
-use crate::output::{counted, note, print_facts, print_object, table, terminal, write};
-use crate::resource::{Pages, ResourceKind};
+use crate::output::{counted, print_facts, print_object, table, terminal, write};
+use crate::resource::{Pages, ResourceKind, typed};
 
 const SESSIONS: &str = "rookery.admin.v1.SessionService";
 pub(super) const SPACES: &str = "rookery.admin.v1.SpaceService";
@@ -54,19 +57,24 @@ impl CommandContext {
     pub async fn session(&mut self, command: &SessionCommand) -> Result<(), CliError> {
         match command {
             SessionCommand::List { by_backlog: true, limit, .. } => self.backlogs(limit.limit).await,
-            SessionCommand::List { space, entity, client_id, node, limit, by_backlog: _ } => {
+            SessionCommand::List { space, entity, client_id, node, offline, limit, by_backlog: _ } => {
                 let text = |given: &Option<String>| given.clone().unwrap_or_default();
                 let request = json!({
                     "space_id": self.id_if_given(entity::SPACES, space.as_ref()).await?,
                     "entity_id": self.id_if_given(ENTITIES, entity.as_ref()).await?,
                     "client_id_prefix": text(client_id),
                     "node": text(node),
+                    "offline": offline,
                 });
                 let pages = Pages::of_service(SESSIONS, "List", "sessions", request);
-                self.print_pages(pages, limit.limit, SESSION_COLUMNS).await
+                match offline {
+                    true => self.offline_sessions(pages, limit.limit).await,
+                    false => self.print_pages(pages, limit.limit, SESSION_COLUMNS).await,
+                }
             }
             SessionCommand::Show { id } => {
                 let answer = self.client.call(SESSIONS, "Get", json!({ "session_id": id })).await?;
+                note_unknown_queues(typed::<pb::SessionDetails>(&answer)?.session);
                 print_facts(self.format, &answer)
             }
             SessionCommand::Kick { ids } => {
@@ -75,7 +83,32 @@ impl CommandContext {
                 }
                 print_object(self.format, &Value::Object(Vec::new()))
             }
+            SessionCommand::Delete { ids, confirmed } => {
+                let sessions = counted(ids.len() as u64, "persistent session");
+                confirmed.ask(&format!("Delete {sessions} for good, with all waiting messages?"))?;
+                for id in ids {
+                    self.client.call(SESSIONS, "Delete", json!({ "session_id": id })).await?;
+                }
+                print_object(self.format, &Value::Object(Vec::new()))
+            }
         }
+    }
+
+    async fn offline_sessions(&mut self, pages: Pages, limit: u32) -> Result<(), CliError> {
+        let (found, more) = pages.take(&mut self.client, limit, PAGE_MAX).await?;
+        let sessions = found.iter().map(typed).collect::<Result<Vec<pb::Session>, _>>()?;
+        // A server of an earlier release does not know the condition, and lists connections.
+        if sessions.iter().any(|session| session.persistence.is_none()) {
+            return Err(CliError::NotDone(
+                "the release of this server has no persistent sessions".to_owned(),
+            ));
+        }
+        note_unknown_queues(sessions);
+        self.print_persistent(OFFLINE_COLUMNS, &found)?;
+        if more {
+            note_more(limit);
+        }
+        Ok(())
     }
 
     /// Runs one command.
@@ -107,7 +140,7 @@ impl CommandContext {
         }
     }
 
-    async fn id_if_given(
+    pub(super) async fn id_if_given(
         &mut self,
         kinds: &[&'static ResourceKind],
         text: Option<&String>,
@@ -129,7 +162,7 @@ impl CommandContext {
         let rows = messages.iter().map(|message| Value::facts(message, self.format.spelling()));
         self.print_rows(columns, rows.collect::<Result<Vec<_>, _>>()?)?;
         if more {
-            note(&format!("note: there are more than {limit}; list them with a higher --limit"));
+            note_more(limit);
         }
         Ok(())
     }

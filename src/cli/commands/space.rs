@@ -11,6 +11,7 @@ use crate::arguments::registry::{CreateResource, RefusedPublishArgument, UpdateR
 use crate::arguments::target::Reference;
 use crate::error::CliError;
 use crate::output::print_object;
+use crate::output::settings::session_fields;
 use crate::output::value::{Spelling, Value};
 use crate::resource::{BROKER, ResourceKind, id_in, typed};
 use crate::session_settings::GivenSessionSettings;
@@ -107,7 +108,8 @@ impl CommandContext {
         }
         let pb::Settings { session_expiry_s: expiry_s, device_queue, backend_queue, .. } = settings;
         let sessions = GivenSessionSettings { expiry_s, device_queue, backend_queue };
-        sessions.without_defaults().fields(spelling).for_each(|(name, value)| space.push(&name, value));
+        session_fields(sessions.without_defaults(), spelling)
+            .for_each(|(name, value)| space.push(&name, value));
         Ok(space)
     }
 

@@ -201,6 +201,9 @@ impl Summary<'_> {
             }
             say("messages", &format!("{}/s in, {}/s out", flow.received, flow.sent));
         }
+        if let Some(queues) = health::queues(self.status) {
+            say("queues", &queues);
+        }
         let is_partial = nodes(self.status).iter().any(|node| node.text("state") == "unreachable");
         let of_whom = if is_partial { " on the nodes that answer" } else { "" };
         say("connections", &format!("{}{of_whom}", self.connections()));

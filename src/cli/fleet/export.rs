@@ -14,6 +14,7 @@ use crate::arguments::Format;
 use crate::arguments::fleet::ExportArguments;
 use crate::commands::CommandContext;
 use crate::error::CliError;
+use crate::output::settings::session_fields;
 use crate::output::value::{Spelling, Value};
 use crate::output::{json, write_bytes, yaml};
 use crate::session_settings::GivenSessionSettings;
@@ -258,7 +259,7 @@ fn sessions(
     backend_queue: Option<pb::QueueLimits>,
 ) -> impl Iterator<Item = Field> {
     let settings = GivenSessionSettings { expiry_s, device_queue, backend_queue };
-    settings.without_defaults().fields(Spelling::Snake).map(Some)
+    session_fields(settings.without_defaults(), Spelling::Snake).map(Some)
 }
 
 fn time(at: Option<prost_types::Timestamp>) -> Field {

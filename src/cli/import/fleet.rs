@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::names::digest;
+use crate::output::settings::session_fields;
 use crate::output::value::{Spelling, Value};
 use crate::session_settings::GivenSessionSettings;
 use crate::source::{ImportSource, PASSWORD_DIGITS, PASSWORD_NAME, RULE_NOTE};
@@ -209,7 +210,7 @@ impl ImportedSpace {
         fields.text("id", &self.id).text("name", &self.name).text("folder", &self.folder);
         fields.text("description", &self.description).map("labels", &self.labels);
         fields.text("created_at", &self.created_at).flag("disabled", self.disabled);
-        fields.0.extend(self.sessions.fields(Spelling::Snake));
+        fields.0.extend(session_fields(self.sessions, Spelling::Snake));
         let mut log = WrittenFields::default();
         log.text("level", &self.log_level).flag("off", self.log_off);
         log.text("group", &self.log_group).text("folder", &self.log_folder);

@@ -6,9 +6,10 @@
 //! elsewhere.
 //!
 //! Reading order: [`value`] is an answer as a tree; [`table`], [`yaml`] and [`json`] print it; [`terminal`] knows how
-//! wide.
+//! wide. [`settings`] gives times and sizes their units.
 
 pub mod json;
+pub mod settings;
 pub mod table;
 pub mod terminal;
 pub mod value;

@@ -38,7 +38,9 @@ impl Column {
     }
 
     fn is_time(&self) -> bool {
-        [CREATED_AT.field, CONNECTED_AT.field, STORED_AT.field, SINCE.field].contains(&self.field)
+        [CREATED_AT, CONNECTED_AT, STORED_AT, SINCE, OFFLINE_SINCE, OLDEST_AT, EXPIRES_AT]
+            .iter()
+            .any(|time| time.field == self.field)
     }
 }
 
@@ -62,6 +64,15 @@ pub const STORED_AT: Column = Column::new("STORED AT", "at").place(1);
 
 /// `SINCE`, the same.
 pub const SINCE: Column = Column::new("SINCE", "since").place(1);
+
+/// `OFFLINE SINCE`, the same.
+pub const OFFLINE_SINCE: Column = Column::new("OFFLINE SINCE", "offline_since").place(3);
+
+/// `OLDEST`, the same.
+pub const OLDEST_AT: Column = Column::new("OLDEST", "oldest_at").place(4);
+
+/// `EXPIRES AT`, the same.
+pub const EXPIRES_AT: Column = Column::new("EXPIRES AT", "expires_at").place(5);
 
 /// Text is not broken into shorter lines than this as long as another column can be left out.
 const LINE_WANTED: usize = 24;

@@ -8,6 +8,7 @@ import { isServing, spare, stateText, troubles } from '../health.js';
 import { knows, t } from '../i18n.js';
 import { ask } from '../parts/dialog.js';
 import { failure } from '../parts/notice.js';
+import { partitionCard, partitionsOf } from '../parts/partitions.js';
 import { live } from '../parts/poll.js';
 import { keepFollowing } from '../parts/stream.js';
 import { facts } from '../parts/table.js';
@@ -17,11 +18,13 @@ const EVENTS_SHOWN = 50;
 
 export async function cluster({ signal }) {
   const [summary, nodes] = [make('div', { 'aria-live': 'polite' }), make('div.nodes')];
+  const queues = partitionCard();
   const read = async () => {
     const status = await get('/rookery/v1/cluster', {}, signal);
     // What only counts up would have everything drawn anew each time.
     return {
       ...status,
+      partitions: await partitionsOf(status, signal),
       nodes: status.nodes.map((node) => ({
         ...node,
         uptimeS: node.uptimeS - (node.uptimeS % 60),
@@ -42,8 +45,9 @@ export async function cluster({ signal }) {
       nodes,
       status.nodes.map((node) => card(node, status)),
     );
+    queues.draw(status.queues, status.partitions);
   });
-  return make('section', make('h1', t('nav.cluster')), summary, nodes, events(signal));
+  return make('section', make('h1', t('nav.cluster')), summary, nodes, queues.place, events(signal));
 }
 
 function sentence(status) {

@@ -15,6 +15,7 @@ import { failure, say, section } from '../parts/notice.js';
 import { labels } from '../parts/pairs.js';
 import { live } from '../parts/poll.js';
 import { publish } from '../parts/publish.js';
+import { waitingFor } from '../parts/queues.js';
 import { rights } from '../parts/rights.js';
 import { addRule, ruleText } from '../parts/rules.js';
 import { sessionRows } from '../parts/session_rows.js';
@@ -27,13 +28,14 @@ const FILTERS_MAX = 32;
 
 export async function devicePage({ id, signal }) {
   const device = await get(pathOf('device', id), { deviceView: 'FULL' }, signal);
-  const [status, registry, access, log, allowed, sessions] = await Promise.all([
+  const [status, registry, access, log, allowed, sessions, waiting] = await Promise.all([
     section(statusOf(device, signal)),
     get(pathOf('registry', device.registryId), {}, signal).catch(() => ({ id: device.registryId })),
     section(credentials('device', device, signal)),
     section(connectionLog(id, signal)),
     section(rights(device, signal)),
     section(sessionsOf(device, signal)),
+    section(waitingFor(id, signal)),
   ]);
   const actions =
     mayEdit() &&
@@ -49,7 +51,7 @@ export async function devicePage({ id, signal }) {
     status,
     make(
       'div.columns.main',
-      make('div', mayEdit() && messages(device, signal), log, allowed),
+      make('div', waiting, mayEdit() && messages(device, signal), log, allowed),
       make('div', about(device, registry), access, sessions),
     ),
   );

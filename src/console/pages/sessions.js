@@ -1,4 +1,4 @@
-// Sessions: first those for whose clients most bytes wait.
+// Sessions: first those for whose clients most bytes wait. Two more views show those that are kept for later.
 
 import { get, staleSince } from '../api.js';
 import { mayEndSessions, maySeeCluster } from '../caller.js';
@@ -6,8 +6,10 @@ import { fill, make } from '../dom.js';
 import { bytes, number, when } from '../format.js';
 import { t } from '../i18n.js';
 import { pageOf } from '../kinds.js';
+import { segments } from '../parts/form.js';
 import { failure } from '../parts/notice.js';
 import { live } from '../parts/poll.js';
+import { findKept, keptTable } from '../parts/queues.js';
 import { endButton } from '../parts/session_rows.js';
 import { empty, table } from '../parts/table.js';
 import { note } from '../router.js';
@@ -15,17 +17,37 @@ import { note } from '../router.js';
 const EVERY_S = 5;
 const SHOWN = 100;
 const TYPING_MS = 150;
+const VIEWS = ['connected', 'offline', 'queues'];
 
 export async function sessions({ query, signal }) {
   const place = make('div.stack');
   let prefix = query.get('client') ?? '';
+  let view = VIEWS.find((known) => known === query.get('view')) ?? VIEWS[0];
+  const lead = make('p.lead');
   let watching = new AbortController();
   const watch = async () => {
     watching.abort();
     watching = new AbortController();
     const both = AbortSignal.any([signal, watching.signal]);
-    await live(EVERY_S, both, () => found(prefix, both), (answer) => fill(place, rows(answer, prefix, watch)));
+    const isLive = view === VIEWS[0];
+    fill(lead, t(isLive ? 'sessions.lead' : `sessions.${view}.lead`));
+    const read = () => (isLive ? found(prefix, both) : findKept(view, { prefix }, both));
+    const draw = (answer) => (isLive ? rows(answer, prefix, watch) : keptTable(view, answer, prefix !== '', watch));
+    await live(EVERY_S, both, read, (answer) => fill(place, draw(answer)));
   };
+  const again = () => {
+    note('sessions', { client: prefix, view: view === VIEWS[0] ? '' : view });
+    watch().catch((error) => error.name !== 'AbortError' && fill(place, failure(error)));
+  };
+  const views = segments({
+    label: t('sessions.view'),
+    options: VIEWS.map((key) => [key, t(`sessions.view.${key}`)]),
+    value: view,
+    onchange: (chosen) => {
+      view = chosen;
+      again();
+    },
+  });
   await watch();
   let typing;
   const search = make('input', {
@@ -40,16 +62,15 @@ export async function sessions({ query, signal }) {
       clearTimeout(typing);
       typing = setTimeout(() => {
         prefix = search.value.trim();
-        note('sessions', { client: prefix });
-        watch().catch((error) => error.name !== 'AbortError' && fill(place, failure(error)));
+        again();
       }, TYPING_MS);
     },
   });
   return make(
     'section',
     make('h1', t('nav.sessions')),
-    make('p.lead', t('sessions.lead')),
-    make('div.bar', search),
+    lead,
+    make('div.bar', search, views),
     place,
   );
 }

@@ -10,7 +10,7 @@
 //! * remembering: the [`queue`] of a persistent session, and the [`placement`] of its partition;
 //! * resources: [`name`], [`labels`], [`credential`], [`log_options`], [`token`], [`quota`], and the [`catalog`] that
 //!   holds them;
-//! * what people are told: [`monitoring`], [`connection_event`], [`missing_rule`], [`plain_text`].
+//! * what people are told: [`monitoring`], [`connection_event`], [`missing_rule`], [`plain_text`], [`amount`].
 //!
 //! Invariants: this module knows no `async`, no actor, no socket, no disk, no wire format and no log. Time, ids and
 //! randomness come in as arguments, so that every node of a cluster computes the same result from the same input.
@@ -22,6 +22,7 @@ pub mod timestamp;
 
 pub mod address;
 pub mod alias;
+pub mod amount;
 #[cfg(test)]
 mod delivery_tests;
 #[cfg(test)]

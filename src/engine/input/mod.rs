@@ -2,13 +2,11 @@
 //!
 //! [`file`] reads, [`text`] decodes the secrets that editors and shells write, and [`document`] longer files in any
 //! encoding. [`pem`] finds the certificates of a text whatever else is in it, [`key`] does so for certificates and keys
-//! in every form that files have. [`host`], [`log_filter`] and [`amount`] know how people write names, levels and
-//! numbers.
+//! in every form that files have. [`host`] and [`log_filter`] know how people write names and levels.
 //!
 //! What cannot be read is refused by its name, with what to do. No error repeats any part of the content: it may hold a
 //! secret.
 
-pub mod amount;
 pub mod document;
 pub mod file;
 pub mod host;

@@ -59,6 +59,47 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} could not store {{ $value }} states or configurations"
           action: "Disk full, or a limit of [quotas] reached."
+      - alert: RookeryQueuesDrop
+        expr: increase(rookery_queue_dropped_total{reason=~"full|age"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "queues that {{ $labels.instance }} leads have dropped {{ $value | humanize }} messages ({{ $labels.reason }})"
+          action: "rookery queue list names the owners. Bring the client back, or raise device_queue or backend_queue."
+      - alert: RookeryPartitionsWithoutLeader
+        expr: rookery_partitions_leaderless > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} hears no leader of {{ $value }} partitions"
+          action: "Their queues and publishers stand still. rookery partition list names the nodes that are missing."
+      - alert: RookeryPartitionsUnderReplicated
+        expr: rookery_partitions_under_replicated > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} knows of {{ $value }} partitions that lack a replica"
+          action: "The loss of another node may stop them. Start or replace the nodes that rookery partition list names."
+      - alert: RookeryPartitionsFull
+        expr: rookery_partitions_full > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions refuse new messages for lack of disk space"
+          action: "Enlarge the volumes, or let the largest queues of rookery queue list drain, or purge them."
+      - alert: RookeryQueueDiskFillsUp
+        expr: rookery_disk_free_bytes < 0.3 * rookery_disk_size_bytes and rookery_partitions > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "the disk of {{ $labels.instance }} is more than 70 % full"
+          action: "Enlarge the volume before queues refuse messages. rookery queue list shows what waits."
+      - alert: RookerySpoolGrows
+        expr: rookery_spool_bytes > 16 * 1024 * 1024
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanize1024 }}B of stored messages and wills have not reached all partitions"
+          action: "At 64 MiB stored messages are refused. rookery partition list shows which partition stands still."
       - alert: RookeryConnectionsAtLimit
         expr: increase(rookery_connections_over_limit_total[5m]) > 0
         labels: {severity: critical}

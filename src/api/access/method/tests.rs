@@ -69,8 +69,14 @@ rookery.admin.v1.ConnectionLogService
   vEA: List
 rookery.admin.v1.NodeService
   -: CreateSnapshot Drain GetStatus SetLogFilter Shed Undrain
+rookery.admin.v1.PartitionService
+  -: List
+rookery.admin.v1.QueueService
+  A: Purge
+  EA: Peek
+  vEA: List
 rookery.admin.v1.SessionService
-  A: Kick
+  A: Delete Kick
   vEA: Get List
 rookery.admin.v1.SpaceService
   -: List

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use rookery_engine::clock;
-use rookery_engine::domain::catalog::{Catalog, Device, Owner, RegistryStatus};
+use rookery_engine::domain::catalog::{Catalog, Device, Owner, PageRequest, RegistryStatus, SessionFilter};
 use rookery_engine::domain::connection_event::{ConnectionEvent, End, MessageFault};
 use rookery_engine::domain::missing_rule::missing_rule;
 use rookery_engine::domain::principal::Principal;
@@ -20,12 +20,17 @@ use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::grpc::call::Backend;
 use crate::api::operators::{ClusterAnswers, ask_all};
+use crate::api::queue_reports::QueueReports;
 use crate::diagnosis::language::{self, Language};
 use crate::diagnosis::message::{RefusedMessage, refused_message};
+use crate::diagnosis::sessions::{KeptSession, QueueFacts};
 use crate::diagnosis::{DeviceFacts, Finding, Happening, Permission, Resemblance, diagnose};
 
 /// Most entries of the evidence.
 const EVIDENCE_MAX: usize = 20;
+
+/// Most persistent sessions of a device that are looked at.
+const SESSIONS_MAX: usize = 1000;
 
 /// The log and the memory of a node record the same refusal at slightly different times.
 const SAME_TIME_S: u64 = 2;
@@ -51,13 +56,36 @@ pub async fn status(
         answer::Answer::Device(history) => Some(history),
         _ => None,
     });
-    let answers = answers.await;
+    let (answers, sessions) = tokio::join!(answers, kept_sessions(backend, &catalog, &device));
     let language = Language::of_tag(&request.language);
     // The answers of the nodes may be newer than the first view, and evaluating them may take a while.
     let catalog = backend.catalog.view();
-    let inquiry = Inquiry { catalog, device, stale_since: backend.operators.stale_since() };
+    let inquiry = Inquiry { catalog, device, sessions, stale_since: backend.operators.stale_since() };
     let finding_out = tokio::task::spawn_blocking(move || inquiry.answer(answers, language));
     finding_out.await.map_err(|_| Status::internal("the status could not be found out"))
+}
+
+/// The persistent sessions of a device; none while this node does not know how they are.
+async fn kept_sessions(backend: &Backend, catalog: &Catalog, device: &Device) -> Vec<KeptSession> {
+    if backend.operators.stale_since().is_some() {
+        return Vec::new();
+    }
+    let filter = SessionFilter { entity: Some(device.id.as_str().into()), ..SessionFilter::default() };
+    let sessions = catalog.persistent_sessions(&filter, &PageRequest::first(SESSIONS_MAX)).items;
+    let reports = QueueReports::of(&backend.queues, sessions.iter().map(|session| session.id)).await;
+    let kept = sessions.iter().filter_map(|session| {
+        let persistence = catalog.persistence(session.id)?;
+        Some(KeptSession {
+            client_id: session.client_id.to_string(),
+            is_offline: persistence.connection.is_none(),
+            expires_at: convert::session::expires_at(persistence),
+            queue: reports.found.get(&session.id).map(|report| QueueFacts {
+                waiting: report.messages,
+                dropped: report.last_dropped_at.map(|at| (report.dropped, at)),
+            }),
+        })
+    });
+    kept.collect()
 }
 
 /// An event with its text.
@@ -69,6 +97,7 @@ struct DescribedEvent {
 struct Inquiry {
     catalog: Catalog,
     device: Arc<Device>,
+    sessions: Vec<KeptSession>,
     stale_since: Option<Timestamp>,
 }
 
@@ -98,6 +127,7 @@ impl Inquiry {
         if let Some(refused) = &refused {
             words = language::with_message(&words, refused, language);
         }
+        let words = language::with_sessions(words, &self.sessions, language);
         pb::DeviceStatus {
             device_id: self.device.id.to_string(),
             device_name: self.device.name.to_string(),

@@ -20,18 +20,15 @@ use rookery_proto::rookery::node::v1::{answer, question};
 use smol_str::SmolStr;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
-use super::session;
+use super::call::{Backend, accept, limit};
 use crate::api::convert;
+use crate::api::convert::session::SessionParts;
 use crate::api::error::ApiError;
 use crate::api::operators::{ClusterAnswers, ask_all};
 use crate::diagnosis::language::{self, Language};
 
 /// Most devices of a page.
 const DEVICES_PAGE_SIZE_MAX: usize = 1000;
-
-/// Default number of entries in the other lists.
-const ENTRIES_DEFAULT: usize = 100;
 
 /// The service.
 pub struct StatusApi {
@@ -116,8 +113,8 @@ impl StatusService for StatusApi {
         let (catalog, overview) = (self.backend.catalog.view(), self.backend.operators.overview());
         let backlogs = found.into_iter().filter_map(|backlog| {
             // One that has just ended has no backlog any more.
-            let session = catalog.session(SessionId::parse(&backlog.session_id)?)?;
-            let session = Some(session::message(session, &overview, &catalog));
+            let session = SessionParts::find(&catalog, SessionId::parse(&backlog.session_id)?)?;
+            let session = Some(session.to_pb(&overview, None));
             Some(pb::SessionBacklog { session, queues: backlog.queues })
         });
         Ok(Response::new(pb::ListBacklogsResponse { backlogs: backlogs.take(limit).collect(), silent_nodes }))
@@ -174,10 +171,6 @@ fn said(code: &str, language: Language) -> Option<(&'static str, &'static str)> 
         Some(ConnectionEvent::Refused(refusal)) => language::refusal(refusal, language),
         _ => None,
     }
-}
-
-fn limit(asked: i64) -> usize {
-    usize::try_from(asked).ok().filter(|limit| *limit > 0).unwrap_or(ENTRIES_DEFAULT)
 }
 
 fn search(request: &pb::ListDeviceSummariesRequest, catalog: &Catalog) -> Result<DeviceSearch, ApiError> {

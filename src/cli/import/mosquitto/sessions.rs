@@ -1,10 +1,10 @@
 //! The options of `mosquitto.conf` about persistent sessions.
 
-use rookery_engine::input::amount;
+use rookery_engine::domain::amount::{self, FOREVER_S, time_text};
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use crate::import::report::ImportReport;
-use crate::session_settings::{FOREVER_S, GivenSessionSettings, time_text};
+use crate::session_settings::GivenSessionSettings;
 
 const DAY_S: u64 = 86_400;
 

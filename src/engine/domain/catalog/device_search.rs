@@ -235,7 +235,8 @@ impl Catalog {
     /// The filters that the sessions of a device have.
     pub fn filters_of(&self, device: &Device) -> Vec<String> {
         let principal = Principal::Device { device: device.id.clone(), registry: device.registry_id.clone() };
-        let sessions = self.sessions.of_entity(&principal).into_iter().filter_map(|id| self.sessions.get(id));
+        let sessions =
+            self.sessions.of_entity(&principal).into_iter().filter_map(|id| self.subscriber_of(id));
         sessions
             .flat_map(|session| session.subscriptions.iter().map(|(filter, _)| filter.to_owned()))
             .collect()

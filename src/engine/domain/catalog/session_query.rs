@@ -25,6 +25,8 @@ pub struct SessionFilter {
     pub node: Option<u32>,
     /// Those whose client identifier has this prefix.
     pub client_id_prefix: SmolStr,
+    /// Persistent ones that have no connection.
+    pub is_offline: bool,
     /// Those in folders in which this token may read.
     pub reader: Option<Arc<ApiToken>>,
 }
@@ -40,6 +42,7 @@ impl SessionFilter {
             && self.space.as_ref().is_none_or(|space| session.principal.space() == *space)
             && self.entity.as_ref().is_none_or(|entity| session.principal.id() == entity)
             && self.node.is_none_or(|node| session.id.node == node)
+            && (!self.is_offline || catalog.persistence(session.id).is_some_and(|it| it.connection.is_none()))
             && session.client_id.starts_with(self.client_id_prefix.as_str())
     }
 }

@@ -5,6 +5,7 @@ use std::fmt;
 
 use smol_str::SmolStr;
 
+use crate::domain::amount::{self, BYTE_UNITS, UNLIMITED, time_text};
 use crate::domain::catalog::SessionSettings;
 use crate::domain::credential::Fingerprint;
 use crate::domain::id::PasswordId;
@@ -121,15 +122,13 @@ impl Difference {
             "backend_queue.bytes",
             "backend_queue.age",
         ];
-        let time =
-            |seconds: u32| in_units(seconds.into(), &[(86_400, "d"), (3_600, "h"), (60, "m"), (1, "s")]);
         let queue = |limits: QueueLimits| {
-            let messages = limits.messages_max.map_or_else(|| "unlimited".to_owned(), |max| max.to_string());
-            let bytes = in_units(limits.bytes_max, &[(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")]);
-            [messages, bytes, time(limits.age_max_s)]
+            let messages = limits.messages_max.map_or_else(|| UNLIMITED.to_owned(), |max| max.to_string());
+            let bytes = amount::text(limits.bytes_max, &BYTE_UNITS);
+            [messages, bytes, time_text(limits.age_max_s)]
         };
         let texts = |it: SessionSettings| {
-            [time(it.expiry_s)].into_iter().chain(queue(it.device_queue)).chain(queue(it.backend_queue))
+            [time_text(it.expiry_s)].into_iter().chain(queue(it.device_queue)).chain(queue(it.backend_queue))
         };
         for (field, (before, after)) in FIELDS.into_iter().zip(texts(before).zip(texts(after))) {
             Self::of_value(found, field, before, after);
@@ -151,12 +150,6 @@ impl Difference {
             found.push(Difference::Entry { word, key: key.into(), before, after });
         }
     }
-}
-
-/// A number in the first of the units that divides it.
-fn in_units(number: u64, units: &[(u64, &str)]) -> String {
-    let unit = units.iter().find(|(size, _)| number > 0 && number.is_multiple_of(*size));
-    unit.map_or_else(|| number.to_string(), |(size, unit)| format!("{}{unit}", number / size))
 }
 
 impl fmt::Display for Difference {

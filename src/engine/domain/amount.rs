@@ -13,6 +13,15 @@ pub const BYTE_UNITS: [(&str, u64); 9] = [
     ("Ti", 1 << 40),
 ];
 
+/// Units of how long sessions and messages are kept, in seconds.
+pub const TIME_UNITS: [(&str, u64); 5] = [("s", 1), ("m", 60), ("min", 60), ("h", 3600), ("d", 86_400)];
+
+/// The time that is never over, as in MQTT 5.
+pub const FOREVER_S: u32 = u32::MAX;
+
+/// What stands for the absence of a limit.
+pub const UNLIMITED: &str = "unlimited";
+
 /// A whole number of `own`, from a text that may end with one of `units`, in either case. Both are multiples of the
 /// same base; a text without a unit counts in `own`.
 pub fn parse(text: &str, units: &[(&str, u64)], own: u64) -> Option<u64> {
@@ -38,4 +47,9 @@ pub fn text(number: u64, units: &[(&str, u64)]) -> String {
         Some((unit, factor)) => format!("{}{unit}", number / factor),
         None => number.to_string(),
     }
+}
+
+/// A time in the [`TIME_UNITS`].
+pub fn time_text(seconds: u32) -> String {
+    if seconds == FOREVER_S { UNLIMITED.to_owned() } else { text(seconds.into(), &TIME_UNITS) }
 }

@@ -1,0 +1,162 @@
+//! The condition of the partitions: the catalog's placement, joined with the leaders that this node hears.
+
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::placement::{Placement, node_of};
+use rookery_engine::store::ClusterMember;
+use rookery_engine::store::queues::Queues;
+use rookery_proto::rookery::admin::v1 as pb;
+
+use super::operators::{Overview, member_name};
+
+/// One partition. Nodes are given by their Raft identifiers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PartitionCondition {
+    leader: Option<u64>,
+    /// Empty until it is founded.
+    voters: Vec<u64>,
+    /// The voters that do not serve.
+    missing: Vec<u64>,
+    wanted: Vec<u64>,
+    is_settled: bool,
+    is_full: bool,
+}
+
+/// All partitions by number. Members serve if they are registered and not among `silent_nodes`.
+pub fn conditions(
+    catalog: &Catalog,
+    queues: &Queues,
+    members: &[ClusterMember],
+    silent_nodes: &[u64],
+) -> Vec<PartitionCondition> {
+    let serves = |node: u64| {
+        let is_registered = members.iter().any(|member| member.node_id == node && member.epoch.is_some());
+        is_registered && !silent_nodes.contains(&node)
+    };
+    let heard = queues.partitions();
+    let condition = |(number, placement): (usize, &Placement)| {
+        let (leader, is_full) = heard.get(number).map_or((None, false), |it| (it.leader_node, it.is_full));
+        PartitionCondition { is_full, ..PartitionCondition::new(placement, leader, serves) }
+    };
+    catalog.placements().iter().enumerate().map(condition).collect()
+}
+
+/// What they add up to, without the count of sessions.
+pub fn summary(partitions: &[PartitionCondition]) -> pb::QueueHealth {
+    let count =
+        |is_so: fn(&PartitionCondition) -> bool| partitions.iter().filter(|it| is_so(it)).count() as u32;
+    let founded = partitions.iter().filter(|it| it.is_founded());
+    pb::QueueHealth {
+        partitions: partitions.len() as u32,
+        starting: count(|it| !it.is_founded()),
+        leaderless: count(PartitionCondition::is_leaderless),
+        under_replicated: count(PartitionCondition::is_under_replicated),
+        moving: count(|it| it.is_founded() && !it.is_settled),
+        full: count(|it| it.is_full),
+        survives_node_losses: founded.map(PartitionCondition::spare).min().unwrap_or(0) as u32,
+        offline_sessions: 0,
+    }
+}
+
+impl PartitionCondition {
+    fn new(placement: &Placement, leader: Option<u64>, serves: impl Fn(u64) -> bool) -> Self {
+        let nodes = |replicas: &[u64]| -> Vec<u64> {
+            replicas.iter().map(|replica| u64::from(node_of(*replica))).collect()
+        };
+        let voters = nodes(&placement.voters);
+        Self {
+            // The last leader that was heard may have died since.
+            leader: leader.filter(|node| serves(*node)),
+            missing: voters.iter().copied().filter(|node| !serves(*node)).collect(),
+            voters,
+            wanted: nodes(&placement.wanted),
+            is_settled: placement.is_settled,
+            is_full: false,
+        }
+    }
+
+    fn is_founded(&self) -> bool {
+        !self.voters.is_empty()
+    }
+
+    fn is_leaderless(&self) -> bool {
+        self.is_founded() && self.leader.is_none()
+    }
+
+    fn is_under_replicated(&self) -> bool {
+        self.is_founded() && (!self.missing.is_empty() || self.voters.len() < self.wanted.len())
+    }
+
+    /// How many more of its voters may be lost.
+    fn spare(&self) -> usize {
+        (self.voters.len() - self.missing.len()).saturating_sub(self.voters.len() / 2 + 1)
+    }
+
+    fn state(&self) -> &'static str {
+        match self {
+            _ if !self.is_founded() => "starting",
+            _ if self.is_leaderless() => "leaderless",
+            _ if self.is_under_replicated() => "under-replicated",
+            _ if !self.is_settled => "moving",
+            _ => "ok",
+        }
+    }
+
+    /// As the API shows it.
+    pub fn to_pb(&self, number: u32, overview: &Overview) -> pb::Partition {
+        let names = |nodes: &[u64]| {
+            let mut names: Vec<String> = nodes.iter().map(|node| member_name(overview, *node)).collect();
+            names.sort_unstable();
+            names
+        };
+        pb::Partition {
+            number,
+            leader: self.leader.map(|node| member_name(overview, node)).unwrap_or_default(),
+            replicas: names(&self.voters),
+            missing: names(&self.missing),
+            wanted: names(&self.wanted),
+            state: self.state().to_owned(),
+            full: self.is_full,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Nodes from 8 on do not serve.
+    fn partition(voters: &[u64], wanted: &[u64], leader: Option<u64>) -> PartitionCondition {
+        let replicas = |nodes: &[u64]| nodes.iter().map(|node| 77 << 32 | node).collect::<Vec<_>>();
+        let placement = Placement {
+            version: Default::default(),
+            wanted: replicas(wanted),
+            voters: replicas(voters),
+            replicas: Vec::new(),
+            is_settled: voters == wanted,
+        };
+        PartitionCondition::new(&placement, leader, |node| node < 8)
+    }
+
+    #[test]
+    fn the_weakest_founded_partition_says_how_many_losses_the_queues_survive() {
+        let cases = [
+            (partition(&[1], &[1], Some(1)), "ok", 0),
+            (partition(&[1, 2, 3], &[1, 2, 3], Some(2)), "ok", 1),
+            (partition(&[1, 2, 3], &[1, 2, 4], Some(2)), "moving", 1),
+            (partition(&[1], &[1, 2, 3], Some(1)), "under-replicated", 0),
+            (partition(&[1, 2, 3, 4, 8], &[1, 2, 3, 4, 8], Some(1)), "under-replicated", 1),
+            (partition(&[1, 2, 8], &[1, 2, 8], Some(8)), "leaderless", 0),
+            (partition(&[1, 8, 9], &[1, 8, 9], None), "leaderless", 0),
+        ];
+        let (starting, strong) = (partition(&[], &[1], None), partition(&[1, 2, 3, 4, 5], &[1], Some(1)));
+        assert_eq!(starting.state(), "starting");
+        for (partition, state, survives) in cases {
+            assert_eq!(partition.state(), state, "{partition:?}");
+            let all = summary(&[starting.clone(), strong.clone(), partition]);
+            assert_eq!(
+                (all.survives_node_losses, all.leaderless),
+                (survives, (state == "leaderless").into())
+            );
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The metrics of persistent sessions, their queues and the partitions.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use rookery_engine::observe::metrics::{Family, FamilySource, Sample, SampleValue, Source};
+use rookery_engine::store::Store;
+use rookery_engine::store::queues::QueueMetrics;
+
+use crate::api::partitions;
+
+/// The numbers without labels, and the drops by their reasons.
+pub fn sources(store: &Store) -> (Source, FamilySource) {
+    let (catalog, members, queues) = (store.catalog(), store.members(), store.queues());
+    let for_drops = queues.clone();
+    let samples = move || {
+        let (catalog, members) = (catalog.view(), members.borrow().clone());
+        let all = partitions::summary(&partitions::conditions(&catalog, &queues, &members, &[]));
+        let gauge = Sample::gauge;
+        let mut samples = vec![
+            gauge(
+                "sessions_offline",
+                "Persistent sessions of the whole cluster whose clients are away",
+                catalog.offline_session_count() as u64,
+            ),
+            gauge(
+                "partitions",
+                "Partitions of the cluster; 0 before the first persistent session",
+                all.partitions.into(),
+            ),
+            gauge(
+                "partitions_leaderless",
+                "Partitions of which this node hears no leader",
+                all.leaderless.into(),
+            ),
+            gauge(
+                "partitions_under_replicated",
+                "Partitions with fewer serving replicas than they should have",
+                all.under_replicated.into(),
+            ),
+            gauge(
+                "partitions_full",
+                "Partitions that refuse messages for lack of disk space",
+                all.full.into(),
+            ),
+            gauge(
+                "spool_bytes",
+                "Stored messages and wills that not every partition has taken yet",
+                catalog.spool_bytes(),
+            ),
+        ];
+        samples.extend(of_leaders(queues.metrics()));
+        samples
+    };
+    (Arc::new(samples), Arc::new(move || vec![drops(for_drops.metrics())]))
+}
+
+fn read(number: &AtomicU64) -> u64 {
+    number.load(Ordering::Relaxed)
+}
+
+fn of_leaders(metrics: &QueueMetrics) -> [Sample; 6] {
+    [
+        Sample::gauge(
+            "queued_messages",
+            "Messages in the partitions that this node leads",
+            read(&metrics.queued_messages),
+        ),
+        Sample::gauge(
+            "queued_bytes",
+            "Bytes in the partitions that this node leads",
+            read(&metrics.queued_bytes),
+        ),
+        Sample::gauge(
+            "queue_oldest_seconds",
+            "Age of the oldest message in the partitions that this node leads",
+            read(&metrics.oldest_seconds),
+        ),
+        Sample::counter(
+            "partition_moves",
+            "Changes of replicas that this node has completed as leader",
+            read(&metrics.moves),
+        ),
+        Sample::histogram(
+            "queue_commit_seconds",
+            "Changes of queues, from proposed to applied",
+            metrics.commit_times.distribution(),
+        ),
+        Sample::histogram(
+            "queue_sync_seconds",
+            "Syncs of the log of the partitions",
+            metrics.sync_times.distribution(),
+        ),
+    ]
+}
+
+fn drops(metrics: &QueueMetrics) -> Family {
+    let reasons = [
+        ("full", &metrics.dropped_full),
+        ("age", &metrics.dropped_age),
+        ("purged", &metrics.dropped_purged),
+        ("session_ended", &metrics.dropped_session_ended),
+        ("forbidden", &metrics.dropped_forbidden),
+    ];
+    let values = reasons
+        .map(|(reason, count)| (vec![("reason", reason.to_owned())], SampleValue::Counter(read(count))));
+    Family {
+        name: "rookery_queue_dropped",
+        help: "Messages that have left a queue without being acknowledged, by `reason`",
+        values: values.into(),
+    }
+}

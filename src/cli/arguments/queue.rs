@@ -1,0 +1,44 @@
+//! `rookery queue` and `rookery partition`.
+
+use clap::Subcommand;
+
+use super::cluster::Confirmed;
+
+/// Messages that wait for persistent sessions
+#[derive(Subcommand, Clone, Debug)]
+pub enum QueuesCommand {
+    /// List the queues that are not empty with their owners, the largest first
+    List {
+        /// Only those of a registry with its devices, or of a broker
+        #[arg(long, value_name = "NAME|ID")]
+        space: Option<String>,
+        /// Only those of a registry, device or broker itself
+        #[arg(long, value_name = "NAME|ID")]
+        entity: Option<String>,
+        /// Most queues to list
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
+        limit: u32,
+    },
+    /// Show the oldest messages of a queue; they stay in it
+    Peek {
+        /// Id of its session, as `queue list` or `session list` shows it
+        id: String,
+        /// Most messages to show; fewer are shown if they exceed 1 MiB
+        #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
+        limit: u32,
+    },
+    /// Drop all messages of a queue; the session and its subscriptions stay
+    Purge {
+        /// Id of its session, as `queue list` or `session list` shows it
+        id: String,
+        #[command(flatten)]
+        confirmed: Confirmed,
+    },
+}
+
+/// The replicated parts in which queues are kept
+#[derive(Subcommand, Clone, Debug)]
+pub enum PartitionCommand {
+    /// List the partitions with their leaders and replicas; there are none before the first persistent session
+    List,
+}

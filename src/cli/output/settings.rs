@@ -1,0 +1,37 @@
+//! The settings of persistent sessions, in the form in which they are read back.
+
+use rookery_engine::domain::amount::{self, BYTE_UNITS, UNLIMITED, time_text};
+use rookery_proto::rookery::fleet::v1 as pb;
+
+use super::value::{Spelling, Value};
+use crate::session_settings::{GivenSessionSettings, LIMIT_KEYS};
+
+/// Those that are given, as the keys of a fleet file.
+pub fn session_fields(
+    settings: GivenSessionSettings,
+    spelling: Spelling,
+) -> impl Iterator<Item = (String, Value)> {
+    let names = match spelling {
+        Spelling::Snake => ["session_expiry", "device_queue", "backend_queue"],
+        Spelling::Camel => ["sessionExpiry", "deviceQueue", "backendQueue"],
+    };
+    let expiry = settings.expiry_s.map(|seconds| match seconds {
+        0 => Value::Number(0.into()),
+        _ => Value::Text(time_text(seconds)),
+    });
+    given(names, [expiry, settings.device_queue.map(limits_value), settings.backend_queue.map(limits_value)])
+}
+
+fn limits_value(limits: pb::QueueLimits) -> Value {
+    let messages = limits.messages.map(|count| match count {
+        0 => Value::Text(UNLIMITED.to_owned()),
+        _ => Value::Number(count.into()),
+    });
+    let bytes = limits.bytes.map(|bytes| Value::Text(amount::text(bytes, &BYTE_UNITS)));
+    let age = limits.age_s.map(|seconds| Value::Text(time_text(seconds)));
+    Value::Object(given(LIMIT_KEYS, [messages, bytes, age]).collect())
+}
+
+fn given(names: [&'static str; 3], values: [Option<Value>; 3]) -> impl Iterator<Item = (String, Value)> {
+    names.into_iter().zip(values).filter_map(|(name, value)| Some((name.to_owned(), value?)))
+}

@@ -1,0 +1,191 @@
+// Persistent sessions with what waits for them, and the ways to look into a queue, empty it and delete its session.
+
+import { change, get, staleSince } from '../api.js';
+import { mayEdit, mayEndSessions } from '../caller.js';
+import { fill, make } from '../dom.js';
+import { bytes, number, when } from '../format.js';
+import { pieces, t } from '../i18n.js';
+import { pageOf } from '../kinds.js';
+import { ask, openDialog } from './dialog.js';
+import { failure } from './notice.js';
+import { messageDetails, preview } from './payload.js';
+import { live } from './poll.js';
+import { empty, table } from './table.js';
+
+/** @typedef {{messages: number, bytes: number, oldestAt?: string, dropped: number}} Queue */
+/** @typedef {{sessionId: string, offlineSince?: string, expiresAt?: string, partition: number, queue?: Queue}} Kept */
+/** @typedef {{entityType: string, entityId: string, entityName: string}} Owner */
+/** @typedef {Owner & {clientId: string, persistence: Kept}} Session */
+/** @typedef {{sessions: Session[], hasMore: boolean, silent: number[], isStale: boolean}} Found */
+/** @typedef {{topic: string, payload: string, at: string}} Message */
+/** @typedef {() => Promise<void>} Refresh */
+
+const EVERY_S = 5;
+const SHOWN = 100;
+const PEEKED = 50;
+
+/**
+ * The offline sessions by their ids, or the queues by their sizes.
+ * @param {'offline' | 'queues'} view
+ * @param {{entityId?: string, prefix?: string}} conditions
+ * @param {AbortSignal} signal
+ * @returns {Promise<Found>}
+ */
+export async function findKept(view, { entityId, prefix = '' }, signal) {
+  const [path, query] =
+    view === 'offline'
+      ? ['sessions', { offline: true, entityId, clientIdPrefix: prefix, pageSize: SHOWN }]
+      : ['queues', { entityId, limit: prefix ? 1000 : SHOWN + 1 }];
+  /** @type {{sessions: Session[], nextPageToken?: string, silentPartitions?: number[]}} */
+  const { sessions, nextPageToken, silentPartitions = [] } = await get(`/rookery/v1/${path}`, query, signal);
+  const meant = sessions.filter(({ clientId }) => clientId.startsWith(prefix));
+  const unknown = meant.filter(({ persistence }) => !persistence.queue).map(({ persistence }) => persistence.partition);
+  return {
+    sessions: meant.slice(0, SHOWN),
+    hasMore: Boolean(nextPageToken) || meant.length > SHOWN,
+    silent: [...new Set([...silentPartitions, ...unknown])],
+    isStale: Boolean(staleSince),
+  };
+}
+
+/**
+ * @param {'offline' | 'queues'} view
+ * @param {Found} found
+ * @param {boolean} isSearch
+ * @param {Refresh} refresh
+ */
+export function keptTable(view, { sessions, hasMore, silent, isStale }, isSearch, refresh) {
+  /** @type {(read: (queue: Queue) => string | Node) => (session: Session) => string | Node} */
+  const ofQueue = (read) => (session) => (session.persistence.queue ? read(session.persistence.queue) : '–');
+  /** @type {{title: string, kind?: string, cell: (session: Session) => unknown}[]} */
+  const columns = [
+    {
+      title: t('sessions.client'),
+      kind: 'main',
+      cell: ({ entityType, entityId, entityName }) =>
+        make('a', { href: pageOf(entityType, entityId) }, entityName || entityId),
+    },
+    { title: 'Client ID', cell: ({ clientId }) => make('code.cut', clientId) },
+    { title: t('sessions.messages'), kind: 'number', cell: ofQueue((queue) => number(queue.messages)) },
+    { title: t('message.size'), kind: 'number', cell: ofQueue((queue) => bytes(queue.bytes)) },
+    { title: t('queue.dropped'), kind: 'number', cell: ofQueue((queue) => number(queue.dropped)) },
+    { title: t('queue.oldest'), kind: 'wide', cell: ofQueue((queue) => when(queue.oldestAt)) },
+    { title: t('queue.left'), cell: ({ persistence }) => when(persistence.offlineSince, t('queue.connected')) },
+    { title: t('queue.expires'), kind: 'wide', cell: ({ persistence }) => when(persistence.expiresAt) },
+  ];
+  if (mayEdit()) columns.push({ title: t('action'), kind: 'act', cell: (session) => actions(session, refresh) });
+  const nothing = t(isSearch ? 'sessions.none_found' : `sessions.${view}.none`);
+  return [
+    isStale && make('p.warning', t('sessions.stale')),
+    sessions.length > 0 ? table(t(`sessions.view.${view}`), columns, sessions) : !silent.length && empty(nothing, ''),
+    hasMore && make('p.hint', t('sessions.more', { n: SHOWN })),
+    silence(silent),
+  ];
+}
+
+/** @param {number[]} partitions */
+const silence = (partitions) =>
+  partitions.length > 0 && make('p.warning', t('queue.silent', { partitions: partitions.join(', ') }));
+
+/**
+ * A card with the sessions of a device that are offline or have messages waiting; nothing while there are none.
+ * @param {string} entityId
+ * @param {AbortSignal} signal
+ */
+export async function waitingFor(entityId, signal) {
+  const place = make('div');
+  const read = () => Promise.all([findKept('offline', { entityId }, signal), findKept('queues', { entityId }, signal)]);
+  /** @param {Found[]} both */
+  const draw = (both) => {
+    const sessions = new Map(both.flatMap((found) => found.sessions).map((it) => [it.persistence.sessionId, it]));
+    const silent = [...new Set(both.flatMap((found) => found.silent))];
+    const rows = [...sessions.values()].map((session) => keptRow(session, async () => draw(await read())));
+    const card = make('section.card', make('h2', t('queue.waiting')), make('ul.rows.kept', rows), silence(silent));
+    fill(place, (sessions.size > 0 || silent.length > 0) && card);
+  };
+  await live(EVERY_S, signal, read, draw);
+  return place;
+}
+
+/**
+ * @param {Session} session
+ * @param {Refresh} refresh
+ */
+function keptRow(session, refresh) {
+  const { queue, expiresAt } = session.persistence;
+  const details = [
+    queue && t('queue.count', { n: queue.messages }),
+    queue?.dropped > 0 && t('queue.dropped_count', { n: queue.dropped }),
+    expiresAt && pieces('queue.expires_at', { time: when(expiresAt) }),
+  ].filter(Boolean);
+  const line = details.map((detail, place) => [place > 0 && ' · ', detail]);
+  const about = make('div', make('span.strong.cut', session.clientId), make('span.soft', line));
+  return make('li', about, actions(session, refresh));
+}
+
+/**
+ * @param {Session} session
+ * @param {Refresh} refresh
+ */
+function actions({ clientId: client, persistence: { sessionId, queue } }, refresh) {
+  const id = encodeURIComponent(sessionId);
+  /** @type {(text: string, onclick: () => void) => HTMLElement} */
+  const button = (text, onclick) => make('button.button.small', { onclick, 'data-key': sessionId }, text);
+  /** @type {(path: string, action: string, title: string, text: string) => HTMLElement} */
+  const afterQuestion = (path, action, title, text) =>
+    button(action, () => ask({ title, text, action, act: () => change('POST', path, {}, {}).then(refresh) }));
+  const hasMessages = queue?.messages > 0;
+  return make(
+    'div.actions',
+    hasMessages && mayEdit() && button(t('queue.peek'), () => peek(id, client, queue.messages)),
+    hasMessages &&
+      mayEndSessions() &&
+      afterQuestion(
+        `/rookery/v1/queues/${id}:purge`,
+        t('queue.purge'),
+        t('queue.purge_title'),
+        t('queue.purge_text', { client }),
+      ),
+    mayEndSessions() &&
+      afterQuestion(
+        `/rookery/v1/sessions/${id}:delete`,
+        t('session.delete'),
+        t('session.delete_title'),
+        t('session.delete_text', { client }),
+      ),
+  );
+}
+
+/**
+ * Reads once, when somebody asks: each look is in the audit log.
+ * @param {string} id
+ * @param {string} client
+ * @param {number} count
+ */
+function peek(id, client, count) {
+  const place = make('div.stack');
+  openDialog(t('queue.peek_title', { client }), () => place, { wide: true });
+  /** @param {{messages: Message[]}} answer */
+  const draw = ({ messages }) =>
+    fill(
+      place,
+      make('ol.feed.queued', messages.map(messageRow)),
+      !messages.length && make('p.soft', t('sessions.queues.none')),
+      messages.length > 0 && messages.length < count && make('p.hint', t('sessions.more', { n: messages.length })),
+    );
+  get(`/rookery/v1/queues/${id}/messages`, { limit: PEEKED }, undefined)
+    .then(draw)
+    .catch((error) => fill(place, failure(error)));
+}
+
+/** @param {Message} message */
+function messageRow(message) {
+  const line = [
+    make('span.soft', when(message.at)),
+    make('code.topic', message.topic),
+    make('span.preview', preview(message)),
+  ];
+  const details = make('details', make('summary', line));
+  details.addEventListener('toggle', () => details.append(messageDetails(message)), { once: true });
+  return make('li', details);
+}
