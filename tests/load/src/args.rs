@@ -7,6 +7,7 @@ use clap::{Args, Parser, Subcommand};
 use rookery_test_packets::codec::Version;
 
 use crate::broker::Kind;
+use crate::queues::Part;
 use crate::run::Durations;
 
 /// Measures what an MQTT broker costs per delivered message and per connection.
@@ -35,6 +36,8 @@ pub enum Command {
     Fleet(FleetArguments),
     /// Lose nodes of new clusters, and print how long clients of the others wait to connect and subscribe.
     Loss(LossArguments),
+    /// Measure persistent sessions and their queues; print one table of figures beside their goals.
+    Queues(QueuesArguments),
     /// Be one of several drivers: what `--drivers` starts.
     #[command(hide = true)]
     Drive,
@@ -51,6 +54,44 @@ pub struct LossArguments {
     pub rounds: u32,
     /// End the whole program after this many seconds, whatever happens.
     #[arg(long, default_value_t = 1200.0)]
+    pub hard_stop: f64,
+}
+
+/// Arguments of `queues`.
+#[derive(Debug, Args)]
+pub struct QueuesArguments {
+    /// The `rookery` program.
+    #[arg(long)]
+    pub rookery: PathBuf,
+    /// The `mosquitto` program; left out, it does not take part.
+    #[arg(long)]
+    pub mosquitto: Option<PathBuf>,
+    /// The `nats-server` program; left out, it does not take part.
+    #[arg(long)]
+    pub nats: Option<PathBuf>,
+    /// Another build of Rookery, whose idle nodes are compared.
+    #[arg(long, value_name = "NAME=PROGRAM", value_parser = baseline)]
+    pub baseline: Option<Kind>,
+    /// Parts to run; by default all.
+    #[arg(long, value_delimiter = ',')]
+    pub only: Vec<Part>,
+    /// Runs of each scenario with pairs; the table has their medians.
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=100))]
+    pub repeats: u32,
+    /// The measured window, in seconds.
+    #[arg(long, default_value_t = 3.0)]
+    pub measure: f64,
+    /// Sleeping sessions.
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub sessions: u32,
+    /// Messages for each of them.
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=10_000))]
+    pub messages: u64,
+    /// Messages that wait when all nodes are killed.
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
+    pub backlog: u64,
+    /// End the whole program after this many seconds, whatever happens.
+    #[arg(long, default_value_t = 1800.0)]
     pub hard_stop: f64,
 }
 
@@ -276,6 +317,9 @@ pub struct SuiteArguments {
     /// The `rmqttd` program, the broker RMQTT.
     #[arg(long)]
     pub rmqttd: Option<PathBuf>,
+    /// The `nats-server` program, for the scenarios with persistent sessions on several nodes.
+    #[arg(long)]
+    pub nats: Option<PathBuf>,
     /// Also run the relay.
     #[arg(long)]
     pub relay: bool,

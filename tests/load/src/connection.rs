@@ -30,6 +30,8 @@ pub struct Protocol {
     pub inflight: u32,
     /// Bytes of properties that come with each message.
     pub properties_bytes: usize,
+    /// Subscribers ask for persistent sessions.
+    pub persistent: bool,
 }
 
 impl Protocol {
@@ -40,6 +42,7 @@ impl Protocol {
             qos: scenario.qos,
             inflight: scenario.inflight,
             properties_bytes: codec::user_properties(scenario.user_properties).len(),
+            persistent: scenario.persistent,
         }
     }
 }
@@ -148,6 +151,7 @@ impl Connection {
     pub fn new(transport: Transport, role: Role, plan: &ClientPlan, protocol: Protocol) -> Self {
         let mut connect = Connect::new(&plan.client_id)
             .keep_alive_s(KEEP_ALIVE_S)
+            .clean_session(!(protocol.persistent && matches!(role, Role::Subscriber(_))))
             .version_5(protocol.version == Version::V5);
         if let Some(login) = &plan.login {
             connect = connect.login(&login.username, &login.password);

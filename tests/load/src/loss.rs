@@ -16,16 +16,13 @@ use rookery_test_packets::codec;
 use rookery_test_packets::packet::{Connect, subscribe};
 use rustix::process::Signal;
 
-use crate::broker::{Broker, Kind};
+use crate::broker::{Broker, Kind, SETTLING};
 use crate::plan::{Addressing, Login};
 use crate::scenario;
 use crate::suite::median;
 
 /// A scenario of three nodes with free topics.
 const SCENARIO: &str = "cluster-apart";
-/// After this time a new cluster has made all nodes voters, and no lease from before its first settings is out any
-/// more.
-const SETTLING: Duration = Duration::from_secs(12);
 /// Who waits so long in vain will not get in any more.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// An attempt that takes less did not wait for the lost node.

@@ -3,7 +3,8 @@
 //! Reading order: a [`scenario`] (data) becomes a [`plan`] of connections; [`run`] brings them up, measures and
 //! judges. The work is done by one or several drivers ([`crew`], [`driver`]); in each, [`traffic`] knows messages
 //! and no sockets, [`clients`] sockets and no statistics. [`process`] asks the operating system what the broker
-//! cost. [`suite`] starts brokers and compares them; [`relay`] is the floor.
+//! cost. [`suite`] starts brokers and compares them; [`relay`] is the floor. [`queues`] measures persistent
+//! sessions, with [`sleepers`] as clients.
 //!
 //! The program shares no code with the product: what it measures and checks, it sees from outside.
 //!
@@ -28,11 +29,13 @@ mod plan;
 mod plot;
 mod process;
 mod publication;
+mod queues;
 mod relay;
 mod report;
 mod run;
 mod scenario;
 mod sequence;
+mod sleepers;
 mod stamp;
 mod suite;
 mod target;
@@ -47,12 +50,11 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use clap::Parser;
-use rustix::process::{Resource, getrlimit, setrlimit};
 use rustix::thread::{CpuSet, sched_setaffinity};
 
 use crate::args::{
-    AccessArguments, Arguments, Command, FleetArguments, LossArguments, Overrides, RelayArguments,
-    ReportArguments, RunArguments, SuiteArguments,
+    AccessArguments, Arguments, Command, FleetArguments, LossArguments, Overrides, QueuesArguments,
+    RelayArguments, ReportArguments, RunArguments, SuiteArguments,
 };
 use crate::broker::Kind;
 use crate::plan::{Access, Addressing, Login};
@@ -77,6 +79,7 @@ fn main() -> ExitCode {
         Command::Relay(arguments) => serve_relay(&arguments),
         Command::Fleet(arguments) => make_fleet(&arguments),
         Command::Loss(arguments) => lose_nodes(&arguments),
+        Command::Queues(arguments) => measure_queues(&arguments),
         Command::Drive => crew::drive().map(|()| ExitCode::SUCCESS),
     };
     result.unwrap_or_else(|error| {
@@ -178,17 +181,9 @@ fn access(arguments: &AccessArguments) -> anyhow::Result<Access> {
     Ok(Access::by_password(Addressing::Free(Some(login))))
 }
 
-/// Raises the limit of open descriptors as far as allowed, and returns it.
-fn raise_descriptor_limit() -> anyhow::Result<u64> {
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    setrlimit(Resource::Nofile, limit)?;
-    Ok(limit.current.unwrap_or(u64::MAX))
-}
-
 /// Sees that there are descriptors enough, and pins the process.
 fn prepare_process(scenario: &Scenario, drivers: u32, cpu: Option<usize>) -> anyhow::Result<()> {
-    let limit = raise_descriptor_limit()?;
+    let limit = process::raise_descriptor_limit()?;
     let needed = u64::from(scenario.sockets().div_ceil(drivers)) + SPARE_DESCRIPTORS;
     ensure!(limit >= needed, "scenario {} needs {needed} descriptors, the limit is {limit}", scenario.name);
     if let Some(cpu) = cpu {
@@ -203,6 +198,19 @@ fn lose_nodes(arguments: &LossArguments) -> anyhow::Result<ExitCode> {
     run::hard_stop(arguments.hard_stop, children::kill_all);
     print!("{}", loss::measure(&arguments.rookery, arguments.rounds)?);
     Ok(ExitCode::SUCCESS)
+}
+
+fn measure_queues(arguments: &QueuesArguments) -> anyhow::Result<ExitCode> {
+    process::raise_descriptor_limit()?;
+    run::hard_stop(arguments.hard_stop, children::kill_all);
+    let mut heading = format!("Machine: {}.\n\n", suite::machine());
+    let rivals = [arguments.mosquitto.clone().map(Kind::Mosquitto), arguments.nats.clone().map(Kind::Nats)];
+    for kind in [Kind::Rookery(arguments.rookery.clone())].into_iter().chain(rivals.into_iter().flatten()) {
+        heading += &format!("- {}: {}\n", kind.name(), kind.version()?);
+    }
+    let table = queues::measure(arguments);
+    print!("{heading}\n{table}");
+    Ok(if table.has_faults() { ExitCode::from(FAULTY) } else { ExitCode::SUCCESS })
 }
 
 fn run_suite(arguments: &SuiteArguments) -> anyhow::Result<ExitCode> {
@@ -221,6 +229,7 @@ fn run_suite(arguments: &SuiteArguments) -> anyhow::Result<ExitCode> {
         arguments.rookery.clone().map(Kind::Rookery),
         arguments.mosquitto.clone().map(Kind::Mosquitto),
         arguments.rmqttd.clone().map(Kind::Rmqtt),
+        arguments.nats.clone().map(Kind::Nats),
         arguments.relay.then_some(Kind::Relay),
     ];
     let brokers: Vec<_> = brokers.into_iter().flatten().chain(arguments.baseline.clone()).collect();
@@ -310,7 +319,7 @@ fn make_fleet(arguments: &FleetArguments) -> anyhow::Result<ExitCode> {
 }
 
 fn serve_relay(arguments: &RelayArguments) -> anyhow::Result<ExitCode> {
-    raise_descriptor_limit()?;
+    process::raise_descriptor_limit()?;
     let mut relay = relay::Relay::new()?;
     println!("mqtt {}", relay.listen(arguments.listen, None)?);
     let files = arguments.tls_cert.as_ref().zip(arguments.tls_key.as_ref());

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::fs;
 
 use anyhow::Context;
+use rustix::process::{Resource, getrlimit, setrlimit};
 use serde::{Deserialize, Serialize};
 
 use crate::clock;
@@ -102,6 +103,14 @@ impl CpuSample {
             threads_ended: ended.count(),
         }
     }
+}
+
+/// Raises this process's limit of open descriptors as far as allowed, and returns it.
+pub fn raise_descriptor_limit() -> anyhow::Result<u64> {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    setrlimit(Resource::Nofile, limit)?;
+    Ok(limit.current.unwrap_or(u64::MAX))
 }
 
 /// Resident bytes of all `pids` together.

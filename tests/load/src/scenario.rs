@@ -126,6 +126,12 @@ pub struct Scenario {
     /// QoS of publishing and subscribing.
     #[serde(default)]
     pub qos: u8,
+    /// Subscribers ask for persistent sessions, and the broker is set up to keep them.
+    #[serde(default)]
+    pub persistent: bool,
+    /// Partitions of Rookery's queues, instead of its own number.
+    #[serde(default)]
+    pub partitions: Option<u32>,
     /// Version of the protocol that all clients speak.
     #[serde(default)]
     pub mqtt_version: Version,
@@ -216,6 +222,10 @@ impl Scenario {
             (STAMP_BYTES..=256 * 1024).contains(&self.payload_bytes),
             "payload_bytes must be {STAMP_BYTES}..=262144 (got {})",
             self.payload_bytes
+        );
+        ensure!(
+            !self.persistent || (self.mqtt_version == Version::V3 && self.topics == Topics::Free),
+            "persistent needs mqtt_version 3.1.1 and free topics"
         );
         ensure!(self.window > 0, "window must be at least 1");
         ensure!((1..=65_535).contains(&self.inflight), "inflight must be 1..=65535 (got {})", self.inflight);

@@ -119,18 +119,22 @@ impl Suite {
             durations: self.durations,
             drivers: self.drivers,
         };
-        run::run(scenario, &setting)
+        run::run(scenario, &setting).inspect_err(|_| eprintln!("{}", broker.last_words()))
     }
 }
 
-/// One reader that stalls stops all of the relay.
+/// One reader that stalls stops all of the relay. NATS is here for its replicated sessions only.
 fn takes_part(broker: &Kind, scenario: &Scenario) -> bool {
     (scenario.nodes == 1 || broker.has_clusters())
         && (scenario.topics != Topics::State || broker.has_permanent_topics())
+        && (!scenario.persistent || broker.has_persistent_sessions())
+        && ((scenario.persistent && scenario.nodes > 1) || !matches!(broker, Kind::Nats(_)))
+        && (scenario.partitions.is_none() || broker.has_permanent_topics())
         && (scenario.stalled == 0 || *broker != Kind::Relay)
 }
 
-fn machine() -> String {
+/// The machine, in a line.
+pub fn machine() -> String {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let cpuinfo = read("/proc/cpuinfo");
     let models = || {
@@ -155,7 +159,8 @@ pub fn median(mut values: Vec<f64>) -> Option<f64> {
 }
 
 impl Cell {
-    fn median(&self, value: impl Fn(&Report) -> Option<f64>) -> Option<f64> {
+    /// The median of a figure over its runs.
+    pub fn median(&self, value: impl Fn(&Report) -> Option<f64>) -> Option<f64> {
         median(self.runs.iter().filter_map(value).collect())
     }
 
@@ -177,9 +182,12 @@ impl Outcome {
 
     /// Broker CPU per delivered message of a scenario, in µs.
     pub fn message_cost(&self, scenario: &str, broker: &str) -> Option<f64> {
-        let mut cells = self.cells.iter();
-        let cell = cells.find(|cell| cell.scenario == scenario && cell.broker == broker)?;
-        cell.median(|report| report.last()?.broker_us_per_message)
+        self.cell(scenario, broker)?.median(|report| report.last()?.broker_us_per_message)
+    }
+
+    /// The runs of a scenario against a broker.
+    pub fn cell(&self, scenario: &str, broker: &str) -> Option<&Cell> {
+        self.cells.iter().find(|cell| cell.scenario == scenario && cell.broker == broker)
     }
 
     /// The report in Markdown.

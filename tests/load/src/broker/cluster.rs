@@ -59,7 +59,16 @@ impl<'a> Cluster<'a> {
     /// Starts the nodes, all of them voters, and waits until all serve. `program` makes the bare command.
     pub(super) fn start(&self, nodes: usize, program: impl Fn() -> Command) -> anyhow::Result<Vec<Node>> {
         fs::write(self.secret_file(), SECRET)?;
-        let peers = (0..nodes).map(|_| free_port()).collect::<anyhow::Result<Vec<_>>>()?;
+        self.start_at(&(0..nodes).map(|_| free_port()).collect::<anyhow::Result<Vec<_>>>()?, program)
+    }
+
+    /// As [`Self::start`], with the address at which each node listens for the others.
+    pub(super) fn start_at(
+        &self,
+        peers: &[SocketAddr],
+        program: impl Fn() -> Command,
+    ) -> anyhow::Result<Vec<Node>> {
+        let nodes = peers.len();
         let spawn = |(index, peer): (usize, &SocketAddr)| {
             let mut command = program();
             self.serve(&mut command, index, *peer);
@@ -80,6 +89,22 @@ impl<'a> Cluster<'a> {
             node.wait_until("serves", |_| Ok(serves(operations)))?;
         }
         Ok(nodes)
+    }
+
+    /// Waits until all nodes vote. They serve before that, and queues would begin with fewer replicas.
+    pub(super) fn await_voters(&self, nodes: &[Node]) -> anyhow::Result<()> {
+        let first = nodes.first().context("a cluster has a node")?;
+        let voters = || -> anyhow::Result<usize> {
+            let members = self.call(first, &["cluster", "members", "--format", "json"])?;
+            let members: Vec<serde_json::Value> = serde_json::from_str(&members)?;
+            Ok(members.iter().filter(|member| member["role"] == "voter").count())
+        };
+        let deadline = Instant::now() + START_MAX;
+        while voters().context("cluster members")? < nodes.len() {
+            ensure!(Instant::now() < deadline, "not all nodes have become voters");
+            std::thread::sleep(LOOK);
+        }
+        Ok(())
     }
 
     fn serve(&self, command: &mut Command, index: usize, peer: SocketAddr) {

@@ -13,17 +13,23 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::growth::State;
 use crate::plan::{Access, Addressing, Made};
 use crate::scenario::{KeyKind, Scenario};
+use crate::sleepers::Sleepers;
 use crate::tls::authority::Authority;
 
 use self::node::Node;
+
+/// After this time a new cluster has made all nodes voters, and no lease from before its first settings is out any
+/// more.
+pub const SETTLING: Duration = Duration::from_secs(12);
 
 /// Makes a registry and devices with certificates on a Rookery that runs already.
 pub fn make_fleet(
@@ -59,6 +65,8 @@ pub enum Kind {
     Mosquitto(PathBuf),
     /// RMQTT: its server program, `rmqttd`.
     Rmqtt(PathBuf),
+    /// NATS, which speaks MQTT too: its program, `nats-server`.
+    Nats(PathBuf),
     /// Rookery: its program.
     Rookery(PathBuf),
     /// Another build of Rookery, to compare with.
@@ -77,6 +85,7 @@ impl Kind {
             Self::Relay => "relay",
             Self::Mosquitto(_) => "mosquitto",
             Self::Rmqtt(_) => "rmqttd",
+            Self::Nats(_) => "nats",
             Self::Rookery(_) => "rookery",
             Self::Baseline { name, .. } => name,
         }
@@ -87,9 +96,10 @@ impl Kind {
         let (program, argument) = match self {
             Self::Relay => return Ok(env!("CARGO_PKG_VERSION").to_owned()),
             Self::Mosquitto(program) => (program, "-h"),
-            Self::Rookery(program) | Self::Baseline { program, .. } | Self::Rmqtt(program) => {
-                (program, "--version")
-            }
+            Self::Rookery(program)
+            | Self::Baseline { program, .. }
+            | Self::Rmqtt(program)
+            | Self::Nats(program) => (program, "--version"),
         };
         let output = Command::new(program).arg(argument).output();
         let output = output.with_context(|| format!("cannot run {}", program.display()))?;
@@ -104,7 +114,12 @@ impl Kind {
 
     /// Whether several nodes of it can be started as one cluster.
     pub fn has_clusters(&self) -> bool {
-        matches!(self, Self::Rookery(_) | Self::Baseline { .. })
+        matches!(self, Self::Rookery(_) | Self::Baseline { .. } | Self::Nats(_))
+    }
+
+    /// Whether it can be set up to keep sessions on disk.
+    pub fn has_persistent_sessions(&self) -> bool {
+        !matches!(self, Self::Relay | Self::Rmqtt(_))
     }
 }
 
@@ -116,6 +131,8 @@ pub struct Broker {
     pub authority: PathBuf,
     /// Topics, logins and certificates for a run.
     pub access: Access,
+    /// Signs the certificates of nodes that start again.
+    signer: Authority,
     /// Holds configuration, data and logs.
     directory: TempDir,
 }
@@ -137,6 +154,7 @@ impl Broker {
             directory: directory.path(),
             authority: &authority,
             certificates: scenario.certificate.is_some(),
+            persistent: scenario.persistent,
         };
         let nodes = match kind {
             Kind::Relay => {
@@ -148,14 +166,51 @@ impl Broker {
             }
             Kind::Mosquitto(program) => vec![peers::mosquitto(pinned(program, cpu), place)?],
             Kind::Rmqtt(program) => vec![peers::rmqtt(pinned(program, cpu), place)?],
+            Kind::Nats(program) => peers::nats(|| pinned(program, cpu), scenario.nodes, place)?,
             Kind::Rookery(program) | Kind::Baseline { program, .. } => {
                 let cluster = cluster::Cluster::new(program, directory.path(), &authority);
-                let nodes = cluster.start(scenario.nodes as usize, || pinned(program, cpu))?;
+                let nodes = cluster.start(scenario.nodes as usize, || {
+                    let mut command = pinned(program, cpu);
+                    command.envs(
+                        scenario.partitions.map(|count| ("ROOKERY_QUEUES__PARTITIONS", count.to_string())),
+                    );
+                    command
+                })?;
+                if scenario.persistent {
+                    cluster.await_voters(&nodes)?;
+                }
                 access.addressing = cluster.resources(&nodes, scenario, &access.identities)?;
                 nodes
             }
         };
-        Ok(Self { nodes, authority: authority.certificate, access, directory })
+        let broker =
+            Self { nodes, authority: authority.certificate.clone(), access, signer: authority, directory };
+        if scenario.persistent {
+            broker.sleepers(0)?.await_persistence().inspect_err(|_| eprintln!("{}", broker.last_words()))?;
+        }
+        Ok(broker)
+    }
+
+    /// So many clients with persistent sessions, none of which has connected yet.
+    pub fn sleepers(&self, count: u32) -> anyhow::Result<Sleepers> {
+        let Addressing::Free(login) = &self.access.addressing else { bail!("sleepers need free topics") };
+        Ok(Sleepers { addresses: self.addresses(false)?, login: login.clone(), count })
+    }
+
+    /// Kills all nodes of a Rookery at once, starts them again as `program` and waits until they serve. They then take
+    /// clients at other addresses.
+    pub fn crash(&mut self, program: &Path) -> anyhow::Result<()> {
+        let peers = self.nodes.iter().map(|node| node.address("peer")).collect::<anyhow::Result<Vec<_>>>()?;
+        self.nodes.iter().for_each(|node| node.signal(Signal::KILL));
+        self.nodes.clear();
+        let cluster = cluster::Cluster::new(program, self.directory.path(), &self.signer);
+        self.nodes = cluster.start_at(&peers, || Command::new(program))?;
+        Ok(())
+    }
+
+    /// The end of what each node has said.
+    pub fn last_words(&self) -> String {
+        self.nodes.iter().map(Node::last_words).collect::<Vec<_>>().join("\n")
     }
 
     /// Process ids of its nodes.

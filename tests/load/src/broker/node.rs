@@ -18,6 +18,9 @@ const STOP_MAX: Duration = Duration::from_secs(10);
 /// How often a waiting loop looks.
 pub(super) const LOOK: Duration = Duration::from_millis(20);
 
+/// Lines of a node's output that are shown when a run fails.
+const LAST_LINES: usize = 15;
+
 /// A process; dropping it ends it.
 #[derive(Debug)]
 pub(super) struct Node {
@@ -102,6 +105,13 @@ impl Node {
     /// What it was called when it was started.
     pub(super) fn name(&self) -> &str {
         &self.name
+    }
+
+    /// The end of what it has said, each line behind its name.
+    pub(super) fn last_words(&self) -> String {
+        let output = fs::read_to_string(&self.output).unwrap_or_default();
+        let lines: Vec<_> = output.lines().map(|line| format!("  {}: {line}", self.name)).collect();
+        lines[lines.len().saturating_sub(LAST_LINES)..].join("\n")
     }
 
     fn wait_for_end(&mut self) {

@@ -1,0 +1,81 @@
+//! What persistent sessions cost and survive: one run, one table of figures beside their goals.
+//!
+//! [`rates`] compares scenarios and brokers, [`backlog`] leaves messages waiting, [`failover`] kills a node under
+//! publishers, [`idle`] does nothing at all. Each writes its rows into the [`table`].
+
+mod backlog;
+mod failover;
+mod idle;
+mod rates;
+mod table;
+
+use std::time::Instant;
+
+use anyhow::Context;
+use clap::ValueEnum;
+
+use crate::args::QueuesArguments;
+use crate::broker::{Broker, Kind};
+use crate::scenario::{self, Scenario};
+
+pub use self::table::Table;
+
+/// A measurement that can be run alone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Part {
+    /// Saturated pairs on three nodes, beside `permanent` and NATS.
+    Cluster,
+    /// Saturated pairs on one node, beside Mosquitto.
+    Single,
+    /// Paced pairs with 24 partitions and with one.
+    Partitions,
+    /// CPU of idle nodes with and without partitions.
+    Idle,
+    /// Time until PUBACKs resume after a node is killed.
+    Failover,
+    /// All nodes are killed while messages wait.
+    Crash,
+    /// Memory of sleeping sessions, and what others feel when all wake.
+    Sleepers,
+}
+
+/// Runs the chosen parts. One that fails leaves a row that says so, and the others go on.
+pub fn measure(arguments: &QueuesArguments) -> Table {
+    let mut table = Table::default();
+    let is_chosen = |part: &&Part| arguments.only.is_empty() || arguments.only.contains(part);
+    for part in Part::value_variants().iter().filter(is_chosen) {
+        let measure = match part {
+            Part::Cluster => rates::cluster,
+            Part::Single => rates::single,
+            Part::Partitions => rates::partitions,
+            Part::Idle => idle::measure,
+            Part::Failover => failover::measure,
+            Part::Crash => backlog::crash,
+            Part::Sleepers => backlog::sleepers,
+        };
+        let (name, began) = (format!("{part:?}").to_lowercase(), Instant::now());
+        eprintln!("[{name}]");
+        if let Err(error) = measure(arguments, &mut table) {
+            eprintln!("  FAILED      {error:#}");
+            table.fault(&name, format!("{error:#}").lines().next().unwrap_or_default());
+        }
+        eprintln!("[{name}] took {:.0} s", began.elapsed().as_secs_f64());
+    }
+    table
+}
+
+fn named(name: &str) -> anyhow::Result<Scenario> {
+    scenario::find(&scenario::built_in()?, name)
+}
+
+/// Does `work` on new nodes that keep sessions; an error has their last words.
+fn on_nodes<T>(
+    arguments: &QueuesArguments,
+    nodes: u32,
+    work: impl FnOnce(&mut Broker) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let scenario = Scenario { nodes, ..named("persistent")? };
+    let kind = Kind::Rookery(arguments.rookery.clone());
+    let mut broker = Broker::start(&kind, &scenario, None).context("starting the nodes")?;
+    work(&mut broker).inspect_err(|_| eprintln!("{}", broker.last_words()))
+}
