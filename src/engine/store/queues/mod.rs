@@ -213,3 +213,8 @@ impl Queues {
         &self.metrics
     }
 }
+
+#[cfg(test)]
+mod simulation;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,98 @@
+//! Partitions, proposers and feeds under faults, on one thread, with paused time and seeded chance.
+//!
+//! Real are the partitions with their Raft cores, the queues' machine and leaders, feeds, and the catalog as a value. The
+//! [`world`] around them is a model: the catalog has one history that reaches each [`node`] late, frames are delayed and
+//! lost, and disks forget what was not synced. [`faults`] overlap, while
+//! [`clients`] publish and consume; the [`checker`] reads what they saw.
+//!
+//! `ROOKERY_SIMULATION_SEEDS=FIRST..END` runs other seeds.
+
+mod checker;
+mod clients;
+mod faults;
+mod node;
+mod world;
+
+use std::time::Duration;
+
+use self::checker::Violation;
+use self::clients::Clients;
+use self::faults::Nemesis;
+use self::world::{Sabotage, World};
+
+const STEP: Duration = Duration::from_millis(4);
+const FAULTS_FOR: Duration = Duration::from_secs(30);
+/// After the faults, all must arrive in this time. A voter waits 15 s for one that has lost its disk.
+const DRAINED_WITHIN: Duration = Duration::from_secs(90);
+/// What a drained node may still have in its log and in its tree, after two checkpoints.
+const LEFT_BYTES_MAX: usize = 32 * 1024;
+const TIDIED_WITHIN: Duration = Duration::from_secs(100);
+
+/// The violations of a run, and a digest of all that has happened in it.
+fn run(seed: u64, sabotage: Option<Sabotage>) -> (Vec<Violation>, u64) {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    runtime.block_on(async {
+        let mut world = World::new(seed, sabotage);
+        let (mut clients, mut nemesis) = (Clients::new(&mut world), Nemesis::default());
+        while world.elapsed() < FAULTS_FOR {
+            nemesis.step(&mut world);
+            clients.step(&mut world, true);
+            world.step(STEP).await;
+        }
+        nemesis.heal(&mut world);
+        let mut is_drained = false;
+        while !is_drained && world.elapsed() < FAULTS_FOR + DRAINED_WITHIN {
+            for _ in 0..250 {
+                clients.step(&mut world, false);
+                world.step(STEP).await;
+            }
+            is_drained = clients.is_drained(&world);
+        }
+        let mut violations = checker::check(clients.history());
+        if !is_drained {
+            violations.push(Violation::Stuck(world.describe()));
+        }
+        let tidied_by = world.elapsed() + TIDIED_WITHIN;
+        while violations.is_empty() && world.largest_disk() > LEFT_BYTES_MAX {
+            world.step(25 * STEP).await;
+            violations.extend((world.elapsed() > tidied_by).then(|| Violation::Untidy(world.describe())));
+        }
+        assert!(clients.history().acknowledged.len() > 300, "seed {seed}: the run has done too little");
+        (violations, world.digest())
+    })
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_or_out_of_order_and_everything_drains() {
+    let seeds = std::env::var("ROOKERY_SIMULATION_SEEDS").unwrap_or("1..4".to_owned());
+    let (first, end) = seeds.split_once("..").expect("ROOKERY_SIMULATION_SEEDS is FIRST..END");
+    for seed in first.parse().unwrap()..end.parse().unwrap() {
+        let violations = run(seed, None).0;
+        assert!(violations.is_empty(), "seed {seed}: {:#?}", &violations[..violations.len().min(5)]);
+    }
+}
+
+#[test]
+fn a_seed_repeats_its_run() {
+    assert_eq!(run(0, None), run(0, None));
+}
+
+fn is_noticed(sabotage: Sabotage, is_its_effect: fn(&Violation) -> bool) -> bool {
+    (0..10).any(|seed| run(seed, Some(sabotage)).0.iter().any(is_its_effect))
+}
+
+#[test]
+fn a_missing_sync_is_noticed() {
+    assert!(is_noticed(Sabotage::NoSync, |it| matches!(it, Violation::Lost(..) | Violation::Replaced(..))));
+}
+
+#[test]
+fn a_missing_fence_is_noticed() {
+    assert!(is_noticed(Sabotage::NoFence, |it| matches!(it, Violation::AfterWill(..))));
+}
+
+#[test]
+fn missing_deduplication_is_noticed() {
+    assert!(is_noticed(Sabotage::NoDeduplication, |it| matches!(it, Violation::QueuedTwice(..))));
+}

@@ -1,0 +1,203 @@
+//! One process of a node, and the seams through which its partitions meet the simulation.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use rookery_cluster::DiskSpace;
+use rookery_cluster::partitions::simulation::MemoryDisk;
+use rookery_cluster::partitions::{
+    self, Asker, CommandOrigin, PartitionActions, PartitionEnvironment, PartitionLayout, PartitionOptions,
+    PartitionOwner, Partitions, RecordChanges, Records, SegmentFiles, Tree,
+};
+use rookery_proto::rookery::cluster::v1::PartitionFrame;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use crate::domain::address::CanonicalTopic;
+use crate::domain::catalog::{BackfillSettings, Catalog, Command};
+use crate::domain::index::{Matches, NameGroup};
+use crate::domain::principal::SpaceId;
+use crate::domain::session::SessionId;
+use crate::domain::stamp::Stamp;
+use crate::domain::timestamp::Timestamp;
+use crate::mqtt::qos::QoS;
+use crate::store::queues::{QueueDirectory, QueueSignals, Queues};
+
+/// So small that a replica which is away soon needs a snapshot.
+const DISK_BYTES: u64 = 400 * 1024;
+
+/// What a process hands to the world, and is given by it.
+pub(super) struct Port {
+    pub(super) catalog: Catalog,
+    pub(super) served: Option<(u32, u64)>,
+    pub(super) frames: Vec<(u64, PartitionFrame)>,
+    pub(super) jobs: Vec<Box<dyn FnOnce() + Send>>,
+    pub(super) commands: Vec<Command>,
+    pub(super) is_full: bool,
+    chance: StdRng,
+}
+
+#[derive(Clone)]
+struct Seam {
+    port: Arc<Mutex<Port>>,
+    disk: MemoryDisk,
+    origin: Instant,
+}
+
+pub(super) struct Process {
+    pub(super) port: Arc<Mutex<Port>>,
+    pub(super) partitions: Partitions,
+    pub(super) queues: Queues,
+    pub(super) signals: QueueSignals,
+    pub(super) task: JoinHandle<()>,
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+pub(super) fn time_of_day(origin: Instant) -> Timestamp {
+    Timestamp::from_nanoseconds(origin.elapsed().as_nanos() as u64).plus_seconds(1_800_000_000)
+}
+
+impl Process {
+    pub(super) fn start(disk: &MemoryDisk, origin: Instant, seed: u64, has_fence: bool) -> Self {
+        let (frames, jobs, commands, chance) =
+            (Vec::new(), Vec::new(), Vec::new(), StdRng::seed_from_u64(seed));
+        let port =
+            Port { catalog: Catalog::new(), served: None, frames, jobs, commands, is_full: false, chance };
+        let seam = Seam { port: Arc::new(Mutex::new(port)), disk: disk.clone(), origin };
+        let ((partitions, inbox), signals) = (Partitions::new(), QueueSignals::default());
+        let queues = Queues::new(partitions.clone());
+        let (owner, options) = queues.owner(Box::new(seam.clone()), signals.clone());
+        let owner = if has_fence { owner } else { Box::new(WithoutFence(owner)) };
+        let options = PartitionOptions { segment_bytes: 8 * 1024, checkpoint_bytes: 48 * 1024, ..options };
+        let task = tokio::spawn(partitions::run(inbox, owner, Arc::new(seam.clone()), options));
+        Self { port: seam.port, partitions, queues, signals, task }
+    }
+}
+
+impl PartitionEnvironment for Seam {
+    fn open(&self) -> io::Result<(Arc<dyn SegmentFiles>, Arc<dyn Tree>)> {
+        Ok(self.disk.open())
+    }
+
+    fn set_aside(&self) -> io::Result<()> {
+        self.disk.wipe();
+        Ok(())
+    }
+
+    fn space(&self) -> Option<DiskSpace> {
+        Some(DiskSpace {
+            free_bytes: if self.port.lock().is_full { 0 } else { DISK_BYTES },
+            total_bytes: DISK_BYTES,
+        })
+    }
+
+    fn run(&self, job: Box<dyn FnOnce() + Send>) {
+        self.port.lock().jobs.push(job);
+    }
+
+    fn send(&self, node_id: u64, frame: PartitionFrame) {
+        self.port.lock().frames.push((node_id, frame));
+    }
+
+    fn backlog_bytes(&self, _node_id: u64) -> usize {
+        0
+    }
+
+    fn time_ms(&self) -> u64 {
+        time_of_day(self.origin).nanoseconds / 1_000_000
+    }
+
+    fn random(&self) -> u64 {
+        self.port.lock().chance.random()
+    }
+}
+
+impl QueueDirectory for Seam {
+    fn served_epoch(&mut self) -> Option<(u32, u64)> {
+        self.port.lock().served
+    }
+
+    fn view(&self) -> Catalog {
+        self.port.lock().catalog.clone()
+    }
+
+    /// Every persistent session subscribes to everything.
+    fn matches(&self, _space: &SpaceId, topic: &CanonicalTopic, catalog: &Catalog) -> Matches<SessionId> {
+        let targets =
+            catalog.all_persistent_sessions().map(|session| (session.id, QoS::AtLeastOnce.into())).collect();
+        let mut found = Matches::new();
+        found.groups.push(NameGroup { name: topic.shared(), targets });
+        found
+    }
+
+    fn settings(&self) -> BackfillSettings {
+        BackfillSettings::default()
+    }
+
+    fn now(&self) -> Timestamp {
+        time_of_day(self.origin)
+    }
+
+    fn report_taken(&self, reports: Vec<(u16, Stamp)>) {
+        self.port.lock().commands.push(Command::SpoolTaken(reports));
+    }
+
+    fn report_settled(&self, reports: Vec<(u16, Stamp)>) {
+        self.port.lock().commands.push(Command::SettlePartitions(reports));
+    }
+}
+
+/// The machine, not told from which epoch a command comes.
+struct WithoutFence(Box<dyn PartitionOwner>);
+
+impl PartitionOwner for WithoutFence {
+    fn apply(&mut self, partition: u16, _origin: Option<CommandOrigin>, command: Bytes) -> io::Result<()> {
+        self.0.apply(partition, None, command)
+    }
+
+    fn layout(&mut self) -> Option<PartitionLayout> {
+        self.0.layout()
+    }
+
+    fn settled(&mut self, partition: u16, point: u128) {
+        self.0.settled(partition, point);
+    }
+
+    fn open(&mut self, partition: u16, records: Records) -> io::Result<()> {
+        self.0.open(partition, records)
+    }
+
+    fn close(&mut self, partition: u16) {
+        self.0.close(partition);
+    }
+
+    fn save(&mut self, partition: u16) -> io::Result<RecordChanges> {
+        self.0.save(partition)
+    }
+
+    fn unsaved_bytes(&self) -> usize {
+        self.0.unsaved_bytes()
+    }
+
+    fn set_leads(&mut self, partition: u16, leads: bool) {
+        self.0.set_leads(partition, leads);
+    }
+
+    fn request(&mut self, partition: u16, asker: Asker, request: Bytes) {
+        self.0.request(partition, asker, request);
+    }
+
+    fn turn(&mut self, elapsed: Duration, actions: &mut dyn PartitionActions) -> io::Result<bool> {
+        self.0.turn(elapsed, actions)
+    }
+}

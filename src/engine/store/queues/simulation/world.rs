@@ -1,0 +1,286 @@
+//! The nodes, the network between them, and the one history of the catalog.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::time::Duration;
+
+use prost::Message as _;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use rookery_cluster::partitions::simulation::MemoryDisk;
+use rookery_proto::rookery::cluster::v1::PartitionFrame;
+use rookery_proto::rookery::cluster::v1::frame_item::Body;
+use tokio::time::Instant;
+
+use super::node::{Process, time_of_day};
+use crate::domain::catalog::{Catalog, Command, Event, Outcome, Rejection};
+use crate::domain::placement::{Host, plan};
+use crate::domain::timestamp::Timestamp;
+
+/// Nodes are numbered from 1. The last never holds a replica.
+pub(super) const NODES: u32 = 5;
+/// A node that is not heard for this long is evicted.
+const LEASE: Duration = Duration::from_secs(2);
+
+/// What is taken out, to show that the simulation would notice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sabotage {
+    NoSync,
+    NoFence,
+    NoDeduplication,
+}
+
+/// What happens to the frames of a node, and to its share in the catalog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum Line {
+    #[default]
+    Good,
+    /// Some frames are lost.
+    Lossy,
+    /// All are lost, both ways.
+    Cut,
+    /// Those that it sends arrive when the line is good again.
+    Held,
+}
+
+#[derive(Default)]
+pub(super) struct Node {
+    pub(super) disk: MemoryDisk,
+    pub(super) process: Option<Process>,
+    pub(super) line: Line,
+    pub(super) is_candidate: bool,
+    /// Its disk and its catalog take their time.
+    pub(super) is_slow: bool,
+    /// The epoch that its process was given.
+    epoch: Option<u64>,
+    heard_at: Duration,
+    /// How many entries of the catalog it has applied.
+    applied: usize,
+    jobs: Vec<(Duration, Box<dyn FnOnce() + Send>)>,
+}
+
+pub(super) struct World {
+    pub(super) chance: StdRng,
+    pub(super) nodes: BTreeMap<u32, Node>,
+    pub(super) catalog: Catalog,
+    /// After each entry, with its events.
+    entries: Vec<(Catalog, Vec<Event>)>,
+    frames: BTreeMap<(u32, u32), VecDeque<(Duration, PartitionFrame)>>,
+    sabotage: Option<Sabotage>,
+    /// For [`Sabotage::NoDeduplication`]: by partition, the true sequence of each command that the last node has sent.
+    renumbered: BTreeMap<u32, Vec<u64>>,
+    origin: Instant,
+    digest: DefaultHasher,
+}
+
+impl World {
+    pub(super) fn new(seed: u64, sabotage: Option<Sabotage>) -> Self {
+        let mut world = Self {
+            chance: StdRng::seed_from_u64(seed),
+            // The cluster begins with one node that stores, and grows.
+            nodes: (1..=NODES).map(|id| (id, Node { is_candidate: id == 1, ..Node::default() })).collect(),
+            catalog: Catalog::new(),
+            entries: Vec::new(),
+            frames: BTreeMap::new(),
+            sabotage,
+            renumbered: BTreeMap::new(),
+            origin: Instant::now(),
+            digest: DefaultHasher::new(),
+        };
+        for id in 1..=NODES {
+            if sabotage == Some(Sabotage::NoSync) {
+                world.node(id).disk.skip_syncs();
+            }
+            world.start(id);
+            world.step_lease(id);
+        }
+        world
+    }
+
+    pub(super) fn elapsed(&self) -> Duration {
+        self.origin.elapsed()
+    }
+
+    pub(super) fn now(&self) -> Timestamp {
+        time_of_day(self.origin)
+    }
+
+    pub(super) fn digest(&self) -> u64 {
+        self.digest.finish()
+    }
+
+    pub(super) fn node(&mut self, id: u32) -> &mut Node {
+        self.nodes.get_mut(&id).unwrap()
+    }
+
+    /// The process of a node and its epoch, while it serves clients.
+    pub(super) fn serving(&self, id: u32) -> Option<(&Process, u64)> {
+        let process = self.nodes[&id].process.as_ref()?;
+        let epoch = process.port.lock().served?.1;
+        (self.catalog.epoch_of_node(id) == Some(epoch)).then_some((process, epoch))
+    }
+
+    pub(super) fn start(&mut self, id: u32) {
+        let (seed, origin, has_fence) =
+            (self.chance.random(), self.origin, self.sabotage != Some(Sabotage::NoFence));
+        let node = self.node(id);
+        if node.process.is_none() {
+            node.process = Some(Process::start(&node.disk, origin, seed, has_fence));
+        }
+    }
+
+    /// The node loses its power.
+    pub(super) fn crash(&mut self, id: u32) {
+        let chance = self.chance.random();
+        let node = self.node(id);
+        (node.process, node.epoch, node.applied, node.disk) = (None, None, 0, node.disk.crash(chance));
+        node.jobs.clear();
+    }
+
+    fn entry<T>(&mut self, change: impl FnOnce(&mut Catalog, u64, &mut Vec<Event>) -> T) -> T {
+        let (index, mut events) = (self.entries.len() as u64 + 1, Vec::new());
+        self.catalog.begin_entry(1, index);
+        let result = change(&mut self.catalog, index, &mut events);
+        self.entries.push((self.catalog.clone(), events));
+        result
+    }
+
+    pub(super) fn apply(&mut self, command: Command) -> Result<Outcome, Rejection> {
+        self.entry(|catalog, index, events| catalog.apply(index, command, events))
+    }
+
+    /// Lets `time` pass.
+    pub(super) async fn step(&mut self, time: Duration) {
+        for id in 1..=NODES {
+            self.step_lease(id);
+            self.step_catalog(id);
+            self.step_process(id);
+        }
+        self.deliver_frames();
+        if self.catalog.next_due().is_some_and(|due| due <= self.now()) {
+            self.apply(Command::Tick { now: self.now() }).unwrap();
+        }
+        if self.catalog.partition_count() > 0 && self.chance.random_ratio(1, 20) {
+            let serves = |id| self.catalog.epoch_of_node(id).is_some();
+            let host = |(id, node): (&u32, &Node)| Host {
+                node: *id,
+                is_candidate: node.is_candidate,
+                serves: serves(*id),
+            };
+            let hosts: Vec<Host> = self.nodes.iter().map(host).collect();
+            let changes = plan(self.catalog.placements(), self.catalog.partition_count(), &hosts, || {
+                self.chance.random()
+            });
+            if !changes.is_empty() {
+                self.apply(Command::Place(changes)).unwrap();
+            }
+        }
+        tokio::time::sleep(time).await;
+    }
+
+    fn step_lease(&mut self, id: u32) {
+        let (now, known) = (self.elapsed(), self.catalog.epoch_of_node(id));
+        let node = self.node(id);
+        if node.process.is_some() && matches!(node.line, Line::Good | Line::Lossy) {
+            node.heard_at = now;
+            if known.is_none() || known != node.epoch {
+                self.entry(|catalog, index, events| catalog.node_changed(index, id, Some(index), events));
+                self.node(id).epoch = self.catalog.epoch_of_node(id);
+            }
+        } else if known.is_some() && now - node.heard_at > LEASE {
+            self.entry(|catalog, index, events| catalog.node_changed(index, id, None, events));
+        }
+    }
+
+    fn step_catalog(&mut self, id: u32) {
+        let node = self.nodes.get_mut(&id).unwrap();
+        let is_reached = matches!(node.line, Line::Good | Line::Lossy);
+        let is_due = is_reached && self.chance.random_ratio(1, if node.is_slow { 100 } else { 3 });
+        let Some(process) = node.process.as_ref().filter(|_| is_due && node.applied < self.entries.len())
+        else {
+            return;
+        };
+        let mut port = process.port.lock();
+        port.catalog = self.entries[self.entries.len() - 1].0.clone();
+        port.served = node.epoch.map(|epoch| (id, epoch));
+        for event in self.entries[node.applied..].iter().flat_map(|(_, events)| events) {
+            match event {
+                Event::PlacementChanged => process.signals.placement_changed(),
+                Event::Spooled => process.signals.spool_grew(),
+                Event::PersistentSessionEnded { session } => process.signals.session_ended(session.id),
+                _ => {}
+            }
+        }
+        node.applied = self.entries.len();
+    }
+
+    fn step_process(&mut self, id: u32) {
+        let (now, node) = (self.elapsed(), self.nodes.get_mut(&id).unwrap());
+        let Some(process) = &node.process else { return };
+        assert!(!process.task.is_finished(), "the partitions of node {id} have ended");
+        let mut port = process.port.lock();
+        let (frames, commands) = (std::mem::take(&mut port.frames), std::mem::take(&mut port.commands));
+        let longest_ms = if node.is_slow { 600 } else { 8 };
+        let mut due = |job| (now + Duration::from_millis(self.chance.random_range(0..longest_ms)), job);
+        node.jobs.extend(port.jobs.drain(..).map(&mut due));
+        drop(port);
+        node.jobs.extract_if(.., |(due, _)| *due <= now).for_each(|(_, job)| job());
+        let line = node.line;
+        for command in commands.into_iter().filter(|_| matches!(line, Line::Good | Line::Lossy)) {
+            self.apply(command).unwrap();
+        }
+        for (to, mut frame) in frames {
+            self.renumber((id, to as u32), &mut frame);
+            let due = now + Duration::from_millis(self.chance.random_range(0..8));
+            self.frames.entry((id, to as u32)).or_default().push_back((due, frame));
+        }
+    }
+
+    fn deliver_frames(&mut self) {
+        let now = self.elapsed();
+        for ((from, to), frames) in &mut self.frames {
+            let lines = [self.nodes[from].line, self.nodes[to].line];
+            while let Some((_, frame)) = frames.pop_front_if(|(due, _)| *due <= now && lines[0] != Line::Held)
+            {
+                let is_lost = lines.contains(&Line::Cut)
+                    || lines.contains(&Line::Lossy) && self.chance.random_ratio(1, 8);
+                if let Some(process) = self.nodes[to].process.as_ref().filter(|_| !is_lost) {
+                    (now, from, to, frame.encode_to_vec()).hash(&mut self.digest);
+                    process.partitions.receive((*from).into(), frame, None);
+                }
+            }
+        }
+    }
+
+    /// Gives each command of the last node a new number whenever it is sent, as if nobody looked for repetitions.
+    fn renumber(&mut self, (from, to): (u32, u32), frame: &mut PartitionFrame) {
+        for item in frame.items.iter_mut().filter(|_| self.sabotage == Some(Sabotage::NoDeduplication)) {
+            let sent = self.renumbered.entry(item.partition).or_insert_with(|| vec![0]);
+            match &mut item.body {
+                Some(Body::Proposal(run)) if from == NODES => {
+                    let first = std::mem::replace(&mut run.first_sequence, sent.len() as u64);
+                    run.known_applied = run.first_sequence - 1;
+                    sent.extend((first..).take(run.commands.len()));
+                }
+                Some(Body::Applied(progress)) if to == NODES => {
+                    progress.sequence = sent[progress.sequence as usize]
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// The most that a node has in its log or in its tree.
+    pub(super) fn largest_disk(&self) -> usize {
+        self.nodes.values().map(|node| node.disk.bytes()).map(|(log, tree)| log.max(tree)).max().unwrap_or(0)
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let node = |(id, node): (&u32, &Node)| {
+            let status = node.process.as_ref().map(|process| process.partitions.status());
+            format!("node {id}: {:?} bytes, {status:?}; ", node.disk.bytes())
+        };
+        let nodes: String = self.nodes.iter().map(node).collect();
+        format!("{nodes}spool of {} bytes; {:x?}", self.catalog.spool_bytes(), self.catalog.placements())
+    }
+}

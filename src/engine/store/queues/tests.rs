@@ -1,0 +1,172 @@
+//! A partition and its records against plain lists, under random commands, saves and restarts.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use rookery_cluster::partitions::simulation::MemoryDisk;
+use rookery_cluster::partitions::{Records, Tree};
+
+use super::saved::SavedPartition;
+use crate::domain::queue::command::{NewHead, QueueBatch, QueueChange, QueueCommand, TrimReason};
+use crate::domain::queue::{QueueId, QueuedMessage, SPAN};
+use crate::domain::stamp::Stamp;
+use crate::domain::timestamp::Timestamp;
+use crate::mqtt::qos::QoS;
+use crate::store::wire::queue::{decode_batch, encode_batch};
+
+struct Bench {
+    tree: Arc<dyn Tree>,
+    saved: SavedPartition,
+}
+
+fn stamp(index: u64) -> Stamp {
+    Stamp { term: 1, index, serial: 0 }
+}
+
+fn message(payload: Vec<u8>) -> Arc<QueuedMessage> {
+    Arc::new(QueuedMessage::new(
+        Timestamp::default(),
+        "t".into(),
+        QoS::AtLeastOnce,
+        Bytes::new(),
+        payload.into(),
+    ))
+}
+
+impl Bench {
+    fn new() -> Self {
+        Self::open(MemoryDisk::default().open().1)
+    }
+
+    fn open(tree: Arc<dyn Tree>) -> Self {
+        Self { saved: SavedPartition::open(Records::new(Arc::clone(&tree), 1)).unwrap(), tree }
+    }
+
+    fn apply_of(&mut self, origin: Option<(u32, u128)>, command: QueueCommand) {
+        let batch = QueueBatch { stamp: stamp(1), commands: vec![command] };
+        assert_eq!(decode_batch(encode_batch(&batch)).as_ref(), Ok(&batch));
+        self.saved.machine.apply(origin, batch, |_, _| {});
+    }
+
+    fn change(&mut self, id: u64, change: QueueChange) {
+        self.apply_of(None, QueueCommand::Change(QueueId(id), change));
+    }
+
+    /// Saves, and removes the garbage at once.
+    fn save(&mut self) {
+        let (records, mut changes) = (Records::new(Arc::clone(&self.tree), 1), self.saved.save().unwrap());
+        for (from, to) in std::mem::take(&mut changes.garbage) {
+            changes.writes.extend(records.scan(&from, &to).map(|found| (found.unwrap().0.to_vec(), None)));
+        }
+        records.change(changes, Vec::new());
+    }
+
+    fn read(&self, id: u64, skipped: usize) -> Vec<Arc<QueuedMessage>> {
+        let (mut found, id) = (Vec::new(), QueueId(id));
+        if let Some(queue) = self.saved.machine.queue(id) {
+            let keep = |message| {
+                found.push(message);
+                true
+            };
+            self.saved.read((id, queue), queue.state.head.number + skipped as u64, keep).unwrap();
+        }
+        found
+    }
+
+    fn bytes(&self) -> usize {
+        self.tree.scan(&[0], &[255]).map(|found| found.unwrap().1.len()).sum()
+    }
+}
+
+#[test]
+fn queues_hold_what_lists_would_and_leave_nothing_behind() {
+    for seed in 0..20 {
+        let (mut chance, mut bench) = (StdRng::seed_from_u64(seed), Bench::new());
+        let mut lists: BTreeMap<u64, VecDeque<Arc<QueuedMessage>>> = BTreeMap::new();
+        for step in 0..400_u32 {
+            let id = chance.random_range(0..4);
+            match chance.random_range(0..20) {
+                0..12 => {
+                    let message = message(step.to_be_bytes().repeat(if chance.random() { 1 } else { 1200 }));
+                    let ids: Vec<u64> = (0..4).filter(|other| *other == id || chance.random()).collect();
+                    ids.iter().for_each(|id| lists.entry(*id).or_default().push_back(Arc::clone(&message)));
+                    bench.apply_of(
+                        None,
+                        QueueCommand::Append(ids.into_iter().map(QueueId).collect(), message),
+                    );
+                }
+                12..16 if let Some(queue) = bench.saved.machine.queue(QueueId(id)) => {
+                    let list = lists.entry(id).or_default();
+                    let gone = list.drain(..chance.random_range(0..=list.len()));
+                    let position = gone.fold(queue.state.head, |position, message| position.after(&message));
+                    let head = NewHead { position, oldest_at: Timestamp::default() };
+                    let trim = QueueChange::Trim(head, TrimReason::Full, Timestamp::default());
+                    bench.change(id, if chance.random() { QueueChange::Progress(head) } else { trim });
+                }
+                16 => {
+                    lists.remove(&id);
+                    bench.change(id, QueueChange::Drop);
+                }
+                17 => {
+                    bench.save();
+                    bench = Bench::open(bench.tree);
+                }
+                _ => bench.save(),
+            }
+            let list = lists.entry(id).or_default();
+            let skipped = chance.random_range(0..=list.len());
+            assert!(bench.read(id, skipped).iter().eq(list.iter().skip(skipped)), "seed {seed}, step {step}");
+            let bytes = bench.saved.machine.queue(QueueId(id)).map_or(0, |queue| queue.state.bytes());
+            assert_eq!(bytes, list.iter().map(|message| message.bytes() as u64).sum::<u64>());
+        }
+        (0..4).for_each(|id| bench.change(id, QueueChange::Drop));
+        bench.save();
+        assert_eq!(
+            bench.tree.scan(&[0], &[255]).count(),
+            1,
+            "seed {seed}: only the partition's own record stays"
+        );
+    }
+}
+
+#[test]
+fn a_message_for_many_queues_is_saved_once_and_one_that_is_consumed_soon_never() {
+    let mut bench = Bench::new();
+    bench.apply_of(None, QueueCommand::Append((0..100).map(QueueId).collect(), message(vec![7; 100_000])));
+    bench.apply_of(None, QueueCommand::Append(vec![QueueId(100)], message(vec![8; 100_000])));
+    let position = bench.saved.machine.queue(QueueId(100)).unwrap().state.end;
+    bench.change(100, QueueChange::Progress(NewHead { position, oldest_at: Timestamp::default() }));
+    bench.save();
+    assert!((100_000..120_000).contains(&bench.bytes()), "{} bytes", bench.bytes());
+    assert_eq!(bench.read(99, 0), [message(vec![7; 100_000])]);
+}
+
+#[test]
+fn what_may_have_been_sent_is_exact_after_a_goodbye_and_a_span_after_a_loss() {
+    let mut bench = Bench::new();
+    let append = |bench: &mut Bench, epoch: Stamp, count| {
+        let command = QueueCommand::Append(vec![QueueId(1)], message(Vec::new()));
+        (0..count).for_each(|_| bench.apply_of(Some((7, epoch.entry())), command.clone()));
+    };
+    let state = |bench: &Bench| bench.saved.machine.queue(QueueId(1)).unwrap().state.clone();
+    append(&mut bench, stamp(1), 10);
+    bench.change(1, QueueChange::Attach { connection: stamp(2), node: 7 });
+    bench.change(1, QueueChange::Detach { connection: stamp(2), sent: 4 });
+    bench.change(1, QueueChange::Attach { connection: stamp(3), node: 7 });
+    bench.change(1, QueueChange::Detach { connection: stamp(2), sent: 9 });
+    assert_eq!((state(&bench).sent, state(&bench).node), (4, Some(7)), "an older connection has no say");
+
+    bench.apply_of(None, QueueCommand::Fence(7, stamp(5)));
+    append(&mut bench, stamp(1), 1);
+    assert_eq!((state(&bench).sent, state(&bench).messages()), (10, 10), "the old epoch adds nothing");
+
+    append(&mut bench, stamp(5), 2 * SPAN);
+    bench.change(1, QueueChange::Attach { connection: stamp(6), node: 7 });
+    bench.apply_of(None, QueueCommand::Fence(7, stamp(5)));
+    assert_eq!(state(&bench).sent, 10, "a fence does not end the connections of the next epoch");
+    bench.change(1, QueueChange::Attach { connection: stamp(7), node: 8 });
+    assert_eq!(state(&bench).sent, SPAN);
+}
