@@ -302,9 +302,9 @@ mod tests {
 
     #[test]
     fn a_term_is_not_used_twice() {
-        let time_of_day = unused_term(5);
+        let time_of_day = unused_term(5, time_of_day_ms(), rand::random());
         assert!(time_of_day > 1_000_000_000_000);
         let ahead_of_the_clock = u64::MAX / 2;
-        assert!(unused_term(ahead_of_the_clock) > ahead_of_the_clock);
+        assert!(unused_term(ahead_of_the_clock, time_of_day_ms(), rand::random()) > ahead_of_the_clock);
     }
 }

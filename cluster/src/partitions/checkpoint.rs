@@ -104,8 +104,8 @@ impl Checkpoints {
             let now = around.peers.now;
             let interval =
                 if around.peers.is_full(around.peers.own_id) { INTERVAL_WHEN_FULL } else { INTERVAL };
-            let is_late = now - self.begun_at >= interval
-                && (self.is_dirty || groups.values().any(|group| group.core.saved != group.core.applied()));
+            let is_late =
+                now - self.begun_at >= interval && (self.is_dirty || !groups.values().all(Group::is_flushed));
             if bytes >= self.due_bytes || is_late || groups.values().any(|group| group.receiver.needs_flush())
             {
                 (self.stage, self.begun_at, self.is_dirty) = (Stage::Saving(0), now, false);

@@ -16,6 +16,9 @@ pub trait PartitionEnvironment: Send + Sync + 'static {
     /// Those of the disk.
     fn open(&self) -> io::Result<(Arc<dyn SegmentFiles>, Arc<dyn Tree>)>;
 
+    /// Whether [`Self::open`] would find files.
+    fn has_files(&self) -> bool;
+
     /// Moves damaged files out of the way, so that [`Self::open`] begins anew. Blocks.
     ///
     /// # Errors

@@ -119,7 +119,7 @@ impl Group {
             GroupEvent::Export(answer) => {
                 self.core.save(&mut *around.owner)?;
                 let transfer = around.peers.environment.random();
-                let _ended = answer.send((self.core.record.clone(), self.core.records().all(), transfer));
+                let _ended = answer.send((self.core.record.clone(), self.core.records().all()?, transfer));
             }
             GroupEvent::Install(record, done) => {
                 self.receiver.install(&mut self.core, record);
@@ -273,6 +273,10 @@ impl Group {
             Some(_) => self.election.note_heard(),
             None => self.election.tick(&self.core, &mut around.peers),
         }
+    }
+
+    pub(super) fn is_flushed(&self) -> bool {
+        self.flushed == self.core.applied()
     }
 
     pub(super) fn flush_begins(&mut self) {

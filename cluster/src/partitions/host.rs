@@ -370,7 +370,10 @@ impl Host {
     }
 
     fn open_if_needed(&mut self) {
-        if !self.has_served || self.own_partitions().next().is_none() {
+        // Replicas that have moved away meanwhile are still to be deleted.
+        let is_needed =
+            || self.own_partitions().next().is_some() || self.around.peers.environment.has_files();
+        if !self.has_served || !is_needed() {
             return;
         }
         // Only while the others have a majority without these files. Else they may be all that is left.

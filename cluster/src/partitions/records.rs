@@ -9,6 +9,7 @@
 //!
 //! Numbers are eight bytes, big-endian.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
@@ -72,9 +73,18 @@ impl Records {
         self.tree.write(more);
     }
 
-    pub(super) fn all(&self) -> Scan {
+    /// All records but garbage, which another node would never know to remove.
+    pub(super) fn all(&self) -> io::Result<Scan> {
         let (from, to) = bounds(self.prefix);
-        without_prefix(self.tree.scan(&from, &to))
+        // First, because the note of a range is removed after its keys.
+        let mut garbage: VecDeque<_> =
+            garbage_between(&*self.tree, &own_key(GARBAGE, &[&from]), &own_key(GARBAGE, &[&to]))?.into();
+        let is_kept = move |found: &io::Result<(Bytes, Bytes)>| {
+            let Ok((key, _)) = found else { return true };
+            while garbage.pop_front_if(|(_, to)| *to <= *key).is_some() {}
+            garbage.front().is_none_or(|(from, _)| key < from)
+        };
+        Ok(without_prefix(Box::new(self.tree.scan(&from, &to).filter(is_kept))))
     }
 
     fn key(&self, key: &[u8]) -> Vec<u8> {
@@ -102,11 +112,6 @@ fn own_key(kind: u8, rest: &[&[u8]]) -> Vec<u8> {
     key
 }
 
-fn scan_kind(tree: &dyn Tree, kind: u8) -> impl Iterator<Item = io::Result<(Bytes, Bytes)>> {
-    let scan = tree.scan(&own_key(kind, &[]), &own_key(kind + 1, &[]));
-    scan.map(|found| found.map(|(key, value)| (key.slice(PREFIX_BYTES + 1..), value)))
-}
-
 /// Sets or removes a record of kind [`REPLICA`] or [`ARRIVING`].
 pub(super) fn replica_record(kind: u8, replica: u64, record: Option<&ReplicaRecord>) -> TreeWrite {
     (own_key(kind, &[&replica.to_be_bytes()]), record.map(|record| record.encode_to_vec().into()))
@@ -115,10 +120,10 @@ pub(super) fn replica_record(kind: u8, replica: u64, record: Option<&ReplicaReco
 /// All records of kind [`REPLICA`] or [`ARRIVING`], with their replicas.
 pub(super) fn replica_records(tree: &dyn Tree, kind: u8) -> io::Result<Vec<(u64, ReplicaRecord)>> {
     let read = |(key, value): (Bytes, Bytes)| {
-        let replica = u64::from_be_bytes(key[..].try_into().map_err(damaged)?);
+        let replica = u64::from_be_bytes(key[PREFIX_BYTES + 1..].try_into().map_err(damaged)?);
         Ok((replica, ReplicaRecord::decode(value).map_err(damaged)?))
     };
-    scan_kind(tree, kind).map(|found| found.and_then(read)).collect()
+    tree.scan(&own_key(kind, &[]), &own_key(kind + 1, &[])).map(|found| found.and_then(read)).collect()
 }
 
 fn garbage(from: &[u8], to: &[u8]) -> TreeWrite {
@@ -133,8 +138,12 @@ pub(super) fn discard(prefix: u64) -> TreeWrite {
 
 /// The ranges of keys that are garbage by now.
 pub(super) fn list_garbage(tree: &dyn Tree) -> io::Result<Vec<(Bytes, Bytes)>> {
-    let range = |(both, to): (Bytes, Bytes)| (both.slice(..both.len().saturating_sub(to.len())), to);
-    scan_kind(tree, GARBAGE).map(|found| found.map(range)).collect()
+    garbage_between(tree, &own_key(GARBAGE, &[]), &own_key(GARBAGE + 1, &[]))
+}
+
+fn garbage_between(tree: &dyn Tree, from: &[u8], to: &[u8]) -> io::Result<Vec<(Bytes, Bytes)>> {
+    let range = |(note, to): (Bytes, Bytes)| (note.slice(PREFIX_BYTES + 1..note.len() - to.len()), to);
+    tree.scan(from, to).map(|found| found.map(range)).collect()
 }
 
 /// Removes garbage. It must have been listed before a flush that has ended, or a crash could bring back a machine that

@@ -60,6 +60,10 @@ impl PartitionEnvironment for System {
         Ok((Arc::new(files::SegmentDirectory::new(log)), Arc::new(tree)))
     }
 
+    fn has_files(&self) -> bool {
+        self.data_dir.join("queues").exists()
+    }
+
     fn set_aside(&self) -> io::Result<()> {
         let aside = self.data_dir.join("queues.damaged");
         if aside.exists() {

@@ -228,7 +228,7 @@ impl Clients {
             let (batch, missing) =
                 (QueueBatch { stamp: world.catalog.stamp(), commands }, Arc::clone(&missing));
             queues.submit_awaited(partition, epoch, &batch, move || {
-                drop(missing.fetch_sub(1, Ordering::Relaxed))
+                missing.fetch_sub(1, Ordering::Relaxed);
             });
         }
         publisher.unanswered.push((name, missing));

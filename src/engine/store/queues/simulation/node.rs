@@ -89,6 +89,10 @@ impl PartitionEnvironment for Seam {
         Ok(self.disk.open())
     }
 
+    fn has_files(&self) -> bool {
+        self.disk.bytes() != (0, 0)
+    }
+
     fn set_aside(&self) -> io::Result<()> {
         self.disk.wipe();
         Ok(())

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::node::{Process, time_of_day};
 use crate::domain::catalog::{Catalog, Command, Event, Outcome, Rejection};
-use crate::domain::placement::{Host, plan};
+use crate::domain::placement::{ReplicaHost, plan};
 use crate::domain::timestamp::Timestamp;
 
 /// Nodes are numbered from 1. The last never holds a replica.
@@ -139,7 +139,7 @@ impl World {
 
     fn entry<T>(&mut self, change: impl FnOnce(&mut Catalog, u64, &mut Vec<Event>) -> T) -> T {
         let (index, mut events) = (self.entries.len() as u64 + 1, Vec::new());
-        self.catalog.begin_entry(1, index);
+        self.catalog.enter(1, index);
         let result = change(&mut self.catalog, index, &mut events);
         self.entries.push((self.catalog.clone(), events));
         result
@@ -162,12 +162,12 @@ impl World {
         }
         if self.catalog.partition_count() > 0 && self.chance.random_ratio(1, 20) {
             let serves = |id| self.catalog.epoch_of_node(id).is_some();
-            let host = |(id, node): (&u32, &Node)| Host {
+            let host = |(id, node): (&u32, &Node)| ReplicaHost {
                 node: *id,
                 is_candidate: node.is_candidate,
                 serves: serves(*id),
             };
-            let hosts: Vec<Host> = self.nodes.iter().map(host).collect();
+            let hosts: Vec<ReplicaHost> = self.nodes.iter().map(host).collect();
             let changes = plan(self.catalog.placements(), self.catalog.partition_count(), &hosts, || {
                 self.chance.random()
             });
