@@ -104,6 +104,7 @@ class Run:
         cluster, random = found["cluster"], "random_faults_break_no_promise"
         jobs = [suite for name, suite in found.items() if name in suites.ONLY_IN_ALL]
         jobs += [suites.long_run(cluster, f"long seed, {it} nodes", random, SECONDS=300, NODES=it) for it in (3, 5)]
+        jobs.append(suites.more_seeds(found["rookery_engine-lib"]))
         # Each of these runs several nodes or machines at once.
         self.side_by_side(jobs, max(1, self.options.jobs - 1))
         self.executor.run(suites.long_run(cluster, "long subscribe-then-publish", "p1_subscribe", ITERATIONS=20_000))

@@ -84,6 +84,12 @@ def other_packages(*, has_clippy: bool) -> Iterator[Job]:
     yield Job("fuzz targets with libFuzzer", [command], niceness=NICENESS)
 
 
+def more_seeds(engine: Job) -> Job:
+    """The simulation of the queues, with other seeds than its own."""
+    command = [*engine.commands[0], "queues::simulation::nothing_acknowledged"]
+    return replace(engine, name="simulation, 40 seeds", commands=[command], environment={"ROOKERY_SIMULATION_SEEDS": "4..44"})
+
+
 def long_run(cluster: Job, name: str, test: str, **variables: int) -> Job:
     """One test of the cluster suite, with variables that begin with ROOKERY_CLUSTER_."""
     environment = {f"ROOKERY_CLUSTER_{key}": str(value) for key, value in variables.items()}

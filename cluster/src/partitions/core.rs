@@ -110,6 +110,17 @@ impl GroupCore {
         tokio::spawn(work(self.raft.clone(), self.events.clone()));
     }
 
+    /// Stands for election in the next term.
+    pub(super) fn stand(&self) {
+        let vote = self.log.vote();
+        if vote.is_committed() && vote.leader_id.node_id == self.replica {
+            // The core still takes itself for the leader, after it has lost its quorum, and would not stand.
+            self.adopt(Vote::new(vote.leader_id.term + 1, self.replica));
+        } else {
+            drop(self.raft.trigger().elect().now_or_never());
+        }
+    }
+
     /// Gives up the present leader for `vote`, and stands in the term after it if the vote names this replica.
     pub(super) fn adopt(&self, vote: Vote) {
         let stands = vote.leader_id.node_id == self.replica;

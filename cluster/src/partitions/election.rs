@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures::FutureExt as _;
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{Empty, VoteResponse};
 use tokio::time::Instant;
@@ -141,12 +140,12 @@ impl GroupElection {
                 core.spawn(|raft, _| async move { drop(raft.initialize(all).await) });
             }
             _ if founds || !is_due => return,
-            Candidacy::First => drop(core.raft.trigger().elect().now_or_never()),
+            Candidacy::First => core.stand(),
             // Not all at once.
             Candidacy::Ordinary
                 if leaderless >= STAND_AGAIN && peers.environment.random().is_multiple_of(8) =>
             {
-                drop(core.raft.trigger().elect().now_or_never());
+                core.stand();
             }
             Candidacy::Exceptional { beyond } => {
                 let environment = &peers.environment;

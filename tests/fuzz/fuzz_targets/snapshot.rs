@@ -1,9 +1,11 @@
-//! Any bytes, as a snapshot and as a command of the log: nothing panics or takes memory beyond its input, and what is
-//! accepted is written and read again as the same.
+//! Any bytes, as a snapshot, as a command of the log and as one of a partition: nothing panics or takes memory beyond
+//! its input, and what is accepted is written and read again as the same.
 
 #![cfg_attr(not(test), no_main)]
 
+use rookery_engine::domain::queue::partition::Partition;
 use rookery_engine::store::FORMATS;
+use rookery_engine::store::wire::queue::{decode_batch, encode_batch};
 use rookery_engine::store::wire::{decode_command, encode_command, read_snapshot, write_snapshot};
 
 #[cfg(not(test))]
@@ -12,6 +14,14 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| fuzz(input));
 pub fn fuzz(input: &[u8]) {
     // Every format since the first that holds all which can be decoded.
     (2..=FORMATS.newest()).for_each(|format| check(input, format));
+    if let Ok(batch) = decode_batch(bytes::Bytes::copy_from_slice(input))
+        && !batch.commands.is_empty()
+    {
+        assert_eq!(decode_batch(encode_batch(&batch)).as_ref(), Ok(&batch));
+        let mut partition = Partition::default();
+        partition.apply(Some((1, 1)), batch, |_, _| {});
+        assert!(partition.queues().all(|(_, queue)| queue.unsaved.len() as u64 == queue.state.messages()));
+    }
 }
 
 fn check(input: &[u8], format: u32) {

@@ -7,8 +7,8 @@ use super::buffer::Transport;
 use crate::actors::close::CloseReason;
 use crate::mqtt::version::Version;
 
-/// Whether a connection is still to be sent retained messages for new subscriptions, and then the live ones that were
-/// held back.
+/// Whether a connection is still to be sent retained messages for new subscriptions, then the live ones that were held
+/// back, and then what has come of its queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RetainedTurn {
     /// It is not.
