@@ -122,8 +122,11 @@ pub async fn run(
         has_stopped: false,
     };
     let (mut timer, mut first) = (pin!(tokio::time::sleep_until(now)), None);
-    while !host.has_stopped {
+    loop {
         let goes_on = host.turn(first).await;
+        if host.has_stopped {
+            return;
+        }
         let deadline = if goes_on { host.next_tick.min(Instant::now() + SOON) } else { host.next_tick };
         if timer.deadline() != deadline {
             timer.as_mut().reset(deadline);
