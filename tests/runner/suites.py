@@ -86,7 +86,7 @@ def other_packages(*, has_clippy: bool) -> Iterator[Job]:
 
 def more_seeds(engine: Job) -> Job:
     """The simulation of the queues, with other seeds than its own."""
-    command = [*engine.commands[0], "queues::simulation::nothing_acknowledged"]
+    command = [*engine.commands[0], "queues::tests::simulation::nothing_acknowledged"]
     return replace(engine, name="simulation, 40 seeds", commands=[command], environment={"ROOKERY_SIMULATION_SEEDS": "4..44"})
 
 

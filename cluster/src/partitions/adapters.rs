@@ -34,7 +34,7 @@ pub(super) enum GroupEvent {
     /// A call to another replica.
     Call(u64, Body, oneshot::Sender<Body>),
     /// The answer to a call of another replica.
-    Answer(Caller, Body),
+    Answer(CallingReplica, Body),
     /// The core has taken an append of a leader.
     Followed,
     /// Whether the log holds what a heartbeat has named.
@@ -51,7 +51,7 @@ pub(super) enum GroupEvent {
 
 /// A replica that waits for an answer.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Caller {
+pub(super) struct CallingReplica {
     pub(super) replica: u64,
     pub(super) call: u64,
 }

@@ -1,7 +1,7 @@
 //! Checkpoints: all machines are saved into the tree and flushed together. Only then may the log be purged.
 //!
-//! Between checkpoints a machine keeps its changes in memory, so what is added and removed again in that time is written
-//! to the log alone.
+//! Between checkpoints a machine keeps its changes in memory, so what is added and removed again in that time is
+//! written to the log alone.
 
 use std::collections::BTreeMap;
 use std::io;

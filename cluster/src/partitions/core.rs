@@ -10,13 +10,13 @@ use openraft::raft::AppendEntriesRequest;
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{FrameItem, ReplicaRecord};
 
-use super::adapters::{Caller, GroupEvent, GroupMachine, GroupSender};
+use super::adapters::{CallingReplica, GroupEvent, GroupMachine, GroupSender};
 use super::environment::Tree;
 use super::log::{GroupLog, SharedLog};
 use super::owner::{PartitionLayout, PartitionOwner, ReplicaSet, node_of};
 use super::peers::PartitionPeers;
 use super::raft::{self, GroupRaft};
-use super::records::{self, REPLICA, Records};
+use super::records::{self, MachineRecords, REPLICA};
 use crate::entries::convert;
 use crate::entries::raft::{LogId, Vote};
 
@@ -67,8 +67,8 @@ impl GroupCore {
         self.record.applied.map(convert::log_id)
     }
 
-    pub(super) fn records(&self) -> Records {
-        Records::new(Arc::clone(&self.tree), self.record.prefix)
+    pub(super) fn records(&self) -> MachineRecords {
+        MachineRecords::new(Arc::clone(&self.tree), self.record.prefix)
     }
 
     /// Brings the tree up to what is applied.
@@ -98,7 +98,7 @@ impl GroupCore {
         peers.send(node_of(to), FrameItem { partition, to, from, call, body: Some(body) });
     }
 
-    pub(super) fn answer(&self, peers: &mut PartitionPeers, caller: Caller, body: Body) {
+    pub(super) fn answer(&self, peers: &mut PartitionPeers, caller: CallingReplica, body: Body) {
         self.send(peers, caller.replica, caller.call, body);
     }
 

@@ -1,5 +1,5 @@
-//! When a replica stands for election, and when it votes. The rules are the catalog's ([`crate::consensus::ballot`]): it
-//! first asks whether a quorum misses the leader too, and one that has just started may have lost what it confirmed.
+//! When a replica stands for election, and when it votes. The rules are the catalog's ([`crate::consensus::ballot`]):
+//! it first asks whether a quorum misses the leader too, and one that has just started may have lost what it confirmed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -8,7 +8,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{self as pb, Empty};
 
-use super::adapters::{Caller, GroupEvent};
+use super::adapters::{CallingReplica, GroupEvent};
 use super::applied;
 use super::core::{GroupCore, Surroundings};
 use super::election::GroupElection;
@@ -159,7 +159,7 @@ impl Group {
     }
 
     /// Takes a call or a note of another replica. Returns the bytes that it has written to the tree.
-    pub(super) fn receive(&mut self, caller: Caller, body: Body, around: &mut Surroundings) -> usize {
+    pub(super) fn receive(&mut self, caller: CallingReplica, body: Body, around: &mut Surroundings) -> usize {
         let (peers, now) = (&mut around.peers, tokio::time::Instant::now());
         match body {
             Body::Append(append) => self.append(caller, append),
@@ -205,7 +205,7 @@ impl Group {
         self.has_diverged
     }
 
-    fn append(&mut self, caller: Caller, append: pb::PartitionAppend) {
+    fn append(&mut self, caller: CallingReplica, append: pb::PartitionAppend) {
         let (vote, prev_log_id) =
             (convert::vote(append.vote).unwrap_or_default(), append.previous.map(convert::log_id));
         let entries: io::Result<Vec<GroupEntry>> = append.entries.into_iter().map(raft::entry).collect();

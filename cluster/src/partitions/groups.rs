@@ -11,7 +11,7 @@ use rookery_proto::rookery::cluster::v1::{Empty, FrameItem, Lead, ReplicaRecord}
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::adapters::{Caller, GroupEvent, GroupSender};
+use super::adapters::{CallingReplica, GroupEvent, GroupSender};
 use super::checkpoint::{Checkpoints, JobDone, Jobs};
 use super::core::{GroupCore, Surroundings};
 use super::environment::{PartitionEnvironment, Tree};
@@ -235,7 +235,8 @@ impl Groups {
             self.groups.get_mut(&(item.partition as u16)).filter(|group| group.core.replica == item.to);
         match group.filter(|_| !adds || !self.checkpoints.is_congested) {
             Some(group) if let Some(body) = item.body => {
-                let bytes = group.receive(Caller { replica: item.from, call: item.call }, body, around);
+                let bytes =
+                    group.receive(CallingReplica { replica: item.from, call: item.call }, body, around);
                 self.checkpoints.tree_bytes += bytes as u64;
             }
             _ => refuse(&item, around),

@@ -42,4 +42,4 @@ pub use host::{PartitionOptions, run};
 pub use owner::{
     Asker, CommandOrigin, NodeEpoch, PartitionActions, PartitionLayout, PartitionOwner, ReplicaSet, node_of,
 };
-pub use records::{RecordChanges, Records};
+pub use records::{MachineRecords, RecordChanges};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::records::{RecordChanges, Records};
+use super::records::{MachineRecords, RecordChanges};
 
 /// The node that holds a replica: the lower half of its Raft identifier. The upper half is random.
 #[must_use]
@@ -97,7 +97,7 @@ pub trait PartitionOwner: Send + 'static {
     ///
     /// # Errors
     /// Those of `records`.
-    fn open(&mut self, partition: u16, records: Records) -> io::Result<()>;
+    fn open(&mut self, partition: u16, records: MachineRecords) -> io::Result<()>;
 
     /// The node has no replica of the partition any more.
     fn close(&mut self, partition: u16);

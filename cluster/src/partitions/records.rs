@@ -32,12 +32,12 @@ const REMOVED_PER_FLUSH: usize = 256 * REMOVED_AT_ONCE;
 
 /// What the machine of one replica has saved.
 #[derive(Clone)]
-pub struct Records {
+pub struct MachineRecords {
     tree: Arc<dyn Tree>,
     prefix: u64,
 }
 
-/// Changes of [`Records`], which take effect together.
+/// Changes of [`MachineRecords`], which take effect together.
 #[derive(Debug, Default)]
 pub struct RecordChanges {
     /// Keys to set or remove; each once.
@@ -46,10 +46,10 @@ pub struct RecordChanges {
     pub garbage: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-impl Records {
+impl MachineRecords {
     /// Those with this prefix.
-    pub fn new(tree: Arc<dyn Tree>, prefix: u64) -> Records {
-        Records { tree, prefix }
+    pub fn new(tree: Arc<dyn Tree>, prefix: u64) -> MachineRecords {
+        MachineRecords { tree, prefix }
     }
 
     /// The value of a key.

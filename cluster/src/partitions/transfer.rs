@@ -7,11 +7,11 @@ use openraft::Snapshot;
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{Empty, PieceTaken, ReplicaRecord, SnapshotPiece};
 
-use super::adapters::{Caller, GroupEvent};
+use super::adapters::{CallingReplica, GroupEvent};
 use super::core::GroupCore;
 use super::peers::PartitionPeers;
 use super::raft;
-use super::records::{self, ARRIVING, REPLICA, RecordChanges, Records};
+use super::records::{self, ARRIVING, MachineRecords, REPLICA, RecordChanges};
 use crate::entries::convert;
 use crate::entries::raft::Vote;
 
@@ -25,7 +25,7 @@ struct Arriving {
     next_number: u64,
     record: ReplicaRecord,
     vote: Vote,
-    caller: Caller,
+    caller: CallingReplica,
     stage: Stage,
 }
 
@@ -44,7 +44,7 @@ impl SnapshotReceiver {
         &mut self,
         core: &GroupCore,
         peers: &mut PartitionPeers,
-        caller: Caller,
+        caller: CallingReplica,
         piece: SnapshotPiece,
     ) -> usize {
         let (vote, mut record) =
@@ -76,7 +76,7 @@ impl SnapshotReceiver {
             piece.records.into_iter().map(|record| (record.key.to_vec(), Some(record.value))).collect();
         let applied = arriving.record.applied.filter(|_| piece.is_last);
         let noted = ReplicaRecord { applied, ..arriving.record.clone() };
-        Records::new(Arc::clone(&core.tree), noted.prefix).change(
+        MachineRecords::new(Arc::clone(&core.tree), noted.prefix).change(
             RecordChanges { writes, garbage: Vec::new() },
             vec![records::replica_record(ARRIVING, core.replica, Some(&noted))],
         );

@@ -1,8 +1,9 @@
 //! The bytes of the shared log.
 //!
-//! A segment begins with `RKQLOG1\0`, a *mark* and its checksum. Records follow: length (four bytes), checksum and a
-//! `SegmentRecord`. Numbers are little-endian, checksums eight bytes of XXH3. After each sync the mark is set to the end
-//! of the records. So a bad record before the mark is damage, and one after it was never confirmed and is cut off.
+//! A segment begins with `RKQLOG1\0`, a *mark* and its checksum. Records follow: length (four bytes), checksum
+//! and a `SegmentRecord`. Numbers are little-endian, checksums eight bytes of XXH3. After each sync the mark is set to
+//! the end of the records. So a bad record before the mark is damage, and one after it was never confirmed and is cut
+//! off.
 
 use std::io;
 

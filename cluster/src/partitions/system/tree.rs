@@ -59,7 +59,8 @@ impl LsmTree {
         })
     }
 
-    /// No read that begins from now on needs what was replaced before this number. Those that have begun hold their files.
+    /// No read that begins from now on needs what was replaced before this number. Those that have begun hold their
+    /// files.
     fn watermark(&self) -> u64 {
         let _turn = self.turn.lock();
         self.sequence.get()

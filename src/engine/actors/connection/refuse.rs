@@ -44,8 +44,8 @@ impl LiveSession {
         packet.dup && self.persistent.is_some()
     }
 
-    /// `bytes` begin with a packet that is too large to be read. If a persistent client repeats it, it is refused by its
-    /// topic and identifier alone. `None` while those have not come; else what to do, after the packet is skipped.
+    /// `bytes` begin with a packet that is too large to be read. If a persistent client repeats it, it is refused by
+    /// its topic and identifier alone. `None` while those have not come; else what to do, after the packet is skipped.
     #[cold]
     pub(super) fn refuse_unread(
         &mut self,

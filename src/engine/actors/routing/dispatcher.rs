@@ -63,8 +63,8 @@ pub struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// Sends a message to the connections of its route; not to queues. The caller bounds its own rate. The tickets say what can be waited for with
-    /// [`Forwarding::wait_for`].
+    /// Sends a message to the connections of its route; not to queues. The caller bounds its own rate. The tickets say
+    /// what can be waited for with [`Forwarding::wait_for`].
     pub fn deliver(&self, route: &Route, message: &OutgoingMessage<'_>) -> Vec<Ticket> {
         let route = route.direct(message.qos);
         fan_out::deliver_on_this_node(&self.shards, route, message);

@@ -49,13 +49,12 @@ impl ShardState {
         let mut partitions = 0_u64;
         for of_partition in copies.chunk_by(|one, other| one.partition == other.partition) {
             let partition = of_partition[0].partition;
-            let mut appends =
-                of_partition.iter().filter_map(|copy| Some((copy.append(message, origin)?, copy))).peekable();
-            while let Some((append, copy)) = appends.next() {
+            let mut appends = of_partition.iter().filter_map(|copy| copy.append(message, origin)).peekable();
+            while let Some(append) = appends.next() {
                 let batch = self.batch(partition, epoch);
                 batch.batch.stamp = batch.batch.stamp.max(stamp);
+                batch.bytes += append.bytes();
                 batch.batch.commands.push(append);
-                batch.bytes += message.bytes() + 8 * copy.queues();
                 batch.pending.extend(appends.peek().is_none().then_some(pending));
                 partitions |= 1 << partition;
                 if batch.bytes >= BATCH_BYTES {
@@ -81,7 +80,8 @@ impl ShardState {
         partitions.count_ones() as u16
     }
 
-    /// Whether messages of a connection may not be in their queues yet. If so, it is resumed when that may have changed.
+    /// Whether messages of a connection may not be in their queues yet. If so, it is resumed when that may have
+    /// changed.
     pub(super) fn waits_for_queues(&mut self, slot: OutboxSlot) -> bool {
         let Some(state) = self.get(slot.into()).and_then(|outbox| outbox.acknowledgements.as_mut()) else {
             return false;

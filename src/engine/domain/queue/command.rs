@@ -31,6 +31,13 @@ pub enum QueueCommand {
     Taken(Stamp),
 }
 
+impl QueueCommand {
+    /// About how large it is, if it carries a message.
+    pub fn bytes(&self) -> usize {
+        if let Self::Append(queues, message) = self { message.bytes() + 8 * queues.len() } else { 0 }
+    }
+}
+
 /// A change of one queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueueChange {

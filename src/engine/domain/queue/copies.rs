@@ -107,9 +107,4 @@ impl QueueCopy {
         };
         Some(QueueCommand::Append(self.queues.clone(), message))
     }
-
-    /// How many queues they are.
-    pub fn queues(&self) -> usize {
-        self.queues.len()
-    }
 }

@@ -73,8 +73,8 @@ pub struct FeedProgress {
 }
 
 impl Feed {
-    /// From where to ask for the next page, and for how many bytes; `None` while messages wait. With `is_tight` memory is
-    /// short.
+    /// From where to ask for the next page, and for how many bytes; `None` while messages wait. With `is_tight` memory
+    /// is short.
     pub fn wanted(&self, is_tight: bool) -> Option<(Option<QueuePosition>, u32)> {
         let bytes = if is_tight { PAGE_BYTES_MIN } else { self.page_bytes.max(PAGE_BYTES_MIN) };
         self.waiting.is_empty().then_some((self.next, bytes))

@@ -10,7 +10,7 @@ use crate::domain::queue::QueueAddress;
 use crate::domain::queue::command::TrimReason;
 use crate::domain::timestamp::Timestamp;
 
-const LOG_TARGET: &str = "rookery::queues";
+pub(super) const LOG_TARGET: &str = "rookery::queues";
 
 /// A queue is named once in this time, and at most this many are. The metrics count all.
 const PAUSE_S: u64 = 60;

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rookery_cluster::partitions::{
-    Asker, CommandOrigin, NodeEpoch, PartitionActions, PartitionLayout, PartitionOwner, RecordChanges,
-    Records, ReplicaSet,
+    Asker, CommandOrigin, MachineRecords, NodeEpoch, PartitionActions, PartitionLayout, PartitionOwner,
+    RecordChanges, ReplicaSet,
 };
 
 use super::directory::{QueueDirectory, QueueSignals};
-use super::drops::DropLog;
+use super::drops::{DropLog, LOG_TARGET};
 use super::feeds::Feeds;
 use super::inspection::Inspections;
 use super::metrics::QueueMetrics;
@@ -213,7 +213,7 @@ impl PartitionOwner for QueueOwner {
         }
     }
 
-    fn open(&mut self, partition: u16, records: Records) -> io::Result<()> {
+    fn open(&mut self, partition: u16, records: MachineRecords) -> io::Result<()> {
         self.replicas.insert(partition, Replica { saved: SavedPartition::open(records)?, leader: None });
         Ok(())
     }
@@ -228,7 +228,9 @@ impl PartitionOwner for QueueOwner {
     fn apply(&mut self, partition: u16, origin: Option<CommandOrigin>, command: Bytes) -> io::Result<()> {
         let Some(Replica { saved, leader }) = self.replicas.get_mut(&partition) else { return Ok(()) };
         let origin = origin.map(|origin| (origin.node_id as u32, origin.epoch));
-        saved.machine.apply(origin, decode_batch(command).map_err(damaged)?, |queue, effect| {
+        // A copy, or a message that waits would keep the whole frame in which it came.
+        let batch = decode_batch(Bytes::copy_from_slice(&command)).map_err(damaged)?;
+        saved.machine.apply(origin, batch, |queue, effect| {
             let Some(leader) = leader else { return };
             leader.upkeep.look_at(queue);
             leader.feeds.look_at(queue);
@@ -265,7 +267,7 @@ impl PartitionOwner for QueueOwner {
             Ok(QueueRequest::Fetch(fetch)) => leader.feeds.ask(asker, fetch),
             Ok(request) => leader.inspections.ask(asker, request),
             Err(error) => {
-                tracing::warn!(partition, node_id = asker.node_id, %error, "a request is not understood")
+                tracing::warn!(target: LOG_TARGET, partition, node_id = asker.node_id, %error, "a request is not understood")
             }
         }
     }

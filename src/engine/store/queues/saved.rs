@@ -17,7 +17,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rookery_cluster::partitions::{RecordChanges, Records};
+use rookery_cluster::partitions::{MachineRecords, RecordChanges};
 
 use crate::domain::queue::partition::{Partition, Queue, SavedMessages, UnsavedChanges};
 use crate::domain::queue::{QueueId, QueuedMessage};
@@ -31,7 +31,7 @@ const SHARED_FROM_BYTES: usize = 4096;
 
 pub(super) struct SavedPartition {
     pub(super) machine: Partition,
-    records: Records,
+    records: MachineRecords,
     next_shared: u64,
 }
 
@@ -51,7 +51,7 @@ fn last_number(bytes: &[u8]) -> io::Result<u64> {
 type SharedNumbers = HashMap<*const QueuedMessage, u64>;
 
 impl SavedPartition {
-    pub(super) fn open(records: Records) -> io::Result<Self> {
+    pub(super) fn open(records: MachineRecords) -> io::Result<Self> {
         let header = records.get(b"p")?.map(wire::decode_partition).transpose().map_err(damaged)?;
         let (state, next_shared) = header.unwrap_or_default();
         let queues = records.scan(b"q", b"r").map(|found| {

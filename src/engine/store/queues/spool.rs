@@ -85,7 +85,7 @@ fn take(
             if let Some(address) = QueueAddress::of(*session).filter(|it| it.partition == turn.partition) {
                 let (filters, since) = (filters.clone(), (position.index, position.offset));
                 let page = next_page(address, Backfill { filters, since, after: "".into() }, turn);
-                turn.spent_bytes += page.iter().map(command_bytes).sum::<usize>();
+                turn.spent_bytes += page.iter().map(QueueCommand::bytes).sum::<usize>();
                 commands.extend(page);
             }
         }
@@ -103,15 +103,11 @@ fn take(
                     Arc::new(QueuedMessage { retain: *retain, ..message })
                 });
                 let append = copy.append(published, *origin);
-                turn.spent_bytes += append.as_ref().map_or(0, command_bytes);
+                turn.spent_bytes += append.as_ref().map_or(0, QueueCommand::bytes);
                 commands.extend(append);
             }
         }
     }
-}
-
-fn command_bytes(command: &QueueCommand) -> usize {
-    if let QueueCommand::Append(queues, message) = command { message.bytes() + 8 * queues.len() } else { 0 }
 }
 
 /// The queues whose subscriptions are older than the item.

@@ -20,6 +20,9 @@ pub(super) const STEP_BYTES: usize = 512;
 /// What a step counts for that reads the tree.
 pub(super) const READ_BYTES: usize = 32 * 1024;
 
+/// A batch ends with the message that reaches this size.
+const BATCH_BYTES_MAX: usize = 2 * BUDGET_BYTES;
+
 pub(super) struct LeaderTurn<'a> {
     pub(super) partition: u16,
     pub(super) saved: &'a SavedPartition,
@@ -47,10 +50,18 @@ impl<'a> LeaderTurn<'a> {
         self.spent_bytes > BUDGET_BYTES
     }
 
-    /// Proposes commands that take effect together.
+    /// Proposes commands that take effect together, unless they are too large for one entry. A new leader may then
+    /// repeat the first of them, which QoS 1 permits. That needs a large message for queues that get it in many forms.
     pub(super) fn propose(&mut self, stamp: Stamp, commands: Vec<QueueCommand>) {
-        let command = encode_batch(&QueueBatch { stamp, commands });
-        self.spent_bytes += command.len();
-        self.actions.propose(self.partition, command);
+        let mut commands = commands.into_iter().peekable();
+        while commands.peek().is_some() {
+            let (mut batch, mut bytes) = (QueueBatch { stamp, commands: Vec::new() }, 0);
+            while let Some(command) = commands.next_if(|next| bytes < BATCH_BYTES_MAX || next.bytes() == 0) {
+                bytes += command.bytes();
+                batch.commands.push(command);
+            }
+            self.spent_bytes += bytes;
+            self.actions.propose(self.partition, encode_batch(&batch));
+        }
     }
 }

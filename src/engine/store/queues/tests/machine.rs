@@ -7,14 +7,14 @@ use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use rookery_cluster::partitions::simulation::MemoryDisk;
-use rookery_cluster::partitions::{Records, Tree};
+use rookery_cluster::partitions::{MachineRecords, Tree};
 
-use super::saved::SavedPartition;
 use crate::domain::queue::command::{NewHead, QueueBatch, QueueChange, QueueCommand, TrimReason};
 use crate::domain::queue::{QueueId, QueuedMessage, SPAN};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
+use crate::store::queues::saved::SavedPartition;
 use crate::store::wire::queue::{decode_batch, encode_batch};
 
 struct Bench {
@@ -42,7 +42,7 @@ impl Bench {
     }
 
     fn open(tree: Arc<dyn Tree>) -> Self {
-        Self { saved: SavedPartition::open(Records::new(Arc::clone(&tree), 1)).unwrap(), tree }
+        Self { saved: SavedPartition::open(MachineRecords::new(Arc::clone(&tree), 1)).unwrap(), tree }
     }
 
     fn apply_of(&mut self, origin: Option<(u32, u128)>, command: QueueCommand) {
@@ -57,7 +57,8 @@ impl Bench {
 
     /// Saves, and removes the garbage at once.
     fn save(&mut self) {
-        let (records, mut changes) = (Records::new(Arc::clone(&self.tree), 1), self.saved.save().unwrap());
+        let (records, mut changes) =
+            (MachineRecords::new(Arc::clone(&self.tree), 1), self.saved.save().unwrap());
         for (from, to) in std::mem::take(&mut changes.garbage) {
             changes.writes.extend(records.scan(&from, &to).map(|found| (found.unwrap().0.to_vec(), None)));
         }

@@ -11,8 +11,8 @@ use rand::{RngExt as _, SeedableRng as _};
 use rookery_cluster::DiskSpace;
 use rookery_cluster::partitions::simulation::MemoryDisk;
 use rookery_cluster::partitions::{
-    self, Asker, CommandOrigin, PartitionActions, PartitionEnvironment, PartitionLayout, PartitionOptions,
-    PartitionOwner, Partitions, RecordChanges, Records, SegmentFiles, Tree,
+    self, Asker, CommandOrigin, MachineRecords, PartitionActions, PartitionEnvironment, PartitionLayout,
+    PartitionOptions, PartitionOwner, Partitions, RecordChanges, SegmentFiles, Tree,
 };
 use rookery_proto::rookery::cluster::v1::PartitionFrame;
 use tokio::task::JoinHandle;
@@ -177,7 +177,7 @@ impl PartitionOwner for WithoutFence {
         self.0.settled(partition, point);
     }
 
-    fn open(&mut self, partition: u16, records: Records) -> io::Result<()> {
+    fn open(&mut self, partition: u16, records: MachineRecords) -> io::Result<()> {
         self.0.open(partition, records)
     }
 

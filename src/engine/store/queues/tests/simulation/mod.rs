@@ -1,9 +1,9 @@
 //! Partitions, proposers and feeds under faults, on one thread, with paused time and seeded chance.
 //!
-//! Real are the partitions with their Raft cores, the queues' machine and leaders, feeds, and the catalog as a value. The
-//! [`world`] around them is a model: the catalog has one history that reaches each [`node`] late, frames are delayed and
-//! lost, and disks forget what was not synced. [`faults`] overlap, while
-//! [`clients`] publish and consume; the [`checker`] reads what they saw.
+//! Real are the partitions with their Raft cores, the queues' machine and leaders, feeds, and the catalog as a value.
+//! The [`world`] around them is a model: the catalog has one history that reaches each [`node`] late, frames are
+//! delayed and lost, and disks forget what was not synced. [`faults`] overlap, while [`clients`] publish and consume;
+//! the [`checker`] reads what they saw.
 //!
 //! `ROOKERY_SIMULATION_SEEDS=FIRST..END` runs other seeds.
 
