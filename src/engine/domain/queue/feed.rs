@@ -167,7 +167,7 @@ mod tests {
         );
         QueuePage {
             first: QueuePosition { number, offset: number },
-            messages: vec![Arc::new(message); count],
+            messages: std::iter::repeat_n(Arc::new(message), count).collect(),
             sent,
         }
     }

@@ -18,7 +18,7 @@ use std::time::Duration;
 use self::checker::Violation;
 use self::clients::Clients;
 use self::faults::Nemesis;
-use self::world::{Sabotage, World};
+use self::world::{Safeguard, World};
 
 const STEP: Duration = Duration::from_millis(4);
 const FAULTS_FOR: Duration = Duration::from_secs(30);
@@ -29,11 +29,11 @@ const LEFT_BYTES_MAX: usize = 32 * 1024;
 const TIDIED_WITHIN: Duration = Duration::from_secs(100);
 
 /// The violations of a run, and a digest of all that has happened in it.
-fn run(seed: u64, sabotage: Option<Sabotage>) -> (Vec<Violation>, u64) {
+fn run(seed: u64, without: Option<Safeguard>) -> (Vec<Violation>, u64) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
-        let mut world = World::new(seed, sabotage);
+        let mut world = World::new(seed, without);
         let (mut clients, mut nemesis) = (Clients::new(&mut world), Nemesis::default());
         while world.elapsed() < FAULTS_FOR {
             nemesis.step(&mut world);
@@ -78,21 +78,21 @@ fn a_seed_repeats_its_run() {
     assert_eq!(run(0, None), run(0, None));
 }
 
-fn is_noticed(sabotage: Sabotage, is_its_effect: fn(&Violation) -> bool) -> bool {
-    (0..10).any(|seed| run(seed, Some(sabotage)).0.iter().any(is_its_effect))
+fn is_noticed(without: Safeguard, is_its_effect: fn(&Violation) -> bool) -> bool {
+    (0..10).any(|seed| run(seed, Some(without)).0.iter().any(is_its_effect))
 }
 
 #[test]
 fn a_missing_sync_is_noticed() {
-    assert!(is_noticed(Sabotage::NoSync, |it| matches!(it, Violation::Lost(..) | Violation::Replaced(..))));
+    assert!(is_noticed(Safeguard::Sync, |it| matches!(it, Violation::Lost(..) | Violation::Replaced(..))));
 }
 
 #[test]
 fn a_missing_fence_is_noticed() {
-    assert!(is_noticed(Sabotage::NoFence, |it| matches!(it, Violation::AfterWill(..))));
+    assert!(is_noticed(Safeguard::Fence, |it| matches!(it, Violation::AfterWill(..))));
 }
 
 #[test]
 fn missing_deduplication_is_noticed() {
-    assert!(is_noticed(Sabotage::NoDeduplication, |it| matches!(it, Violation::QueuedTwice(..))));
+    assert!(is_noticed(Safeguard::Deduplication, |it| matches!(it, Violation::QueuedTwice(..))));
 }

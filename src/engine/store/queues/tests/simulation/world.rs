@@ -24,10 +24,10 @@ const LEASE: Duration = Duration::from_secs(2);
 
 /// What is taken out, to show that the simulation would notice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sabotage {
-    NoSync,
-    NoFence,
-    NoDeduplication,
+pub(super) enum Safeguard {
+    Sync,
+    Fence,
+    Deduplication,
 }
 
 /// What happens to the frames of a node, and to its share in the catalog.
@@ -66,15 +66,15 @@ pub(super) struct World {
     /// After each entry, with its events.
     entries: Vec<(Catalog, Vec<Event>)>,
     frames: BTreeMap<(u32, u32), VecDeque<(Duration, PartitionFrame)>>,
-    sabotage: Option<Sabotage>,
-    /// For [`Sabotage::NoDeduplication`]: by partition, the true sequence of each command that the last node has sent.
+    without: Option<Safeguard>,
+    /// For [`Safeguard::Deduplication`]: by partition, the true sequence of each command that the last node has sent.
     renumbered: BTreeMap<u32, Vec<u64>>,
     origin: Instant,
     digest: DefaultHasher,
 }
 
 impl World {
-    pub(super) fn new(seed: u64, sabotage: Option<Sabotage>) -> Self {
+    pub(super) fn new(seed: u64, without: Option<Safeguard>) -> Self {
         let mut world = Self {
             chance: StdRng::seed_from_u64(seed),
             // The cluster begins with one node that stores, and grows.
@@ -82,13 +82,13 @@ impl World {
             catalog: Catalog::new(),
             entries: Vec::new(),
             frames: BTreeMap::new(),
-            sabotage,
+            without,
             renumbered: BTreeMap::new(),
             origin: Instant::now(),
             digest: DefaultHasher::new(),
         };
         for id in 1..=NODES {
-            if sabotage == Some(Sabotage::NoSync) {
+            if without == Some(Safeguard::Sync) {
                 world.node(id).disk.skip_syncs();
             }
             world.start(id);
@@ -122,7 +122,7 @@ impl World {
 
     pub(super) fn start(&mut self, id: u32) {
         let (seed, origin, has_fence) =
-            (self.chance.random(), self.origin, self.sabotage != Some(Sabotage::NoFence));
+            (self.chance.random(), self.origin, self.without != Some(Safeguard::Fence));
         let node = self.node(id);
         if node.process.is_none() {
             node.process = Some(Process::start(&node.disk, origin, seed, has_fence));
@@ -254,7 +254,7 @@ impl World {
 
     /// Gives each command of the last node a new number whenever it is sent, as if nobody looked for repetitions.
     fn renumber(&mut self, (from, to): (u32, u32), frame: &mut PartitionFrame) {
-        for item in frame.items.iter_mut().filter(|_| self.sabotage == Some(Sabotage::NoDeduplication)) {
+        for item in frame.items.iter_mut().filter(|_| self.without == Some(Safeguard::Deduplication)) {
             let sent = self.renumbered.entry(item.partition).or_insert_with(|| vec![0]);
             match &mut item.body {
                 Some(Body::Proposal(run)) if from == NODES => {
