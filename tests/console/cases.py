@@ -438,12 +438,12 @@ def sleeping_device():
 
         browser.open(f"devices/{device['id']}")
         browser.says("2 messages · 1 dropped · the session expires")
-        browser.press("Show messages")
+        browser.press("Show")
         browser.wait(lambda: len(browser.visible("dialog summary")) == 2, "two messages")
         browser.visible("dialog summary")[1].click()
         assert browser.wait(lambda: browser.visible("dialog pre"), "payload")[0].text == HOSTILE + "!"
         browser.open("cluster")
-        browser.says("The queues cannot do without any of the nodes that hold them.")
+        browser.says("The loss of one node may stop the queues.")
         browser.open("sessions?view=queues")
         browser.says("sleepy-pump")
         browser.press("Purge")
