@@ -1,4 +1,4 @@
-//! What must arrive, in which order, and what must not.
+//! Clean sessions: what must arrive, in which order, and what must not.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,11 +11,11 @@ use crate::history::{MessageNumber, SessionNumber, TopicNumber};
 /// Messages that one subscriber must get in order: publisher's session, topic, quality of service.
 type Stream = (SessionNumber, TopicNumber, u8);
 
-/// Looks at every session.
+/// Looks at every clean session.
 pub fn check(view: &View) -> Vec<Violation> {
     let acknowledged = acknowledged_by_topic(view);
     let mut violations = Vec::new();
-    for (&number, session) in &view.sessions {
+    for (&number, session) in view.clean_sessions() {
         let checked = Receiver { view, number, session };
         let (received, newest) = checked.receipts(&mut violations);
         for subscription in &session.subscriptions {
@@ -30,7 +30,7 @@ pub fn check(view: &View) -> Vec<Violation> {
 pub fn demanded(view: &View) -> Vec<(SessionNumber, MessageNumber)> {
     let acknowledged = acknowledged_by_topic(view);
     let mut demanded = Vec::new();
-    for (&number, session) in &view.sessions {
+    for (&number, session) in view.clean_sessions() {
         let (received, newest) = Receiver { view, number, session }.receipts(&mut Vec::new());
         for subscription in &session.subscriptions {
             let messages = subscription.topics.iter().filter_map(|topic| acknowledged.get(topic)).flatten();
@@ -92,7 +92,14 @@ impl Receiver<'_> {
                 if receipt.quality == 0 {
                     let text = format!("message {} came twice with QoS 0", receipt.message);
                     violations.push(self.violation(Rule::Duplicate, &text, &[receipt.message]));
+                } else if sent.is_will && !receipt.duplicate {
+                    let text = format!("will {} was published twice", receipt.message);
+                    violations.push(self.violation(Rule::Duplicate, &text, &[receipt.message]));
                 }
+                continue;
+            }
+            // A will has its number from the CONNECT.
+            if sent.is_will {
                 continue;
             }
             let last = newest.entry((sent.session, sent.topic, sent.quality)).or_insert(receipt.message);

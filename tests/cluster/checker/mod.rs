@@ -3,12 +3,14 @@
 //! | Rule | Promise |
 //! | --- | --- |
 //! | [`delivery`] | an acknowledged QoS 1 message reaches every subscription whose SUBACK came before it was sent; in order; QoS 0 at most once; nothing that was never sent or not subscribed to |
+//! | [`queues`] | a persistent session is present, and gets every acknowledged message and every will over its connections, in order, again only with DUP on another connection, and ends with the last value of a stored topic |
 //! | [`takeover`] | no two live sessions of one (entity, client identifier) |
 //! | [`catalog`] | what was acknowledged is readable through every node, at once and in the end |
 //! | [`states`] | equal state at equal index |
 
 pub mod catalog;
 pub mod delivery;
+pub mod queues;
 pub mod states;
 pub mod takeover;
 #[cfg(test)]
@@ -38,14 +40,20 @@ pub struct Violation {
 /// The promises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
-    /// An acknowledged QoS 1 message did not arrive.
+    /// An acknowledged QoS 1 message did not arrive, or a will.
     Missed,
     /// Messages of a publisher came in another order.
     Order,
-    /// A QoS 0 message came twice.
+    /// A message came twice where it must not, or not marked as it must be.
     Duplicate,
     /// A message came that was not sent, or to one who did not ask for it.
     Foreign,
+    /// CONNACK was wrong about a persistent session.
+    Presence,
+    /// A persistent session was left with an older value than is stored.
+    Stale,
+    /// A will came while its connection lived.
+    Will,
     /// Two sessions of one client lived.
     TwoLive,
     /// An acknowledged write is not there.
@@ -58,6 +66,7 @@ pub enum Rule {
 pub fn check(history: &History) -> Vec<Violation> {
     let view = view::View::of(history);
     let mut violations = delivery::check(&view);
+    violations.extend(queues::check(&view));
     violations.extend(takeover::check(&view));
     violations.extend(states::check(history));
     violations
@@ -94,7 +103,7 @@ fn is_related(event: &Event, violation: &Violation) -> bool {
                     Deed::Publishing { message, .. }
                     | Deed::Acknowledged(message)
                     | Deed::Received { message, .. } => violation.messages.contains(message),
-                    Deed::Answered(_) => violation.rule == Rule::TwoLive,
+                    Deed::Answered(_) => matches!(violation.rule, Rule::TwoLive | Rule::Will),
                     _ => true,
                 }
         }

@@ -20,6 +20,8 @@ pub struct Message {
     pub sent_at: Time,
     /// When the PUBACK was read.
     pub acknowledged_at: Option<Time>,
+    /// It was sent in the CONNECT.
+    pub is_will: bool,
 }
 
 /// A granted filter.
@@ -42,6 +44,12 @@ pub struct Receipt {
     pub topic: Option<TopicNumber>,
     /// Quality of service of the delivery.
     pub quality: u8,
+    /// The DUP flag.
+    pub duplicate: bool,
+    /// The packet identifier.
+    pub identifier: u16,
+    /// When it was read.
+    pub at: Time,
 }
 
 /// A connection attempt with all that followed.
@@ -57,6 +65,12 @@ pub struct Session {
     pub connected_at: Option<Time>,
     /// When its end was seen or made.
     pub ended_at: Option<Time>,
+    /// It has sent DISCONNECT.
+    pub has_disconnected: bool,
+    /// It has asked for a persistent session.
+    pub is_persistent: bool,
+    /// What the CONNACK said of that.
+    pub is_present: Option<bool>,
     /// Topics that it asked for, granted or not.
     pub asked: HashSet<TopicNumber>,
     /// Its granted filters.
@@ -74,6 +88,10 @@ pub struct View {
     pub sessions: HashMap<SessionNumber, Session>,
     /// By number.
     pub messages: HashMap<MessageNumber, Message>,
+    /// Stored topics with their last values.
+    pub stored: HashMap<TopicNumber, Option<MessageNumber>>,
+    /// When publishing has ended.
+    pub quiet_at: Option<Time>,
 }
 
 impl View {
@@ -81,20 +99,43 @@ impl View {
     pub fn of(history: &History) -> Self {
         let mut view = Self::default();
         for event in &history.events {
-            if let What::Session(session, deed) = &event.what {
-                view.take(event.at, *session, deed);
+            match &event.what {
+                What::Session(session, deed) => view.take(event.at, *session, deed),
+                What::Stored { topic, message } => {
+                    view.stored.insert(*topic, *message);
+                }
+                What::Quiet => view.quiet_at = Some(event.at),
+                _ => {}
             }
         }
         view
     }
 
+    /// The connections with clean sessions.
+    pub fn clean_sessions(&self) -> impl Iterator<Item = (&SessionNumber, &Session)> {
+        self.sessions.iter().filter(|(_, session)| !session.is_persistent)
+    }
+
     fn take(&mut self, at: Time, number: SessionNumber, deed: &Deed) {
         let session = self.sessions.entry(number).or_default();
+        let sent = |topic, quality, is_will| Message {
+            session: number,
+            topic,
+            quality,
+            sent_at: at,
+            acknowledged_at: None,
+            is_will,
+        };
         match deed {
             Deed::Connecting { client, node } => {
                 (session.client, session.node, session.begun_at) = (*client, *node, at);
             }
+            Deed::Resuming => session.is_persistent = true,
+            Deed::Will { message, topic } => {
+                self.messages.insert(*message, sent(*topic, 1, true));
+            }
             Deed::Connected => session.connected_at = Some(at),
+            Deed::Resumed { is_present } => session.is_present = Some(*is_present),
             Deed::Subscribing(topics) => session.asked.extend(topics.iter()),
             Deed::Subscribed(topics) => {
                 let topics = Arc::clone(topics);
@@ -105,19 +146,18 @@ impl View {
                 open.filter(|it| it.topics == *topics).for_each(|it| it.until = Some(at));
             }
             Deed::Publishing { message, topic, quality } => {
-                let (topic, quality) = (*topic, *quality);
-                let sent = Message { session: number, topic, quality, sent_at: at, acknowledged_at: None };
-                self.messages.insert(*message, sent);
+                self.messages.insert(*message, sent(*topic, *quality, false));
             }
             Deed::Acknowledged(message) => {
                 if let Some(message) = self.messages.get_mut(message) {
                     message.acknowledged_at = Some(at);
                 }
             }
-            Deed::Received { message, topic, quality, .. } => {
-                session.receipts.push(Receipt { message: *message, topic: *topic, quality: *quality });
+            &Deed::Received { message, topic, quality, duplicate, identifier } => {
+                session.receipts.push(Receipt { message, topic, quality, duplicate, identifier, at });
             }
             Deed::Answered(asked_at) => session.answered.push(*asked_at),
+            Deed::Disconnecting => session.has_disconnected = true,
             Deed::Lost | Deed::Left | Deed::Refused(_) => session.ended_at = Some(at),
         }
     }

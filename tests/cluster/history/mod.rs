@@ -73,6 +73,15 @@ pub enum What {
         /// Its hash.
         hash: String,
     },
+    /// A topic is a stored one, and has this value now that nobody writes it any more.
+    Stored {
+        /// Which topic.
+        topic: TopicNumber,
+        /// Its value, if it has one.
+        message: Option<MessageNumber>,
+    },
+    /// From now on nobody publishes, and all wait for what is pending.
+    Quiet,
     /// The nemesis did something.
     Fault(String),
 }
@@ -87,8 +96,22 @@ pub enum Deed {
         /// The node it turned to.
         node: usize,
     },
+    /// Its CONNECT will ask for a persistent session.
+    Resuming,
+    /// Its CONNECT will have a will with QoS 1.
+    Will {
+        /// Which message.
+        message: MessageNumber,
+        /// To which topic.
+        topic: TopicNumber,
+    },
     /// CONNACK with code 0 came.
     Connected,
+    /// What that CONNACK said of the persistent session.
+    Resumed {
+        /// The session present flag.
+        is_present: bool,
+    },
     /// CONNACK with another code came.
     Refused(u8),
     /// SUBSCRIBE is sent for a filter that selects these topics.
@@ -118,9 +141,13 @@ pub enum Deed {
         quality: u8,
         /// The DUP flag.
         duplicate: bool,
+        /// The packet identifier.
+        identifier: u16,
     },
     /// The server answered something that was sent at this time.
     Answered(Time),
+    /// DISCONNECT is sent.
+    Disconnecting,
     /// The server ended the connection, or it broke.
     Lost,
     /// The client ended it.

@@ -1,5 +1,6 @@
 //! The tests. A few run at once, each in a place of the [`pool`]. Those that leave a cluster as it was pass it on.
 
+mod backlog;
 mod balancers;
 mod delivery;
 mod disk;
@@ -12,6 +13,7 @@ mod minority;
 mod pause;
 mod pool;
 mod propagation;
+mod queues;
 mod quick_start;
 mod random;
 mod reads;

@@ -9,8 +9,8 @@ use rookery_harness::{
 
 use super::{on_own_nodes, variable};
 use crate::{
-    checker::{Report, Rule, Violation, check, delivery, view::View},
-    history::{Deed, History, What},
+    checker::{Report, Rule, Violation, check, delivery, queues, view::View},
+    history::{Deed, History, MessageNumber, SessionNumber, What},
     nemesis::{Limits, Nemesis},
     workload::Workload,
 };
@@ -57,16 +57,41 @@ pub(super) fn expect_no_violation(workload: Workload) {
     if !violations.is_empty() {
         fail(&cluster, &history, &violations);
     }
-    expect_sharp_eyes(history);
+    expect_sharp_eyes(&history);
 }
 
-/// Takes one demanded receipt out of a good history: the checker must miss it.
-fn expect_sharp_eyes(mut history: History) {
-    let demanded = delivery::demanded(&View::of(&history));
+/// Takes demanded receipts out of a good history, one at a time: the checker must miss each. They are one of a clean
+/// session and, if there were persistent ones, one of a backlog and one of a will.
+fn expect_sharp_eyes(history: &History) {
+    let view = View::of(history);
+    let demanded = delivery::demanded(&view);
     eprintln!("{} events, {} receipts were demanded, none was missed", history.events.len(), demanded.len());
-    let &(session, taken) = demanded.first().expect("something was acknowledged and had to arrive");
+    let &(session, message) = demanded.first().expect("something was acknowledged and had to arrive");
+    expect_missed(history, &[session], message);
+    let sleepers: Vec<_> = view.sessions.values().filter(|session| session.is_persistent).collect();
+    if sleepers.is_empty() {
+        return;
+    }
+    let receipts = || sleepers.iter().flat_map(|session| &session.receipts);
+    let is_will = |message| view.messages[&message].is_will;
+    eprintln!(
+        "persistent sessions were resumed {} times and got {} messages, {} with DUP, {} wills",
+        sleepers.iter().filter(|session| session.is_present == Some(true)).count(),
+        receipts().count(),
+        receipts().filter(|receipt| receipt.duplicate).count(),
+        receipts().filter(|receipt| is_will(receipt.message)).count(),
+    );
+    for demand in queues::demanded(&view).expect("a message has waited for a sleeper, and a will has come") {
+        expect_missed(history, &demand.connections, demand.message);
+    }
+}
+
+fn expect_missed(history: &History, receivers: &[SessionNumber], taken: MessageNumber) {
+    let mut history = history.clone();
     history.events.retain(|event| match event.what {
-        What::Session(receiver, Deed::Received { message, .. }) => (receiver, message) != (session, taken),
+        What::Session(receiver, Deed::Received { message, .. }) => {
+            message != taken || !receivers.contains(&receiver)
+        }
         _ => true,
     });
     let violations = check(&history);

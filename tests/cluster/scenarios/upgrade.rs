@@ -10,8 +10,16 @@ use rookery_harness::{
     runtime::run,
 };
 
-use super::{on_nodes_of, random::expect_no_violation};
+use super::{
+    backlog::{Backlog, resume},
+    on_nodes_of,
+    random::expect_no_violation,
+    site::{Site, connect},
+};
 use crate::{BINARY, workload::Workload};
+
+/// The first format with persistent sessions.
+const SESSIONS_FORMAT: u64 = 3;
 
 /// A release, as clusters tell it from others.
 struct Release {
@@ -91,7 +99,9 @@ fn a_rolling_upgrade_to_the_next_release_loses_nothing_acknowledged() {
 
 fn upgrade_under_load(old: &Release, new: &Release) {
     on_nodes_of(&old.program, Options::three(Way::of_choice()), |cluster| {
-        let workload = run(Workload::start(std::sync::Arc::clone(cluster), 2));
+        let has_sessions = old.newest >= SESSIONS_FORMAT;
+        let workload = run(Workload::start_with(std::sync::Arc::clone(cluster), 2, has_sessions));
+        let site = run(Site::create(cluster));
         cluster.wait_until("the older format is on record", || formats(cluster) == [old.newest; 3]);
         // The second node goes back once: the release before can be put back until the last node is new.
         for (node, release) in [(2, new), (1, new), (1, old), (1, new), (0, new)] {
@@ -104,6 +114,9 @@ fn upgrade_under_load(old: &Release, new: &Release) {
         assert!(status.nodes.iter().all(|node| node.newest_format == new.newest));
         run(workload.flows());
         expect_no_violation(workload);
+        if !has_sessions {
+            run(sessions_begin_with_their_setting(&site));
+        }
 
         // What is written now is out of reach for the release before; nothing is lost by trying.
         let refusal = format!("the cluster writes format {}, this release writes {}", new.newest, old.writes);
@@ -126,6 +139,18 @@ fn upgrade_under_load(old: &Release, new: &Release) {
         let said = log.log().wait_for(|line| line.contains(&refusal));
         assert!(said.is_some(), "the node says why it is not let in:\n{}", log.log().tail(20));
     });
+}
+
+/// A broker from before the upgrade forgets its clients as it did, until it is told otherwise.
+async fn sessions_begin_with_their_setting(site: &Site<'_>) {
+    let (cluster, broker) = (site.cluster, &site.broker);
+    for node in 0..cluster.size() {
+        let (client, is_present) = resume(cluster, node, connect(broker, "as-before")).await;
+        assert!(!is_present, "at node {node}");
+        client.disconnect().await;
+    }
+    cluster.run(0, &["broker", "update", "--id", broker.id(), "--session-expiry", "1h"]);
+    Backlog::new(cluster, broker, 1).await.fetch(&[0, 1, 2]).await;
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A device that comes back is heard behind its own will, whoever listens where.
+//! A device that comes back is heard behind its own will, whoever listens where; one whose node dies is heard of.
 
 use rookery_harness::{
     client::Client,
@@ -9,8 +9,9 @@ use rookery_harness::{
 };
 
 use super::{
+    backlog::resume,
     on_own_nodes, on_three_nodes,
-    site::{Site, connect},
+    site::{Site, connect, others},
 };
 
 /// How often the device comes back for each kind of topic.
@@ -92,4 +93,41 @@ fn a_shared_login_that_is_back_on_any_node_has_no_late_will() {
             }
         });
     });
+}
+
+/// A node that died took the wills of its clients along, and they stayed `online` for ever.
+#[test]
+fn wills_come_once_when_their_node_dies() {
+    on_three_nodes(|cluster| {
+        run(async {
+            let site = Site::create(cluster).await;
+            let victim = cluster.leader(0);
+            let [a, b] = others(cluster, victim)[..] else { panic!("there are three nodes") };
+            let mut awake = site.subscriber(a, &site.broker, "status/#").await;
+            let (mut asleep, _) = resume(cluster, b, connect(&site.broker, "asleep")).await;
+            assert_eq!(asleep.subscribe_one("status/#").await, 1);
+            asleep.disconnect().await;
+            let mortal =
+                |id: &str, retain| connect(&site.broker, id).will(&format!("status/{id}"), b"", 1, retain);
+            let _clean = Client::connected_tcp(&cluster.node(victim), &mortal("clean", true)).await;
+            let _persistent = resume(cluster, victim, mortal("persistent", false)).await;
+
+            cluster.kill(victim);
+            expect_wills(&mut awake).await;
+            // Back again, the node has nothing to add.
+            cluster.heal();
+            let (mut asleep, _) = resume(cluster, victim, connect(&site.broker, "asleep")).await;
+            expect_wills(&mut asleep).await;
+            site.connect(victim, &site.broker).await.publish("status/end", b"").await;
+            for watcher in [&mut awake, &mut asleep] {
+                assert_eq!(watcher.receive_exactly(1).await[0].topic, "status/end");
+            }
+        });
+    });
+}
+
+async fn expect_wills(watcher: &mut Client) {
+    let mut topics = [watcher.receive().await.topic, watcher.receive().await.topic];
+    topics.sort();
+    assert_eq!(topics, ["status/clean", "status/persistent"]);
 }

@@ -31,6 +31,18 @@ const WINDOW: usize = 16;
 const PING_PAUSE: Duration = Duration::from_millis(500);
 /// Pause before the next attempt, in milliseconds.
 const PAUSE_MS: std::ops::Range<u64> = 20..400;
+/// How long a client that is to vanish waits for a message that it can leave unacknowledged.
+const LINGER: Duration = Duration::from_millis(300);
+
+/// One connection, as chance has decided it.
+#[derive(Clone, Copy)]
+struct Visit {
+    node: usize,
+    /// How long, if the client leaves by itself.
+    stay: Option<Duration>,
+    /// It leaves without DISCONNECT.
+    vanishes: bool,
+}
 
 /// Lives until the fleet ends.
 pub async fn live(shared: Arc<Shared>, script: Script, seed: u64) {
@@ -38,11 +50,18 @@ pub async fn live(shared: Arc<Shared>, script: Script, seed: u64) {
     let mut random = StdRng::seed_from_u64(seed ^ own);
     let mut phase = shared.phase.clone();
     let mut node = script.home;
+    let mut has_subscribed = false;
     while *phase.borrow() != Phase::Ended {
         let stay = script.stay.clone().map(|stay| random.random_range(stay));
-        one_session(&shared, &script, node, stay).await;
+        let visit = Visit { node, stay, vanishes: script.vanishes && random.random() };
+        one_session(&shared, &script, visit, &mut has_subscribed).await;
         if script.roams {
             node = random.random_range(0..shared.cluster.size());
+        }
+        if let Some(sleep) = script.sleep.clone() {
+            // All wake when publishing ends.
+            let _ =
+                timeout(random.random_range(sleep), phase.wait_for(|phase| *phase != Phase::Running)).await;
         }
         let pause = Duration::from_millis(random.random_range(PAUSE_MS));
         // The end of the fleet ends the pause.
@@ -55,10 +74,10 @@ async fn end_of_fleet(phase: &mut watch::Receiver<Phase>) {
     let _ = phase.wait_for(|phase| *phase == Phase::Ended).await;
 }
 
-/// Opens one session and keeps it as long as it lasts.
-async fn one_session(shared: &Shared, script: &Script, node: usize, stay: Option<Duration>) {
-    let number = shared.recorder.connecting(script.number, node);
-    let opened = timeout(OPEN_WAIT, open(shared, script, node)).await;
+/// Opens one connection and keeps it as long as it lasts. `has_subscribed`: the client has had a SUBACK, ever.
+async fn one_session(shared: &Shared, script: &Script, visit: Visit, has_subscribed: &mut bool) {
+    let number = shared.recorder.connecting(script.number, visit.node);
+    let opened = timeout(OPEN_WAIT, open(shared, script, visit.node)).await;
     let Ok(Ok(wire)) = opened else {
         shared.recorder.session(number, Deed::Lost);
         return;
@@ -68,6 +87,9 @@ async fn one_session(shared: &Shared, script: &Script, node: usize, stay: Option
         script,
         number,
         wire,
+        visit,
+        leaves_at: None,
+        has_subscribed,
         in_flight: HashMap::new(),
         pings: VecDeque::new(),
         subscribing: None,
@@ -76,7 +98,7 @@ async fn one_session(shared: &Shared, script: &Script, node: usize, stay: Option
         heard_at: Instant::now(),
         last_ping_at: Instant::now(),
     };
-    let end = session.run(stay).await;
+    let end = session.connect_and_stay().await.err();
     shared.unacknowledged.fetch_sub(session.in_flight.len(), Ordering::Relaxed);
     if let Some(deed) = end {
         shared.recorder.session(number, deed);
@@ -91,14 +113,14 @@ async fn open(shared: &Shared, script: &Script, node: usize) -> std::io::Result<
     Wire::tcp(node.address("mqtt")).await
 }
 
-/// Why a session cannot go on: what to note, nothing at the end of the fleet.
-type End = Option<Deed>;
-
 struct Session<'a> {
     shared: &'a Shared,
     script: &'a Script,
     number: SessionNumber,
     wire: Wire,
+    visit: Visit,
+    leaves_at: Option<Instant>,
+    has_subscribed: &'a mut bool,
     in_flight: HashMap<u16, (MessageNumber, Time)>,
     pings: VecDeque<Time>,
     /// SUBSCRIBE without its SUBACK.
@@ -110,39 +132,64 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
-    async fn run(&mut self, stay: Option<Duration>) -> End {
-        self.connect_and_stay(stay).await.err()
-    }
-
-    async fn connect_and_stay(&mut self, stay: Option<Duration>) -> Result<(), Deed> {
-        let connect = Connect::new(&self.script.client_id).login(&self.script.login, PASSWORD);
-        self.send(&connect.encode()).await?;
-        match timeout(self.script.patience, self.wire.next()).await {
-            Ok(Some(Packet::ConnAck { code: 0, .. })) => self.note(Deed::Connected),
-            Ok(Some(Packet::ConnAck { code, .. })) => return Err(Deed::Refused(code)),
-            _ => return Err(Deed::Lost),
-        };
-        self.subscribe().await?;
+    /// An error is what to note about its end; there is none at the end of the fleet.
+    async fn connect_and_stay(&mut self) -> Result<(), Deed> {
+        self.connect().await?;
+        if self.script.sleep.is_none() || self.script.subscribes_again || !*self.has_subscribed {
+            self.subscribe().await?;
+        }
         let mut phase = self.shared.phase.clone();
         let mut turns = interval(self.script.pace);
         turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let leaves_at = stay.map(|stay| Instant::now() + stay);
+        self.leaves_at = self.visit.stay.map(|stay| Instant::now() + stay);
         loop {
             tokio::select! {
                 packet = self.wire.next() => self.take(packet.ok_or(Deed::Lost)?).await?,
-                _ = turns.tick() => self.turn(leaves_at).await?,
+                _ = turns.tick() => self.turn().await?,
                 () = end_of_fleet(&mut phase) => return Ok(()),
             }
         }
     }
 
+    async fn connect(&mut self) -> Result<(), Deed> {
+        let is_persistent = self.script.sleep.is_some();
+        let mut connect = Connect::new(&self.script.client_id)
+            .login(&self.script.login, PASSWORD)
+            .clean_session(!is_persistent);
+        if is_persistent {
+            self.note(Deed::Resuming);
+        }
+        if let Some(topic) = self.script.will {
+            let message = self.shared.recorder.next_message();
+            connect = connect.will(self.shared.topics.name(topic), message.to_string().as_bytes(), 1, false);
+            self.note(Deed::Will { message, topic });
+        }
+        self.send(&connect.encode()).await?;
+        let is_present = match timeout(self.script.patience, self.wire.next()).await {
+            Ok(Some(Packet::ConnAck { code: 0, session_present })) => session_present,
+            Ok(Some(Packet::ConnAck { code, .. })) => return Err(Deed::Refused(code)),
+            _ => return Err(Deed::Lost),
+        };
+        self.note(Deed::Connected);
+        if is_persistent {
+            self.note(Deed::Resumed { is_present });
+        }
+        Ok(())
+    }
+
+    /// Whether it should have left so long ago.
+    fn is_overdue(&self, by: Duration) -> bool {
+        self.shared.is_running() && self.leaves_at.is_some_and(|leaves_at| Instant::now() > leaves_at + by)
+    }
+
     /// What is done now and then.
-    async fn turn(&mut self, leaves_at: Option<Instant>) -> Result<(), Deed> {
+    async fn turn(&mut self) -> Result<(), Deed> {
         let (now, is_running) = (Instant::now(), self.shared.is_running());
-        if now - self.heard_at > self.script.patience {
+        if now - self.heard_at > self.script.patience || self.visit.vanishes && self.is_overdue(LINGER) {
             return Err(Deed::Left);
         }
-        if is_running && leaves_at.is_some_and(|leaves_at| now > leaves_at) {
+        if !self.visit.vanishes && self.is_overdue(Duration::ZERO) {
+            self.note(Deed::Disconnecting);
             self.send(&packet::DISCONNECT).await?;
             return Err(Deed::Left);
         }
@@ -211,6 +258,7 @@ impl Session<'_> {
                 for filter in &self.script.filters {
                     self.note(Deed::Subscribed(Arc::clone(&filter.topics)));
                 }
+                *self.has_subscribed = true;
                 self.note(Deed::Answered(asked_at));
             }
             Packet::PingResp => {
@@ -223,13 +271,17 @@ impl Session<'_> {
     }
 
     async fn receive(&mut self, message: Message) -> Result<(), Deed> {
-        let (quality, duplicate) = (message.quality, message.duplicate);
+        let (quality, duplicate, identifier) =
+            (message.quality, message.duplicate, message.packet_identifier);
         let topic = self.shared.topics.number(&message.topic);
         // What is no number was not sent by the fleet; number 0 is never given.
         let number = message.text().parse().unwrap_or(0);
-        self.note(Deed::Received { message: number, topic, quality, duplicate });
+        self.note(Deed::Received { message: number, topic, quality, duplicate, identifier });
+        if self.visit.vanishes && self.is_overdue(Duration::ZERO) {
+            return Err(Deed::Left);
+        }
         if quality == 1 {
-            self.send(&packet::puback(message.packet_identifier)).await?;
+            self.send(&packet::puback(identifier)).await?;
         }
         Ok(())
     }

@@ -13,6 +13,8 @@ const DEVICES: usize = 6;
 const WATCHERS: usize = 2;
 /// Pairs that fight for one identifier.
 const RIVALRIES: usize = 2;
+/// Devices that also have a persistent session.
+const SLEEPERS: usize = 3;
 
 const MODERATE: Duration = Duration::from_millis(40);
 const SLOW: Duration = Duration::from_millis(150);
@@ -21,6 +23,8 @@ const IMPATIENT: Duration = Duration::from_secs(8);
 /// Of clients that are still there when a node wakes up.
 const PATIENT: Duration = Duration::from_secs(60);
 const VISIT: Range<Duration> = Duration::from_millis(500)..Duration::from_secs(4);
+/// How long a client with a persistent session stays, and how long it is away.
+const NAP: Range<Duration> = Duration::from_millis(300)..Duration::from_secs(3);
 
 /// What the fleet consists of in the catalog.
 pub struct Entities {
@@ -48,11 +52,15 @@ impl Entities {
     }
 }
 
-/// Collects scripts with their numbers.
+/// All clients, spread over the nodes, and the topics that they use.
 #[derive(Default)]
-struct Fleet {
-    scripts: Vec<Script>,
-    topics: Topics,
+pub struct Fleet {
+    /// The clients.
+    pub scripts: Vec<Script>,
+    /// Their topics.
+    pub topics: Topics,
+    /// Those of the topics whose last message is stored, each with one who may read it.
+    pub stored: Vec<(TopicNumber, Entity)>,
 }
 
 impl Fleet {
@@ -71,13 +79,66 @@ impl Fleet {
             pace: MODERATE,
             patience: if number % 2 == 0 { IMPATIENT } else { PATIENT },
             stay: None,
+            sleep: None,
+            subscribes_again: false,
+            will: None,
+            vanishes: false,
         });
         self.scripts.last_mut().expect("it was pushed")
     }
+
+    /// Adds a client with a persistent session that comes and goes, and has subscribed to these topics.
+    fn add_sleeper(&mut self, entity: &Entity, home: usize, topics: &[TopicNumber]) -> &mut Script {
+        let filters = self.filters(topics);
+        let sleeper = self.add(entity, format!("sleeper-{}", self.scripts.len()), home);
+        (sleeper.filters, sleeper.pace, sleeper.vanishes) = (filters, SLOW, true);
+        (sleeper.stay, sleeper.sleep) = (Some(NAP), Some(NAP));
+        sleeper
+    }
+
+    fn filters(&self, topics: &[TopicNumber]) -> Vec<Filter> {
+        let filter =
+            |&topic| Filter { text: self.topics.name(topic).to_owned(), quality: 1, topics: [topic].into() };
+        topics.iter().map(filter).collect()
+    }
+
+    /// Adds devices and back ends with persistent sessions, and those who publish to them. Their topics are their own,
+    /// so that the other clients show what still works while a partition waits.
+    pub fn add_sleepers(&mut self, entities: &Entities, nodes: usize) {
+        let (registry, devices) = (&entities.registry, &entities.devices[..SLEEPERS]);
+        let mut add_topics = |kind: &str| -> Vec<TopicNumber> {
+            let name = |device: &Entity| format!("$devices/{}/{kind}/queued", device.id());
+            devices.iter().map(|device| self.topics.add(name(device))).collect()
+        };
+        let (reports, commands) = (add_topics("events"), add_topics("commands"));
+        let config = self.topics.add(format!("$devices/{}/config/queued", devices[0].id()));
+        self.stored.push((config, devices[0].clone()));
+        for (number, device) in devices.iter().enumerate() {
+            let own = if number == 0 { vec![commands[0], config] } else { vec![commands[number]] };
+            let sleeper = self.add_sleeper(device, number % nodes, &own);
+            sleeper.publications = vec![(reports[number], 1), (reports[number], 1), (reports[number], 0)];
+            sleeper.will = Some(reports[number]);
+        }
+        self.add_sleeper(&devices[0], 1 % nodes, &[config]).subscribes_again = true;
+        self.add_sleeper(registry, 0, &reports).subscribes_again = true;
+        // It is there while leaders change.
+        self.add_sleeper(registry, 2 % nodes, &reports).stay = None;
+        let filters = self.filters(&reports);
+        let watcher = self.add(registry, "watcher-of-sleepers".to_owned(), 0);
+        (watcher.filters, watcher.pace) = (filters, SLOW);
+        // Its will is published only when its node fails it.
+        let steady = self.add(&devices[1], "steady".to_owned(), 1 % nodes);
+        (steady.publications, steady.will, steady.pace) = (vec![(reports[1], 1)], Some(reports[1]), SLOW);
+        for number in 0..2 {
+            let writer = self.add(registry, format!("writer-{number}"), number % nodes);
+            writer.publications = commands.iter().flat_map(|command| [(*command, 1), (config, 1)]).collect();
+            writer.pace = SLOW;
+        }
+    }
 }
 
-/// All clients, spread over the nodes, and the topics that they use.
-pub fn scripts(entities: &Entities, nodes: usize) -> (Vec<Script>, Topics) {
+/// The clients with clean sessions.
+pub fn clean(entities: &Entities, nodes: usize) -> Fleet {
     let mut fleet = Fleet::default();
     let mut add_topics = |kind: &str| -> Vec<TopicNumber> {
         let name = |device: &Entity| format!("$devices/{}/{kind}/a", device.id());
@@ -93,7 +154,7 @@ pub fn scripts(entities: &Entities, nodes: usize) -> (Vec<Script>, Topics) {
         let client = fleet.add(device, format!("device-{number}"), number % nodes);
         client.publications = vec![(reports[number], 1), (reports[number], 1), (reports[number], 0)];
         client.filters =
-            vec![filter(&format!("$devices/{}/commands/#", device.id()), 1, &commands[number..=number])];
+            vec![filter(&format!("$devices/{}/commands/a/#", device.id()), 1, &commands[number..=number])];
     }
     let all_reports: Vec<_> = entities
         .devices
@@ -126,5 +187,5 @@ pub fn scripts(entities: &Entities, nodes: usize) -> (Vec<Script>, Topics) {
         other.stay = None;
         fleet.scripts.push(other);
     }
-    (fleet.scripts, fleet.topics)
+    fleet
 }

@@ -1,5 +1,6 @@
 //! A small fleet that never rests while nodes fail: devices report, back ends command, some clients come and go, some
-//! fight for one identifier, and the catalog is written. Everything is noted in the history.
+//! sleep and return on another node, some fight for one identifier, and the catalog is written.
+//! Everything is noted in the history.
 
 mod client;
 mod fleet;
@@ -20,12 +21,13 @@ use tokio::{sync::watch, task::JoinSet};
 
 use crate::{
     checker::{
-        Violation,
+        Rule, Violation,
         catalog::{self, Reading},
-        check,
+        check, queues,
         states::{check_connected_once, check_last},
+        view::View,
     },
-    history::{Deed, Event, History, Key, Recorder, What},
+    history::{Deed, Event, History, Key, Recorder, TopicNumber, What},
 };
 
 pub use script::Topics;
@@ -96,13 +98,25 @@ pub struct Workload {
     clients: JoinSet<()>,
     writers: JoinSet<()>,
     registry: Entity,
+    /// Topics of messages that are counted and stored, each with one who may read it.
+    stored: Vec<(TopicNumber, Entity)>,
+    has_sleepers: bool,
 }
 
 impl Workload {
     /// Creates entities and starts all clients. `seed` decides what they do by chance.
     pub async fn start(cluster: Arc<Cluster>, seed: u64) -> Self {
+        Self::start_with(cluster, seed, true).await
+    }
+
+    /// As [`Workload::start`]. A cluster in a format without persistent sessions cannot have sleepers.
+    pub async fn start_with(cluster: Arc<Cluster>, seed: u64, has_sleepers: bool) -> Self {
         let entities = fleet::Entities::create(&cluster).await;
-        let (scripts, topics) = fleet::scripts(&entities, cluster.size());
+        let mut fleet = fleet::clean(&entities, cluster.size());
+        if has_sleepers {
+            fleet.add_sleepers(&entities, cluster.size());
+        }
+        let fleet::Fleet { scripts, topics, stored } = fleet;
         let (phase, watched) = watch::channel(Phase::Running);
         let shared = Arc::new(Shared {
             cluster,
@@ -112,12 +126,15 @@ impl Workload {
             unacknowledged: AtomicUsize::new(0),
             registers: Mutex::default(),
         });
+        for &(topic, _) in &stored {
+            shared.recorder.note(What::Stored { topic, message: None });
+        }
         let mut clients = JoinSet::new();
         for script in scripts {
             clients.spawn(client::live(Arc::clone(&shared), script, seed));
         }
         let writers = writers::spawn(&shared, &entities);
-        Self { shared, phase, clients, writers, registry: entities.registry }
+        Self { shared, phase, clients, writers, registry: entities.registry, stored, has_sleepers }
     }
 
     /// The history and what else is shared.
@@ -138,12 +155,22 @@ impl Workload {
     /// Ends publishing on a healed cluster, waits until what is pending has arrived, reads the catalog on every node,
     /// ends all clients, and returns the history with all that is wrong with it.
     pub async fn finish(mut self) -> (History, Vec<Violation>) {
+        // The last word is the check below; the waits only give everything the time it may take.
+        if self.has_sleepers {
+            holds_within(WAIT, || queues::demanded(&View::of(&self.shared.recorder.history())).is_some())
+                .await;
+        }
+        self.shared.recorder.note(What::Quiet);
         self.phase.send_replace(Phase::Quiet);
         ended(&mut self.writers).await;
-        // The last word is the check below; this only gives everything the time it may take.
         let unacknowledged = || self.shared.unacknowledged.load(Ordering::Relaxed);
+        let is_answered = holds_within(WAIT, || unacknowledged() == 0).await;
+        for &(topic, ref reader) in &self.stored {
+            let message = writers::stored(&self.shared, reader, 0, self.shared.topics.name(topic)).await;
+            self.shared.recorder.note(What::Stored { topic, message });
+        }
         let is_settled = || unacknowledged() == 0 && check(&self.shared.recorder.history()).is_empty();
-        if !holds_within(WAIT, is_settled).await {
+        if !is_answered || !holds_within(WAIT, is_settled).await {
             eprintln!("not settled in {WAIT:?}; {} publishes are unanswered", unacknowledged());
         }
         // Hashes of one moment can be compared.
@@ -154,6 +181,15 @@ impl Workload {
         self.phase.send_replace(Phase::Ended);
         ended(&mut self.clients).await;
         let mut violations = check(&history);
+        if !is_answered {
+            let text = "a healed cluster has left publishes without an answer".to_owned();
+            violations.push(Violation {
+                rule: Rule::Missed,
+                text,
+                sessions: Vec::new(),
+                messages: Vec::new(),
+            });
+        }
         violations.extend(check_last(&states));
         violations.extend(check_connected_once(&sessions));
         violations.extend(self.check_catalog(&history, &readings));

@@ -67,4 +67,12 @@ pub struct Script {
     pub patience: Duration,
     /// How long it stays, if it leaves by itself.
     pub stay: Option<Range<Duration>>,
+    /// How long it is away between two connections, if it has a persistent session.
+    pub sleep: Option<Range<Duration>>,
+    /// Subscribes on every connection although its session has the subscriptions, as many programs do.
+    pub subscribes_again: bool,
+    /// The topic of its will.
+    pub will: Option<TopicNumber>,
+    /// Leaves every other time without a word, and without acknowledging the last message.
+    pub vanishes: bool,
 }

@@ -170,8 +170,8 @@ pub async fn read_all(shared: &Shared, registry: &Entity) -> Vec<Reading> {
 }
 
 /// The stored message of a topic, as a new subscriber on a node gets it.
-async fn stored(shared: &Shared, registry: &Entity, node: usize, topic: &str) -> Option<u64> {
-    let connect = Connect::new(&unique_client_id()).login(registry.id(), PASSWORD);
+pub async fn stored(shared: &Shared, login: &Entity, node: usize, topic: &str) -> Option<u64> {
+    let connect = Connect::new(&unique_client_id()).login(login.id(), PASSWORD);
     let mut reader = Client::connected_tcp(&shared.cluster.node(node), &connect).await;
     let code = within("a SUBACK of the healed node", reader.subscribe_one(topic)).await;
     assert_eq!(code, 1, "the healed node grants {topic}");

@@ -1,5 +1,7 @@
 //! Each rule passes a good history and catches its violation.
 
+mod queues;
+
 use std::sync::Arc;
 
 use rookery_harness::cluster::status::Session;
@@ -54,7 +56,7 @@ impl Story {
     }
 
     fn receives(self, message: u64, quality: u8) -> Self {
-        let received = Deed::Received { message, topic: Some(7), quality, duplicate: false };
+        let received = Deed::Received { message, topic: Some(7), quality, duplicate: false, identifier: 1 };
         self.deed(SUBSCRIBER, received)
     }
 
@@ -127,9 +129,9 @@ fn qos_1_may_come_again_and_qos_0_may_not() {
 fn foreign_messages_are_caught() {
     assert_eq!(Story::pair().receives(5, 1).rules(), [Rule::Foreign], "never sent");
     assert_eq!(Story::pair().sends(1, 0).receives(1, 1).rules(), [Rule::Foreign], "quality raised");
-    let other = Deed::Received { message: 1, topic: Some(8), quality: 1, duplicate: false };
+    let other = Deed::Received { message: 1, topic: Some(8), quality: 1, duplicate: false, identifier: 1 };
     assert_eq!(Story::pair().sends(1, 1).deed(SUBSCRIBER, other).rules(), [Rule::Foreign], "another topic");
-    let stranger = Deed::Received { message: 1, topic: Some(7), quality: 1, duplicate: false };
+    let stranger = Deed::Received { message: 1, topic: Some(7), quality: 1, duplicate: false, identifier: 1 };
     let story = Story::pair().connected(3, 30).sends(1, 1).receives(1, 1).deed(3, stranger);
     assert_eq!(story.rules(), [Rule::Foreign], "not asked for");
 }
