@@ -322,7 +322,7 @@ impl NodeAnswers {
         let Ok(mut known) = Arc::clone(&self.hash).try_lock_owned() else {
             return self.last_hash.lock().clone();
         };
-        let view = self.environment.catalog.view();
+        let view = self.environment.catalog.comparable_view();
         if let Some(known) = known.as_ref().filter(|known| known.index == view.applied_index()) {
             return known.clone();
         }

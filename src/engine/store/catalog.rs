@@ -142,9 +142,14 @@ impl CatalogHandle {
         self.read(Catalog::clone)
     }
 
+    /// As [`Self::view`], but never in the middle of a log entry: equal on all nodes at an equal index.
+    pub fn comparable_view(&self) -> Catalog {
+        self.replica.between_entries()
+    }
+
     /// The hash of the state and the index of the last command in it. Takes long for a large state.
     pub fn state_hash(&self) -> (u64, [u8; 32]) {
-        let view = self.view();
+        let view = self.comparable_view();
         (view.applied_index(), state_hash(&view))
     }
 

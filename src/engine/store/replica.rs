@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use parking_lot::{RwLock, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use rookery_cluster::{Formats, NodeChange, Replica, RestoreError, SnapshotView};
 use sha2::{Digest as _, Sha256};
 
@@ -28,6 +28,8 @@ pub trait ApplyObserver: Send + Sync + 'static {
 /// The catalog behind its lock, with the observer to notify of changes.
 pub struct CatalogReplica {
     catalog: RwLock<Catalog>,
+    /// Held while the commands of an entry are applied. Taken before the catalog.
+    applying: Mutex<()>,
     observer: Arc<dyn ApplyObserver>,
     formats: Formats,
     /// Of the entry that is being applied.
@@ -39,6 +41,7 @@ impl CatalogReplica {
     pub(super) fn new(observer: Arc<dyn ApplyObserver>, formats: Formats) -> Self {
         Self {
             catalog: RwLock::new(Catalog::new()),
+            applying: Mutex::new(()),
             observer,
             formats,
             term: AtomicU64::new(0),
@@ -48,6 +51,12 @@ impl CatalogReplica {
 
     pub(super) fn read<T>(&self, read: impl FnOnce(&Catalog) -> T) -> T {
         read(&self.catalog.read())
+    }
+
+    /// A copy of the catalog with all commands of its last entry, where [`Self::read`] may see only the first ones.
+    pub(super) fn between_entries(&self) -> Catalog {
+        let _none = self.applying.lock();
+        self.read(Catalog::clone)
     }
 
     /// Tells of what was just applied: the observer under the lock, and those who wait without it.
@@ -89,6 +98,7 @@ impl Replica for CatalogReplica {
     }
 
     fn apply(&self, index: u64, commands: &[Bytes]) -> Vec<Self::Response> {
+        let _applying = self.applying.lock();
         // One lock per command: readers get their turn in between.
         (0..)
             .zip(commands)
