@@ -11,6 +11,7 @@ use std::sync::{
 };
 
 use bytes::Bytes;
+use fjall::config::CompressionPolicy;
 use fjall::{CompressionType, Keyspace, KeyspaceCreateOptions, PersistMode};
 
 use crate::entries::raft::{Entry, LogId, Vote};
@@ -158,7 +159,15 @@ impl Database {
             // of the compressor wrote might be refused. Journals that have compressed values are still read.
             .journal_compression(CompressionType::None)
             .open()?;
-        let options = |bytes| move || KeyspaceCreateOptions::default().max_memtable_size(bytes);
+        // By default only deep levels are compressed, which entries seldom reach before they are purged. Compressing
+        // costs less than the kernel takes for the pages that it saves.
+        let options = |bytes| {
+            move || {
+                KeyspaceCreateOptions::default()
+                    .max_memtable_size(bytes)
+                    .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4))
+            }
+        };
         let log = database.keyspace("log", options(LOG_MEMTABLE_BYTES))?;
         let meta = database.keyspace("meta", options(META_MEMTABLE_BYTES))?;
         Ok(Database {

@@ -250,9 +250,9 @@ impl Messages {
         limits: &CatalogLimits,
     ) -> Result<(), Rejection> {
         let old = self.get(space, &message.topic);
-        let holder = Holder::of(message);
-        if let Some(holder) = &holder
-            && old.is_none_or(|old| Holder::of(old).as_ref() != Some(holder))
+        // The same topic from the same publisher has the same holder, who has it counted already.
+        if old.is_none_or(|old| old.publisher != message.publisher)
+            && let Some(holder) = &Holder::of(message)
         {
             let (limit, max) = match holder {
                 Holder::Entity(_) => {
