@@ -174,6 +174,8 @@ fn note_09_connect_subscribe_and_publish_in_one_segment_and_gone() {
 fn note_10_clean_session_0_is_accepted_and_starts_anew() {
     run(async {
         let fixture = fixture().await;
+        // As `import yandex` sets it.
+        fixture.api.set_session_expiry(fixture.entity(Role::R), 0).await;
         let topic = fixture.expand("$devices/{D1}/commands");
         let connect = Connect::new(&unique_client_id()).clean_session(false);
         let mut device = fixture.connect_with(Role::D1, &connect).await;

@@ -14,6 +14,7 @@ mod lifecycle;
 mod metrics;
 mod mistakes;
 mod monitoring;
+mod persistence;
 mod precedence;
 mod pressure;
 mod process;

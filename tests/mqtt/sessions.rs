@@ -1,4 +1,4 @@
-//! Sessions and client identifiers (U-M5 to U-M7), and pipelining.
+//! Clean sessions and client identifiers (U-M6, U-M7), and pipelining.
 
 use rookery_harness::{
     client::{Client, Outcome},
@@ -15,24 +15,6 @@ async fn opened(fixture: &Fixture<'_>, role: Role) -> Client {
     let options = TlsOptions::with(fixture.certificate(role).await);
     let client = Client::tls(fixture.node.address("mqtts"), &fixture.node.ca_pem(), &options).await;
     client.expect("the handshake succeeds")
-}
-
-#[test]
-fn persistent_session_is_accepted_and_not_kept() {
-    run(async {
-        let fixture = fixture().await;
-        let connect = Connect::new(&unique_client_id()).clean_session(false);
-        let topic = fixture.expand("$devices/{D1}/commands");
-        let mut device = fixture.connect_with(Role::D1, &connect).await;
-        assert_eq!(device.subscribe_one(&topic).await, 1);
-        device.disconnect().await;
-        let mut backend = fixture.connect(Role::R).await;
-        backend.publish(&topic, b"while away").await;
-        // U-M5: session present is 0 (checked with every CONNACK) and nothing was queued or remembered.
-        let mut device = fixture.connect_with(Role::D1, &connect).await;
-        backend.publish(&topic, b"not subscribed").await;
-        device.expect_nothing().await;
-    });
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! What the black-box suites share: they start the real binary and talk to it in bytes, over sockets and gRPC,
 //! and know nothing of its inside.
 //!
-//! Reading order: [`node`] (the process), [`api`] (its management) with [`rules`], [`fixture`] (entities for one test),
-//! [`client`] with [`packet`], [`packet_5`] and [`tls`] (raw MQTT on [`wire`]), [`websocket`], [`certificates`] (made
-//! by `openssl`), [`cluster`] (several nodes and faults between them), [`script`] (programs in other languages),
-//! [`skip`] (what a machine cannot check), [`runtime`], [`log`] and [`janitor`].
+//! Reading order: [`node`] (the process), [`api`] (its management) with [`rules`] and [`sessions`], [`fixture`]
+//! (entities for one test), [`client`] with [`packet`], [`packet_5`] and [`tls`] (raw MQTT on [`wire`]), [`websocket`],
+//! [`certificates`] (made by `openssl`), [`cluster`] (several nodes and faults between them), [`script`] (programs in
+//! other languages), [`skip`] (what a machine cannot check), [`runtime`], [`log`] and [`janitor`].
 //!
 //! Everything here panics with a message when an expectation fails: the callers are tests.
 
@@ -20,6 +20,7 @@ pub mod ops;
 pub mod rules;
 pub mod runtime;
 pub mod script;
+pub mod sessions;
 pub mod skip;
 pub mod tls;
 pub mod websocket;

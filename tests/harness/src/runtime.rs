@@ -44,3 +44,16 @@ pub async fn holds_within(patience: Duration, mut condition: impl FnMut() -> boo
 pub async fn until(what: &str, condition: impl FnMut() -> bool) {
     assert!(holds_within(WAIT, condition).await, "waited {} s in vain until {what}", WAIT.as_secs());
 }
+
+/// As [`until`], for a look that has to wait for its answer; returns what it has found.
+pub async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+    let looking = async {
+        loop {
+            if let Some(found) = look().await {
+                return found;
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+    };
+    within(what, looking).await
+}

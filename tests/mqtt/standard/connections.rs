@@ -58,12 +58,6 @@ const ACCEPTED: &[Case] = &[
         "CONNACK says what differs from the standard's defaults, and nothing else",
         "> 10 'MQTT' 05 c2 003c {19 00} 'x' LOGIN; < 20 00 00 {21 03e8 27 00040006 22 000a 2a 00}",
     ),
-    (
-        "3.1.2-4 3.1.2-6 3.2.2-2 3.2.2-3 3.1.4-4",
-        "a new session, whatever the client asks for",
-        "a > 10 'MQTT' 05 c2 003c {11 0000003c} 'x' LOGIN; a < 20 00 00 {11 00000000 21 03e8 27 00040006 22 000a 2a 00}
-         b > 10 'MQTT' 05 c0 003c {11 0000003c} 'x' LOGIN; b < 20 00 00 {11 00000000 21 03e8 27 00040006 22 000a 2a 00}",
-    ),
     ("3.12.4-1", "PINGREQ", "> c0; < d0"),
     ("3.14.1-1", "flags of DISCONNECT", "quiet; > e1; < e0 81 ..; closed"),
     ("3.14.2-1", "a reason that DISCONNECT cannot have", "quiet; > e0 05; closed"),
@@ -162,7 +156,6 @@ const BEFORE: &[Case] = &[
     ("3.1.2-19 3.1.2-21", "flags without a login", "> 10 'MQTT' 04 c2 003c 'x'; closed"),
     ("3.1.2-9", "a will that is missing", "> 10 'MQTT' 04 06 003c 'x'; closed"),
     ("3.1.2-11", "a will without its flag", "> 10 'MQTT' 04 02 003c 'x' 't' 'm'; closed"),
-    ("3.1.2-4 3.2.2-2 3.2.2-3", "a session to be kept", "> 10 'MQTT' 04 c0 003c 'x' LOGIN; < 20 00 00"),
     ("3.1.3-6 3.2.2-1", "no identifier", "> 10 'MQTT' 04 c2 003c '' LOGIN; < 20 00 00"),
     ("3.1.3-7 3.1.3-8", "no identifier to keep", "> 10 'MQTT' 04 c0 003c '' LOGIN; < 20 00 02; closed"),
     ("3.2.2-4 3.2.2-5", "nobody", "> 10 'MQTT' 04 02 003c 'x'; < 20 00 05; closed"),

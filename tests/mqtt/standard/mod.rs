@@ -7,4 +7,5 @@ mod connections;
 mod devices;
 mod messages;
 pub mod script;
+mod sessions;
 mod subscriptions;

@@ -13,7 +13,8 @@
 //!
 //! Packets are hexadecimal digits, `'strings'` with their length, `"characters"` without, and `{properties}` with
 //! theirs.
-//! `LOGIN` is user name and password, `{D1}` and the like the ids of the fixture.
+//! `LOGIN` is user name and password, `{D1}` and the like the ids of the fixture. `ID` is the packet identifier that
+//! the server has chosen for a PUBLISH, and `SAME` the last such one.
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
@@ -106,21 +107,27 @@ impl<'fixture> Stage<'fixture> {
     /// Plays cases one after the other, each on connections of its own.
     pub async fn play(&self, cases: &[Case]) {
         for (statements, what, script) in cases {
-            let mut peers = BTreeMap::new();
+            let (mut peers, mut identifier) = (BTreeMap::new(), String::new());
             for line in script.split([';', '\n']).map(str::trim).filter(|line| !line.is_empty()) {
-                if let Err(found) = self.step(&mut peers, line).await {
+                if let Err(found) = self.step(&mut peers, &mut identifier, line).await {
                     panic!("{what} ({statements}): `{line}`: {found}");
                 }
             }
         }
     }
 
-    async fn step(&self, peers: &mut BTreeMap<char, Peer>, line: &str) -> Result<(), String> {
+    async fn step(
+        &self,
+        peers: &mut BTreeMap<char, Peer>,
+        identifier: &mut String,
+        line: &str,
+    ) -> Result<(), String> {
+        let line = &line.replace("SAME", identifier);
         let (name, line) = match line.split_once(' ') {
             Some((name, rest)) if name.len() == 1 && name.as_bytes()[0].is_ascii_lowercase() => {
                 (name.chars().next().unwrap_or('a'), rest)
             }
-            _ => ('a', line),
+            _ => ('a', line.as_str()),
         };
         let connects = line.starts_with("> 10") || line.starts_with('=');
         let peer = match peers.entry(name) {
@@ -134,8 +141,14 @@ impl<'fixture> Stage<'fixture> {
             }
             Some(("=", text)) => peer.send(&self.encode(text).0).await,
             Some(("<", text)) => {
-                let (expected, is_open) = self.encode(text);
                 let found = peer.next().await;
+                if let Some((before, _)) = text.split_once(" ID") {
+                    let at = self.encode(before).0.len();
+                    let chosen = found.as_ref().and_then(|found| found.get(at..at + 2));
+                    let chosen = chosen.filter(|it| *it != [0, 0]).ok_or_else(|| shown(found.as_deref()))?;
+                    *identifier = format!("{:02x}{:02x}", chosen[0], chosen[1]);
+                }
+                let (expected, is_open) = self.encode(&text.replace(" ID", identifier));
                 let is_right = found.as_ref().is_some_and(|found| match is_open {
                     true => found.starts_with(&expected),
                     false => *found == expected,

@@ -1,0 +1,75 @@
+//! Persistent sessions and their settings as operators see them, in the words of the tests.
+
+use rookery_proto::rookery::{
+    admin::v1::{
+        self as admin, queue_service_client::QueueServiceClient, session_service_client::SessionServiceClient,
+    },
+    fleet::v1::{GetSettingsRequest, Settings, settings_service_client::SettingsServiceClient},
+};
+
+use crate::{
+    api::{Api, Authorized, Entity},
+    runtime::eventually,
+};
+
+impl Api {
+    /// The session service.
+    pub fn session_service(&self) -> SessionServiceClient<Authorized> {
+        let (channel, bearer) = self.parts();
+        SessionServiceClient::with_interceptor(channel, bearer)
+    }
+
+    /// The queue service.
+    pub fn queue_service(&self) -> QueueServiceClient<Authorized> {
+        let (channel, bearer) = self.parts();
+        QueueServiceClient::with_interceptor(channel, bearer)
+    }
+
+    fn settings_service(&self) -> SettingsServiceClient<Authorized> {
+        let (channel, bearer) = self.parts();
+        SettingsServiceClient::with_interceptor(channel, bearer)
+    }
+
+    /// The settings of a registry or broker.
+    pub async fn settings(&self, space: &Entity) -> Settings {
+        let request = GetSettingsRequest { space_id: space.id().into() };
+        self.settings_service().get_settings(request).await.expect("the settings are read").into_inner()
+    }
+
+    /// Changes what is present in `settings`.
+    pub async fn change_settings(&self, space: &Entity, settings: Settings) {
+        let request = Settings { space_id: space.id().into(), ..settings };
+        self.settings_service().update_settings(request).await.expect("the settings are changed");
+    }
+
+    /// Changes `session_expiry`; with 0 a registry or broker keeps no sessions.
+    pub async fn set_session_expiry(&self, space: &Entity, seconds: u32) {
+        self.change_settings(space, Settings { session_expiry_s: Some(seconds), ..Default::default() }).await;
+    }
+
+    /// The persistent sessions of a login that have no connection.
+    pub async fn offline_sessions(&self, login: &Entity) -> Vec<admin::Session> {
+        let request = admin::ListSessionsRequest {
+            entity_id: login.id().into(),
+            offline: true,
+            page_size: 1000,
+            ..Default::default()
+        };
+        self.session_service().list(request).await.expect("the sessions are listed").into_inner().sessions
+    }
+
+    /// Waits until a login has exactly `count` sessions without a connection.
+    pub async fn until_offline(&self, login: &Entity, count: usize) -> Vec<admin::Session> {
+        let look = async || Some(self.offline_sessions(login).await).filter(|found| found.len() == count);
+        eventually(&format!("{count} sessions are offline"), look).await
+    }
+
+    /// Waits until a login has one session without a connection, with exactly `messages` in its queue.
+    pub async fn until_queued(&self, login: &Entity, messages: u64) -> admin::QueueState {
+        let look = async || {
+            let queue = self.until_offline(login, 1).await.remove(0).persistence?.queue?;
+            (queue.messages == messages).then_some(queue)
+        };
+        eventually(&format!("{messages} messages are queued"), look).await
+    }
+}
