@@ -60,6 +60,8 @@ pub fn login(mqtts: SocketAddr, id: &str, password: &str) -> MqttConnection {
         username: Some(id.into()),
         password: Some(password.into()),
         client_id: None,
+        persistent: false,
+        session_expiry_s: None,
         mqtt_version: None,
     }
 }
@@ -74,6 +76,8 @@ pub fn certificate(mqtts: SocketAddr, certificate: &Path, key: &Path) -> MqttCon
         username: None,
         password: None,
         client_id: None,
+        persistent: false,
+        session_expiry_s: None,
         mqtt_version: None,
     }
 }

@@ -6,6 +6,7 @@ mod demo;
 mod exchange;
 mod mosquitto;
 mod paho_c;
+mod persistence;
 mod python;
 mod samples;
 mod version_5;

@@ -7,6 +7,8 @@ use rookery_engine::mqtt::packet::subscribe::RetainHandling;
 use rookery_engine::mqtt::qos::QoS;
 use rookery_engine::mqtt::version::Version;
 
+use crate::session_settings::seconds;
+
 /// Heading of what MQTT 3.1.1 does not have.
 const ONLY_IN_5: &str = "MQTT 5";
 
@@ -20,8 +22,9 @@ pub enum MqttCommand {
         rookery mqtt publish -u <id> -t '$devices/<id>/commands' -m status --response-topic '$devices/<id>/events/reply'")]
     Publish(Box<PublishArguments>),
     /// Subscribe and print the messages that arrive, until interrupted
-    #[command(after_help = "Example:\n  \
-        rookery mqtt subscribe --cert registry.pem --key registry.key -t '$devices/+/events/#' --details")]
+    #[command(after_help = "Examples:\n  \
+        rookery mqtt subscribe --cert registry.pem --key registry.key -t '$devices/+/events/#' --details\n  \
+        rookery mqtt subscribe -u <id> -t '$devices/+/events/#' --client-id archive --persistent")]
     Subscribe(Box<SubscribeArguments>),
 }
 
@@ -57,6 +60,14 @@ pub struct MqttConnection {
     /// MQTT client identifier [default: a random one, so that several commands can run side by side]
     #[arg(help_heading = "MQTT connection", long, value_name = "TEXT")]
     pub client_id: Option<String>,
+    /// Resume the session of this client identifier, and have it kept afterwards with its subscriptions and the
+    /// messages that come for them. Without this flag, a session of that identifier ends
+    #[arg(help_heading = "MQTT connection", short = 'c', long, requires = "client_id")]
+    pub persistent: bool,
+    /// How long the session is to be kept, such as 90s or 12h; needs MQTT 5 [default: as long as the server allows]
+    #[arg(help_heading = "MQTT connection", short = 'x', long = "session-expiry", value_name = "TIME",
+          requires = "persistent", value_parser = seconds)]
+    pub session_expiry_s: Option<u32>,
     /// Version of the protocol [default: 5, or 3.1.1 if the server does not speak it]
     #[arg(help_heading = "MQTT connection", long, value_name = "VERSION", value_enum)]
     pub mqtt_version: Option<MqttVersion>,
@@ -152,8 +163,9 @@ pub struct SubscribeArguments {
     /// Topic or topic filter; may be given several times
     #[arg(short, long = "topic", required = true, value_name = "FILTER")]
     pub topics: Vec<String>,
-    /// Quality of service: 0 (at-most-once), 1 (at-least-once) or 2 (exactly-once)
-    #[arg(short, long, default_value = "0", value_parser = parse_any_qos)]
+    /// Quality of service: 0 (at-most-once), 1 (at-least-once) or 2 (exactly-once). With --persistent the default is
+    /// 1, because nothing waits for a subscription with 0
+    #[arg(short, long, default_value = "0", default_value_if("persistent", "true", "1"), value_parser = parse_any_qos)]
     pub qos: QoS,
     /// Print topic, QoS, message id and properties with each message
     #[arg(long)]

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt as _;
+use rookery_engine::domain::amount::{FOREVER_S, time_text};
 use rookery_engine::input::file;
 use rookery_engine::mqtt::client_side::{
     ServerPacket, decode_server_packet, encode_connect, encode_disconnect, encode_publish,
 };
 use rookery_engine::mqtt::frame::{FrameLimits, next_frame};
-use rookery_engine::mqtt::packet::connect::{ConnackProperties, ConnectRef};
+use rookery_engine::mqtt::packet::connect::{ConnackProperties, ConnectProperties, ConnectRef};
 use rookery_engine::mqtt::packet::control::DisconnectRef;
 use rookery_engine::mqtt::packet::publish::PublishRef;
 use rookery_engine::mqtt::packet_type::PacketType;
@@ -30,6 +31,7 @@ use crate::client::ca_file;
 use crate::client::trust::{certificates, recognizing};
 use crate::error::{CliError, Obstacle, innermost};
 use crate::mqtt::refusal;
+use crate::output::note;
 use crate::{entity, secret};
 
 /// Keep alive announced by this client; pings are sent in time.
@@ -67,6 +69,8 @@ struct Announced {
     packet_bytes_max: u32,
     qos_max: u8,
     retain_available: bool,
+    /// Only if it is not what was asked for.
+    session_expiry_s: Option<u32>,
 }
 
 impl From<ConnackProperties<'_>> for Announced {
@@ -76,6 +80,7 @@ impl From<ConnackProperties<'_>> for Announced {
             packet_bytes_max: properties.packet_bytes_max.unwrap_or(u32::MAX),
             qos_max: properties.qos_maximum.unwrap_or(QoS::ExactlyOnce.bits()),
             retain_available: properties.retain_available,
+            session_expiry_s: properties.session_expiry_s,
         }
     }
 }
@@ -102,6 +107,7 @@ impl MqttSession {
         arguments: &MqttConnection,
         only_in_5: Option<&'static str>,
     ) -> Result<Self, CliError> {
+        let only_in_5 = only_in_5.or(arguments.session_expiry_s.map(|_| "--session-expiry"));
         let versions: &[Version] = match (arguments.mqtt_version, only_in_5) {
             (Some(MqttVersion::V3_1_1), Some(flag)) => {
                 let rule = format!("must be 5 with {flag}");
@@ -122,7 +128,11 @@ impl MqttSession {
             let seconds = CONNECT_TIMEOUT.as_secs();
             failed(format!("no MQTT session at {} within {seconds} s", arguments.server))
         };
-        tokio::time::timeout(CONNECT_TIMEOUT, open).await.map_err(|_| timeout())?
+        let session = tokio::time::timeout(CONNECT_TIMEOUT, open).await.map_err(|_| timeout())??;
+        if let Some(text) = shortened_session(arguments, session.announced.session_expiry_s) {
+            note(&text);
+        }
+        Ok(session)
     }
 
     /// Tries one version after the other.
@@ -170,9 +180,14 @@ impl MqttSession {
     ) -> Result<Option<String>, CliError> {
         // Random, so that two commands with one identity do not take the session from each other.
         let random = format!("rookery-cli-{:08x}", rand::rng().random::<u32>());
+        let session_expiry_s = match arguments.persistent {
+            true => arguments.session_expiry_s.unwrap_or(FOREVER_S),
+            false => 0,
+        };
         let connect = ConnectRef {
             version: self.version,
-            clean_session: true,
+            clean_session: !arguments.persistent,
+            properties: ConnectProperties { session_expiry_s, ..ConnectProperties::default() },
             keep_alive_s: KEEP_ALIVE_S,
             client_id: arguments.client_id.as_deref().unwrap_or(&random),
             username: arguments.username.as_deref(),
@@ -291,6 +306,18 @@ impl MqttSession {
         while let Ok(1..) = self.stream.read(&mut rest).await {}
         Ok(())
     }
+}
+
+/// What the user must know if the server keeps the session for less time than was wanted. Only MQTT 5 tells.
+fn shortened_session(arguments: &MqttConnection, granted_s: Option<u32>) -> Option<String> {
+    let granted_s = granted_s.filter(|_| arguments.persistent)?;
+    let kept = match arguments.session_expiry_s {
+        Some(asked_s) if asked_s <= granted_s => return None,
+        _ if granted_s == 0 => "keeps no session".to_owned(),
+        Some(_) => format!("keeps the session for {} only", time_text(granted_s)),
+        None => return None,
+    };
+    Some(format!("note: the server {kept}; `session_expiry` of the registry or broker decides that"))
 }
 
 /// An error of the MQTT side.
