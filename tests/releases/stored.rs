@@ -12,10 +12,10 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::Message as _;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions};
 use rookery_harness::{
-    api::{Api, Authorized},
+    api::{Api, Authorized, Entity},
     certificates::Certificate,
     client::Client,
-    fixture::unique_client_id,
+    fixture::{Fixture, PASSWORD, Role, unique_client_id},
     janitor,
     node::Node,
     packet::Connect,
@@ -42,7 +42,9 @@ fn data_directories_open_and_open_again() {
         // Now the log has entries of both versions.
         node.terminate();
         assert!(node.wait().success(), "{release}: {}", node.log().tail(20));
-        run(content.expect_answers(&node.restart()));
+        let node = node.restart();
+        run(content.expect_answers(&node));
+        run(content.expect_sessions_on_request(&node));
     }
 }
 
@@ -50,7 +52,9 @@ fn data_directories_open_and_open_again() {
 fn backups_are_restored() {
     for release in RELEASES {
         let node = restore(&file(release, "plain.backup"), None);
-        run(Content::of(release, "data.json").expect_in(&node));
+        let content = Content::of(release, "data.json");
+        run(content.expect_in(&node));
+        run(content.expect_sessions_on_request(&node));
     }
 }
 
@@ -60,6 +64,43 @@ fn encrypted_backups_are_restored() {
         let node = restore(&file(release, "sealed.backup"), Some(&file(release, "sealed.passphrase")));
         run(Content::of(release, "sealed.json").expect_in(&node));
     }
+}
+
+#[test]
+fn a_backup_has_the_setting_and_neither_sessions_nor_wills() {
+    let (node, backup) = (Node::start(BINARY), janitor::new_directory("backup-").join("sessions.backup"));
+    let (broker, sleeper) = run(async {
+        let fixture = Fixture::create(&node).await;
+        let broker = fixture.entity(Role::B).clone();
+        fixture.api.add_password(&broker, PASSWORD).await.expect("the password is added");
+        fixture.api.set_session_expiry(&broker, 3600).await;
+        let sleeper = Connect::new("sleeper").login(broker.id(), PASSWORD).clean_session(false);
+        leave_subscribed(&node, &sleeper, "#").await;
+        let with_will = Connect::new("pump").will("status", b"offline", 1, true);
+        let mut pump = fixture.connect_with(Role::B, &with_will).await;
+        pump.publish("news", b"waits").await;
+
+        let mut command = Command::new(BINARY);
+        command.args(["backup", "create"]).arg(&backup).arg("--data-dir").arg(node.data_directory());
+        script::finish(command.arg("--endpoint").arg(node.address("api").to_string()), "");
+        (broker, sleeper)
+    });
+    let restored = restore(&backup, None);
+    run(async {
+        assert!(!leave_subscribed(&restored, &sleeper, "#").await, "no session is present");
+        connect(&restored, broker.id(), PASSWORD).await.publish("news", b"new").await;
+        assert_eq!(Client::connected_tcp(&restored, &sleeper).await.receive().await.text(), "new");
+        subscriber(&restored, broker.id(), PASSWORD, "status").await.expect_nothing().await;
+    });
+}
+
+/// Subscribes and disconnects; returns whether a session was present.
+async fn leave_subscribed(node: &Node, connect: &Connect, filter: &str) -> bool {
+    let mut client = Client::connected_tcp(node, connect).await;
+    assert_eq!(client.subscribe_one(filter).await, 1);
+    let was_present = client.session_present();
+    client.disconnect().await;
+    was_present
 }
 
 /// Names the file in the output, which a failed test shows.
@@ -185,6 +226,53 @@ impl Content {
             let found = found.unwrap_or_else(|status| panic!("{method} {request}: {status}"));
             assert!(is_within(answer, &found), "{method} {request}\nbefore: {answer}\nnow:    {found}");
         }
+    }
+
+    /// Registries and brokers of a release keep no sessions until they are told to, and new ones do.
+    async fn expect_sessions_on_request(&self, node: &Node) {
+        let api = Api::with_token(node, Some(&self.tokens["administrator"]));
+        let spaces = self.spaces();
+        for space in &spaces {
+            assert_eq!(api.settings(space).await.session_expiry_s, Some(0), "{space:?}");
+        }
+        let new = api.create_broker().await.expect("a broker is created");
+        assert_eq!(api.settings(&new).await.session_expiry_s, Some(7 * 24 * 3600));
+
+        let sleeper = |(id, password): &(String, String)| {
+            Connect::new("sleeper").login(id, password).clean_session(false)
+        };
+        for Delivery { to, filter, .. } in &self.deliveries {
+            leave_subscribed(node, &sleeper(to), filter).await;
+            assert!(!leave_subscribed(node, &sleeper(to), filter).await, "{to:?} has no session");
+        }
+        for space in &spaces {
+            api.set_session_expiry(space, 3600).await;
+        }
+        for Delivery { from, topic, to, filter, arrives } in &self.deliveries {
+            leave_subscribed(node, &sleeper(to), filter).await;
+            let text = unique_client_id();
+            connect(node, &from.0, &from.1).await.publish(topic, text.as_bytes()).await;
+            let mut client = Client::connected_tcp(node, &sleeper(to)).await;
+            assert!(client.session_present(), "{to:?} has a session");
+            let mut message = client.receive().await;
+            while message.text() != text {
+                message = client.receive().await;
+            }
+            assert_eq!(&message.topic, arrives);
+        }
+    }
+
+    /// The registries and brokers that the release has listed.
+    fn spaces(&self) -> Vec<Entity> {
+        let ids = |key: &'static str| {
+            let listed = self.answers.iter().filter_map(move |it| it.answer[key].as_array()).flatten();
+            listed.map(|space| space["id"].as_str().expect("it has an id").to_owned())
+        };
+        let (registries, brokers) =
+            (ids("registries").map(Entity::Registry), ids("brokers").map(Entity::Broker));
+        let spaces: Vec<_> = registries.chain(brokers).collect();
+        assert!(spaces.len() > 1 && !self.deliveries.is_empty(), "there is something to check");
+        spaces
     }
 
     async fn connack(&self, node: &Node, login: &Login) -> u8 {
