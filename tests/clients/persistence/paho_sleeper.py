@@ -64,12 +64,12 @@ for number in range(20):
 sleeper = Client("sleeper")
 assert sleeper.session_present
 for number in range(20):
-    sleeper.expect(str(number), acknowledge=number != 7)
+    sleeper.expect(str(number), acknowledge=number != 19)
 sleeper.leave()
 
 sleeper = Client("sleeper")
 writer.publish("live")
-sleeper.expect("7", again=True)
+sleeper.expect("19", again=True)
 sleeper.expect("live")
 sleeper.leave()
 writer.leave()

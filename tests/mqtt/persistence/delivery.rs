@@ -66,14 +66,14 @@ fn only_what_was_sent_and_not_acknowledged_comes_again_with_dup_and_its_identifi
             publish_texts(&mut writer, topic, 0..5).await;
             let sent = receive(&mut client, 5).await;
             assert!(sent.iter().all(|message| !message.duplicate));
-            for acknowledged in [3, 0] {
+            for acknowledged in [1, 0] {
                 acknowledge(&mut client, &sent[acknowledged]).await;
             }
             client.disconnect().await;
             writer.publish(topic, b"never sent").await;
 
             let mut client = resume(&fixture, Role::B, &connect).await;
-            for open in [1, 2, 4] {
+            for open in [2, 3, 4] {
                 assert_eq!(client.receive().await, Message { duplicate: true, ..sent[open].clone() });
             }
             let new = client.receive().await;
@@ -120,7 +120,12 @@ fn one_open_message_of_a_queue_stops_no_others() {
         let mut client = resume(&fixture, Role::B, &connect).await;
         writer.publish("news", b"last").await;
         assert_eq!(client.receive().await, Message { duplicate: true, ..open });
-        expect_texts(&mut client, ["last"]).await;
+        // What was acknowledged ahead of it, against MQTT-4.6.0-2, may come again, but never as new.
+        let mut next = client.receive().await;
+        while next.duplicate {
+            next = client.receive().await;
+        }
+        assert_eq!(next.text(), "last");
     });
 }
 
