@@ -24,6 +24,9 @@ const MACHINE_PATHS: [&str; 4] = ["/work/", "../shared", "/home/", "/root/"];
 const SLEEP_IS_THE_ATTACK: [&str; 2] =
     ["cluster/tests/replication/crash.rs", "cluster/src/node/tests/testbed.rs"];
 
+/// Its clock is paused: a sleep moves the simulated time, and takes none.
+const SIMULATED_CLOCK: &str = "src/engine/store/queues/tests/simulation/world.rs";
+
 #[test]
 fn files_are_short() {
     let long = sources().iter().map(|source| (source.text.lines().count(), &source.path));
@@ -136,7 +139,7 @@ fn tests_do_not_sleep() {
     let mut findings = Vec::new();
     for source in sources() {
         let is_tool = source.path.starts_with("tests/harness/") || source.path.starts_with("tests/load/");
-        if SLEEP_IS_THE_ATTACK.contains(&source.path.as_str()) {
+        if SLEEP_IS_THE_ATTACK.contains(&source.path.as_str()) || source.path == SIMULATED_CLOCK {
             continue;
         }
         let is_test_file = source.is_test_file() && !is_tool;
