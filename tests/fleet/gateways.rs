@@ -88,7 +88,8 @@ fn a_mosquitto_bridge_carries_both_ways_without_echo_and_with_retain() {
             site.node.ca_path().to_str().expect("the path is text"),
         )
         .replace("PASSWORD", &passwords["site-1"]);
-    for version in ["", "bridge_protocol_version mqttv31\n", "bridge_protocol_version mqttv50\n"] {
+    let versions = ["", "bridge_protocol_version mqttv31\n", "bridge_protocol_version mqttv50\n"];
+    for (number, version) in versions.into_iter().enumerate() {
         run(async {
             let centre = async |filter| {
                 let connect = Connect::new("").login("centre", &passwords["centre"]);
@@ -98,7 +99,9 @@ fn a_mosquitto_bridge_carries_both_ways_without_echo_and_with_retain() {
             };
             let mut office = centre("sites/site-1/lamp/toggle").await;
             retain(&mut office, "sites/site-1/lamp/mode", b"old").await;
-            let mosquitto = Mosquitto::start(&site, &format!("{bridge}{version}")).await;
+            // With the identifier of the bridge before, it would also get what was queued for that one.
+            let settings = format!("{bridge}{version}remote_clientid bridge-{number}\n");
+            let mosquitto = Mosquitto::start(&site, &settings).await;
             let mut lamp = mosquitto.subscriber("lamp", "lamp/#").await;
             assert_eq!(lamp.receive().await.text(), "old", "{version}");
 
