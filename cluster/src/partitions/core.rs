@@ -124,6 +124,8 @@ impl GroupCore {
     /// Gives up the present leader for `vote`, and stands in the term after it if the vote names this replica.
     pub(super) fn adopt(&self, vote: Vote) {
         let stands = vote.leader_id.node_id == self.replica;
+        // A core that has led goes on leading under a vote for itself, so that vote goes to replica 0, which is nobody.
+        let vote = if stands { Vote::new(vote.leader_id.term, 0) } else { vote };
         // The previous entry exists nowhere, so the core takes the vote and leaves its log as it is.
         let nowhere =
             LogId::new(CommittedLeaderId::new(vote.leader_id.term, vote.leader_id.node_id), u64::MAX);
