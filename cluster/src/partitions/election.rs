@@ -19,6 +19,9 @@ use crate::entries::raft::{LogId, Vote};
 const ANSWER_LIFETIME: Duration = Duration::from_millis(500);
 /// The time that an election is given before the next, or before another replica tries.
 const STAND_AGAIN: Duration = Duration::from_millis(1200);
+/// How often that time doubles while elections fail. On slow disks and networks they would else interrupt each other
+/// for ever.
+const DOUBLINGS_MAX: u32 = 3;
 /// How long a founder waits for replicas beyond a quorum.
 const FOUNDING_WAIT: Duration = Duration::from_millis(500);
 
@@ -33,6 +36,8 @@ pub(super) struct GroupElection {
     /// Since when a quorum misses the leader.
     leaderless_since: Option<Instant>,
     stood_at: Option<Instant>,
+    /// How often it has stood since a leader was last known.
+    attempts: u32,
 }
 
 impl GroupElection {
@@ -46,6 +51,7 @@ impl GroupElection {
             answers,
             leaderless_since: None,
             stood_at: None,
+            attempts: 0,
         }
     }
 
@@ -57,8 +63,14 @@ impl GroupElection {
 
     /// Heartbeats name a leader.
     pub(super) fn note_heard(&mut self) {
-        (self.hears_leader, self.leaderless_since) = (true, None);
+        (self.hears_leader, self.leaderless_since, self.attempts) = (true, None, 0);
         self.answers.clear();
+    }
+
+    /// This replica leads.
+    pub(super) fn note_leading(&mut self, now: Instant) {
+        self.attempts = 0;
+        self.note_leader(now);
     }
 
     /// Whether it takes part in an election now. An empty replica may stand in the place of a lost one, so it does not.
@@ -130,7 +142,8 @@ impl GroupElection {
             return;
         }
         let leaderless = now - *self.leaderless_since.get_or_insert(now);
-        if self.stood_at.is_some_and(|at| now - at < STAND_AGAIN) {
+        let patience = STAND_AGAIN * (1 << self.attempts.saturating_sub(1).min(DOUBLINGS_MAX));
+        if self.stood_at.is_some_and(|at| now - at < patience) {
             return;
         }
         // One round more, so that the other voters have their answers too.
@@ -154,6 +167,6 @@ impl GroupElection {
             }
             Candidacy::Ordinary | Candidacy::None => return,
         }
-        self.stood_at = Some(now);
+        (self.stood_at, self.attempts) = (Some(now), self.attempts.saturating_add(1));
     }
 }

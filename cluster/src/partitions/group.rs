@@ -262,7 +262,7 @@ impl Group {
         }
         if let Some(leadership) = &mut self.leadership {
             self.needed_from = Leadership::needed_from(&self.core, &around.peers);
-            self.election.note_leader(now);
+            self.election.note_leading(now);
             return leadership.tick(&self.core, around);
         }
         let vote = self.core.log.vote().leader_id;
