@@ -130,7 +130,9 @@ impl GroupElection {
             && core.log.last().is_none();
         let voters = if founds { vec![core.placed.wanted.iter().copied().collect()] } else { core.voters() };
         let all: BTreeSet<u64> = voters.iter().flatten().copied().collect();
-        if !all.contains(&core.replica) {
+        // A learner asks too, though it never stands. A candidate may have made it a voter in an entry that it lacks,
+        // and without answers an unproven replica votes for nobody.
+        if all.is_empty() {
             return;
         }
         for other in all.iter().filter(|other| **other != core.replica) {
