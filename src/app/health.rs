@@ -40,11 +40,12 @@ pub fn readiness(parts: &ListenerParts<'_>, certificate: &Arc<CertificateState>)
 
 /// Whether every connection thread advances its timer wheel. Never depends on the disk or on other nodes.
 fn shards_move(shards: &Shards) -> Check {
-    let shards = shards.clone();
+    // A thread that has not had its first tick is silent since the start, not since 1970.
+    let (shards, started) = (shards.clone(), clock::now().seconds());
     let run = move || {
         let now = clock::now().seconds();
         for (number, shard) in shards.iter().enumerate() {
-            let silent = now.saturating_sub(shard.counters.heartbeat_s.get());
+            let silent = now.saturating_sub(shard.counters.heartbeat_s.get().max(started));
             if silent > SHARD_SILENCE_MAX.as_secs() {
                 return Err(format!("connection thread {number} has not moved for {silent} s"));
             }
