@@ -45,6 +45,7 @@ impl Consistency {
             (
                 "rookery.admin.v1.TokenService"
                 | "rookery.admin.v1.SessionService"
+                | "rookery.admin.v1.GroupService"
                 | "rookery.admin.v1.QueueService"
                 | "rookery.admin.v1.SpaceService"
                 | "rookery.admin.v1.BackupService",

@@ -25,7 +25,7 @@ use rookery_proto::rookery::admin::v1::{
 };
 use rookery_proto::rookery::node::v1::{Answer, Backlog, Backlogs, Done, Question, answer, question};
 use tokio::time::timeout;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::certificates::CertificateState;
 use super::drain::Drain;
@@ -131,6 +131,7 @@ fn queues(inspection: Inspection) -> SessionQueues {
         in_flight_messages: in_flight_messages as u64,
         queued_messages: queued_messages as u64,
         bytes: bytes as u64,
+        ..SessionQueues::default()
     }
 }
 
@@ -182,6 +183,7 @@ impl NodeAnswers {
                 answer::Answer::RefusedClients(device_history::refused(count as usize))
             }
             question::Question::Backlogs(count) => answer::Answer::Backlogs(self.backlogs(count).await?),
+            question::Question::Sessions(asked) => answer::Answer::Backlogs(self.sessions(asked.ids).await?),
             question::Question::Kick(id) => {
                 let slot = self.own_slot(&id)?;
                 let shard = &self.environment.shards[usize::from(slot.shard)];
@@ -221,6 +223,17 @@ impl NodeAnswers {
             queues: Some(queues(inspection)),
         };
         Ok(Backlogs { sessions: found.into_iter().map(backlog).collect() })
+    }
+
+    /// What waits for these sessions of this node. One that has ended since it was asked for is left out.
+    async fn sessions(&self, ids: Vec<String>) -> Result<Backlogs, Status> {
+        let asked = ids.into_iter().take(BACKLOGS_MAX).map(|session_id| async move {
+            let queues = self.queues(self.own_slot(&session_id)?).await?;
+            Ok(Backlog { session_id, queues: Some(queues) })
+        });
+        let found = join_all(asked).await.into_iter();
+        let has_ended = |it: &Result<_, Status>| it.as_ref().is_err_and(|it| it.code() == Code::NotFound);
+        Ok(Backlogs { sessions: found.filter(|it| !has_ended(it)).collect::<Result<_, _>>()? })
     }
 
     async fn queues(&self, slot: OutboxSlot) -> Result<SessionQueues, Status> {

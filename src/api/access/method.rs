@@ -122,7 +122,12 @@ impl Method {
         let (needed, relaxation) = needed(&service, name, &method.input());
         let scope = match (service.as_str(), name) {
             ("rookery.fleet.v1.FleetService", "Apply") => FolderScope::Handler,
-            ("rookery.admin.v1.SessionService" | "rookery.admin.v1.QueueService", "List")
+            (
+                "rookery.admin.v1.SessionService"
+                | "rookery.admin.v1.GroupService"
+                | "rookery.admin.v1.QueueService",
+                "List",
+            )
             | ("rookery.fleet.v1.StatusService", "ListDevices") => FolderScope::Filtered,
             _ if method.is_client_streaming() || !names_anything(&method.input()) => FolderScope::Cluster,
             _ => FolderScope::Named,

@@ -28,13 +28,13 @@ pub enum Named {
     Entity,
     /// A registry or broker.
     Space,
-    /// A session.
+    /// A session or a group, which the catalog finds alike.
     Session,
     /// An operation.
     Operation,
 }
 
-const FIELDS: [(&str, Named); 8] = [
+const FIELDS: [(&str, Named); 9] = [
     ("folder_id", Named::Folder),
     ("registry_id", Named::Registry),
     ("device_id", Named::Device),
@@ -42,6 +42,7 @@ const FIELDS: [(&str, Named); 8] = [
     ("entity_id", Named::Entity),
     ("space_id", Named::Space),
     ("session_id", Named::Session),
+    ("group_id", Named::Session),
     ("operation_id", Named::Operation),
 ];
 

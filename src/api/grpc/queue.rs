@@ -62,7 +62,8 @@ impl QueueService for QueueApi {
             Some(SessionParts::find(&catalog, report.address.session())?.to_pb(&overview, Some(report)))
         });
         let sessions = sessions.take(limit).collect();
-        Ok(Response::new(pb::ListQueuesResponse { sessions, silent_partitions: reports.silent_partitions }))
+        let silent_partitions = reports.silent_partitions;
+        Ok(Response::new(pb::ListQueuesResponse { sessions, silent_partitions, groups: Vec::new() }))
     }
 
     async fn peek(
@@ -73,7 +74,7 @@ impl QueueService for QueueApi {
         let found = self.backend.queues.peek(self.find(&request.session_id)?, limit(request.limit)).await;
         let found = found.map_err(unavailable)?;
         let messages = found.into_iter().map(|(_, message)| queued(message)).collect();
-        Ok(Response::new(pb::PeekQueueResponse { messages }))
+        Ok(Response::new(pb::PeekQueueResponse { messages, silent_partitions: Vec::new() }))
     }
 
     async fn purge(

@@ -120,6 +120,7 @@ impl SpaceService for SpaceApi {
                 client_id: session.map(|session| session.client_id.to_string()).unwrap_or_default(),
                 topic: found.name.to_string(),
                 qos: u32::from(found.qos.bits()),
+                group: String::new(),
             }
         });
         Ok(Response::new(pb::GetRoutesResponse {

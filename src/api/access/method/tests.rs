@@ -30,6 +30,7 @@ fn request(method: &Method, number: u8) -> DynamicMessage {
         ("entity_id", format!("d{number}")),
         ("space_id", format!("r{number}")),
         ("session_id", session_id(number).to_string()),
+        ("group_id", session_id(number).to_string()),
         ("operation_id", format!("o{number}")),
     ];
     for (field, id) in ids {
@@ -67,6 +68,8 @@ rookery.admin.v1.ClusterService
   -: GetFleet GetStatus ListMembers PromoteMember RemoveMember SetLease TransferLeadership WatchEvents
 rookery.admin.v1.ConnectionLogService
   vEA: List
+rookery.admin.v1.GroupService
+  vEA: Get List
 rookery.admin.v1.NodeService
   -: CreateSnapshot Drain GetStatus SetLogFilter Shed Undrain
 rookery.admin.v1.PartitionService
