@@ -126,7 +126,7 @@ fn busy() -> Status {
 }
 
 fn queues(inspection: Inspection) -> SessionQueues {
-    let Inspection { in_flight_messages, queued_messages, bytes } = inspection;
+    let Inspection { in_flight_messages, queued_messages, bytes, .. } = inspection;
     SessionQueues {
         in_flight_messages: in_flight_messages as u64,
         queued_messages: queued_messages as u64,

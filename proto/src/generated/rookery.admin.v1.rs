@@ -2664,6 +2664,1464 @@ pub mod connection_log_service_server {
         }
     }
 }
+/// A session.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Session {
+    /// That of its connection; of an offline session, that of `persistence`.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// Name of the node that holds it. An offline session has neither this nor `connected_at` nor `address`.
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    /// Id of the registry or broker in whose topic space it is.
+    #[prost(string, tag = "3")]
+    pub space_id: ::prost::alloc::string::String,
+    /// Id of the registry, device or broker that logged in.
+    #[prost(string, tag = "4")]
+    pub entity_id: ::prost::alloc::string::String,
+    /// `registry`, `device` or `broker`.
+    #[prost(string, tag = "5")]
+    pub entity_type: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub client_id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "7")]
+    pub connected_at: ::core::option::Option<::prost_types::Timestamp>,
+    #[prost(string, tag = "8")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "9")]
+    pub subscriptions: u32,
+    /// Name of the registry, device or broker that logged in; empty if it has none.
+    #[prost(string, tag = "10")]
+    pub entity_name: ::prost::alloc::string::String,
+    /// The version of MQTT that the client speaks: `3.1`, `3.1.1` or `5`.
+    #[prost(string, tag = "11")]
+    pub mqtt_version: ::prost::alloc::string::String,
+    /// Absent if the session ends with its connection.
+    #[prost(message, optional, tag = "12")]
+    pub persistence: ::core::option::Option<Persistence>,
+}
+impl ::prost::Name for Session {
+    const NAME: &'static str = "Session";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.Session".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.Session".into()
+    }
+}
+/// What is kept of a session while its client is away.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Persistence {
+    /// Stays the same over all its connections.
+    #[prost(string, tag = "1")]
+    pub session_id: ::prost::alloc::string::String,
+    /// How long it is kept after its client has left; 4294967295: for ever.
+    #[prost(uint32, tag = "2")]
+    pub expiry_s: u32,
+    /// Absent while the client is connected.
+    #[prost(message, optional, tag = "3")]
+    pub offline_since: ::core::option::Option<::prost_types::Timestamp>,
+    /// When it ends unless the client returns; absent while that is connected, and if it is kept for ever.
+    #[prost(message, optional, tag = "4")]
+    pub expires_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// The partition that has its queue.
+    #[prost(uint32, tag = "5")]
+    pub partition: u32,
+    /// Absent in lists of connected sessions, and if the partition did not answer within five seconds.
+    #[prost(message, optional, tag = "6")]
+    pub queue: ::core::option::Option<QueueState>,
+}
+impl ::prost::Name for Persistence {
+    const NAME: &'static str = "Persistence";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.Persistence".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.Persistence".into()
+    }
+}
+/// The queue of a persistent session.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueState {
+    /// Those that wait, including those that were sent and not acknowledged.
+    #[prost(uint64, tag = "1")]
+    pub messages: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// When the first of them was published; absent if there is none.
+    #[prost(message, optional, tag = "3")]
+    pub oldest_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// Messages that it has dropped since the session began, and when the last one.
+    #[prost(uint64, tag = "4")]
+    pub dropped: u64,
+    #[prost(message, optional, tag = "5")]
+    pub last_dropped_at: ::core::option::Option<::prost_types::Timestamp>,
+}
+impl ::prost::Name for QueueState {
+    const NAME: &'static str = "QueueState";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.QueueState".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.QueueState".into()
+    }
+}
+/// Selects sessions and the page. All given conditions must hold.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListSessionsRequest {
+    /// Entries per page; 0 means 100.
+    #[prost(int64, tag = "1")]
+    pub page_size: i64,
+    /// `next_page_token` of the previous page; empty for the first.
+    #[prost(string, tag = "2")]
+    pub page_token: ::prost::alloc::string::String,
+    /// Id of a registry or broker.
+    #[prost(string, tag = "3")]
+    pub space_id: ::prost::alloc::string::String,
+    /// Id of a registry, device or broker.
+    #[prost(string, tag = "4")]
+    pub entity_id: ::prost::alloc::string::String,
+    /// The client identifier begins with it.
+    #[prost(string, tag = "5")]
+    pub client_id_prefix: ::prost::alloc::string::String,
+    /// Name or identifier of a node.
+    #[prost(string, tag = "6")]
+    pub node: ::prost::alloc::string::String,
+    /// Persistent sessions whose clients are away, instead of those that are connected. Not with `node`.
+    #[prost(bool, tag = "7")]
+    pub offline: bool,
+}
+impl ::prost::Name for ListSessionsRequest {
+    const NAME: &'static str = "ListSessionsRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.ListSessionsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.ListSessionsRequest".into()
+    }
+}
+/// One page of sessions.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListSessionsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub sessions: ::prost::alloc::vec::Vec<Session>,
+    /// Empty on the last page.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListSessionsResponse {
+    const NAME: &'static str = "ListSessionsResponse";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.ListSessionsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.ListSessionsResponse".into()
+    }
+}
+/// Names the session.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetSessionRequest {
+    #[prost(string, tag = "1")]
+    pub session_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GetSessionRequest {
+    const NAME: &'static str = "GetSessionRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.GetSessionRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.GetSessionRequest".into()
+    }
+}
+/// A subscription.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Subscription {
+    /// As the client sent it.
+    #[prost(string, tag = "1")]
+    pub filter: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub qos: u32,
+    /// Options of MQTT 5: the subscription identifier (0: none), No Local and Retain As Published.
+    #[prost(uint32, tag = "3")]
+    pub identifier: u32,
+    #[prost(bool, tag = "4")]
+    pub no_local: bool,
+    #[prost(bool, tag = "5")]
+    pub retain_as_published: bool,
+}
+impl ::prost::Name for Subscription {
+    const NAME: &'static str = "Subscription";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.Subscription".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.Subscription".into()
+    }
+}
+/// A session in detail.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SessionDetails {
+    #[prost(message, optional, tag = "1")]
+    pub session: ::core::option::Option<Session>,
+    #[prost(message, repeated, tag = "2")]
+    pub subscriptions: ::prost::alloc::vec::Vec<Subscription>,
+    /// What its connection holds in memory. Absent if it has none, or its node did not answer.
+    #[prost(message, optional, tag = "3")]
+    pub queues: ::core::option::Option<SessionQueues>,
+}
+impl ::prost::Name for SessionDetails {
+    const NAME: &'static str = "SessionDetails";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.SessionDetails".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.SessionDetails".into()
+    }
+}
+/// What waits for a client.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SessionQueues {
+    /// Sent and not acknowledged.
+    #[prost(uint64, tag = "1")]
+    pub in_flight_messages: u64,
+    /// Waiting for room in the in-flight window.
+    #[prost(uint64, tag = "2")]
+    pub queued_messages: u64,
+    /// Of both, and what the socket has not taken.
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    /// For how many seconds the oldest message in flight has waited for its acknowledgement; 0 if there is none.
+    /// Of a persistent session only the messages of its groups count.
+    #[prost(uint32, tag = "4")]
+    pub oldest_in_flight_s: u32,
+}
+impl ::prost::Name for SessionQueues {
+    const NAME: &'static str = "SessionQueues";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.SessionQueues".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.SessionQueues".into()
+    }
+}
+/// Names the session to end.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KickSessionRequest {
+    #[prost(string, tag = "1")]
+    pub session_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for KickSessionRequest {
+    const NAME: &'static str = "KickSessionRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.KickSessionRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.KickSessionRequest".into()
+    }
+}
+/// The session is being ended.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KickSessionResponse {}
+impl ::prost::Name for KickSessionResponse {
+    const NAME: &'static str = "KickSessionResponse";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.KickSessionResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.KickSessionResponse".into()
+    }
+}
+/// Names the persistent session to end.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteSessionRequest {
+    #[prost(string, tag = "1")]
+    pub session_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for DeleteSessionRequest {
+    const NAME: &'static str = "DeleteSessionRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.DeleteSessionRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.DeleteSessionRequest".into()
+    }
+}
+/// The session has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteSessionResponse {}
+impl ::prost::Name for DeleteSessionResponse {
+    const NAME: &'static str = "DeleteSessionResponse";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.DeleteSessionResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.DeleteSessionResponse".into()
+    }
+}
+/// Selects the page.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListSpacesRequest {
+    /// Entries per page; 0 means 100.
+    #[prost(int64, tag = "1")]
+    pub page_size: i64,
+    /// `next_page_token` of the previous page; empty for the first.
+    #[prost(string, tag = "2")]
+    pub page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListSpacesRequest {
+    const NAME: &'static str = "ListSpacesRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.ListSpacesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.ListSpacesRequest".into()
+    }
+}
+/// A registry or broker with its live counts.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Space {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// `registry` or `broker`.
+    #[prost(string, tag = "2")]
+    pub r#type: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    /// Sessions on all nodes.
+    #[prost(uint64, tag = "4")]
+    pub sessions: u64,
+    /// Subscriptions of these sessions, and of those that are offline.
+    #[prost(uint64, tag = "5")]
+    pub subscriptions: u64,
+    /// Devices of a registry.
+    #[prost(uint64, tag = "6")]
+    pub devices: u64,
+}
+impl ::prost::Name for Space {
+    const NAME: &'static str = "Space";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.Space".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.Space".into()
+    }
+}
+/// One page of spaces.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListSpacesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub spaces: ::prost::alloc::vec::Vec<Space>,
+    /// Empty on the last page.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListSpacesResponse {
+    const NAME: &'static str = "ListSpacesResponse";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.ListSpacesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.ListSpacesResponse".into()
+    }
+}
+/// A publish that might be made.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetRoutesRequest {
+    /// Id of the registry, device or broker that would publish.
+    #[prost(string, tag = "1")]
+    pub entity_id: ::prost::alloc::string::String,
+    /// As the client would write it.
+    #[prost(string, tag = "2")]
+    pub topic: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GetRoutesRequest {
+    const NAME: &'static str = "GetRoutesRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.GetRoutesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.GetRoutesRequest".into()
+    }
+}
+/// Where the message would go.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetRoutesResponse {
+    /// What the topic stands for.
+    #[prost(string, tag = "1")]
+    pub canonical_topic: ::prost::alloc::string::String,
+    /// Whether the message would be stored.
+    #[prost(bool, tag = "2")]
+    pub permanent: bool,
+    /// At most 1000; see `total`.
+    #[prost(message, repeated, tag = "3")]
+    pub targets: ::prost::alloc::vec::Vec<RouteTarget>,
+    /// How many sessions would get it; a group counts as one.
+    #[prost(uint64, tag = "4")]
+    pub total: u64,
+}
+impl ::prost::Name for GetRoutesResponse {
+    const NAME: &'static str = "GetRoutesResponse";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.GetRoutesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.GetRoutesResponse".into()
+    }
+}
+/// Somebody who would get the message.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RouteTarget {
+    /// Empty for a persistent session whose client is away, and for a group.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// Of a session, or of a group.
+    #[prost(string, tag = "2")]
+    pub session_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub entity_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub client_id: ::prost::alloc::string::String,
+    /// The topic as it would be delivered.
+    #[prost(string, tag = "5")]
+    pub topic: ::prost::alloc::string::String,
+    /// Granted QoS.
+    #[prost(uint32, tag = "6")]
+    pub qos: u32,
+    /// The name of the group, if it is one: one of its members would get the message.
+    #[prost(string, tag = "7")]
+    pub group: ::prost::alloc::string::String,
+}
+impl ::prost::Name for RouteTarget {
+    const NAME: &'static str = "RouteTarget";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.RouteTarget".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.RouteTarget".into()
+    }
+}
+/// Generated client implementations.
+#[cfg(feature = "clients")]
+pub mod session_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// The sessions of all nodes. Reading needs the role VIEWER, changing ADMIN. Any node answers. A persistent
+    /// session has an id of its own beside that of its connection; `session_id` may be either.
+    #[derive(Debug, Clone)]
+    pub struct SessionServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl SessionServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> SessionServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> SessionServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            SessionServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Lists sessions by identifier.
+        pub async fn list(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListSessionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListSessionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.SessionService/List",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.SessionService", "List"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// A session with its subscriptions, and what its node knows about its queues.
+        pub async fn get(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetSessionRequest>,
+        ) -> std::result::Result<tonic::Response<super::SessionDetails>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.SessionService/Get",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.SessionService", "Get"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Ends a connection; its client may connect again. A persistent session stays.
+        pub async fn kick(
+            &mut self,
+            request: impl tonic::IntoRequest<super::KickSessionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::KickSessionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.SessionService/Kick",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.SessionService", "Kick"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Ends a persistent session with its subscriptions and waiting messages, and its connection if it has one.
+        pub async fn delete(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteSessionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteSessionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.SessionService/Delete",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.SessionService", "Delete"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+pub mod session_service_server {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn list_codec() -> crate::server::UnaryCodec<
+        super::ListSessionsRequest,
+        super::ListSessionsResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn get_codec() -> crate::server::UnaryCodec<
+        super::GetSessionRequest,
+        super::SessionDetails,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn kick_codec() -> crate::server::UnaryCodec<
+        super::KickSessionRequest,
+        super::KickSessionResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn delete_codec() -> crate::server::UnaryCodec<
+        super::DeleteSessionRequest,
+        super::DeleteSessionResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    /// The sessions of all nodes. Reading needs the role VIEWER, changing ADMIN. Any node answers. A persistent
+    /// session has an id of its own beside that of its connection; `session_id` may be either.
+    pub trait SessionService: Send + Sync + 'static {
+        /// Lists sessions by identifier.
+        fn list(
+            &self,
+            request: Request<super::ListSessionsRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListSessionsResponse>, Status>,
+        > + Send;
+        /// A session with its subscriptions, and what its node knows about its queues.
+        fn get(
+            &self,
+            request: Request<super::GetSessionRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::SessionDetails>, Status>,
+        > + Send;
+        /// Ends a connection; its client may connect again. A persistent session stays.
+        fn kick(
+            &self,
+            request: Request<super::KickSessionRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::KickSessionResponse>, Status>,
+        > + Send;
+        /// Ends a persistent session with its subscriptions and waiting messages, and its connection if it has one.
+        fn delete(
+            &self,
+            request: Request<super::DeleteSessionRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::DeleteSessionResponse>, Status>,
+        > + Send;
+    }
+    pub struct SessionServiceServer<T> {
+        service: Arc<T>,
+        limits: MessageLimits,
+    }
+    impl<T> SessionServiceServer<T> {
+        pub fn new(service: T) -> Self {
+            Self {
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
+            }
+        }
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
+            self
+        }
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
+            self
+        }
+    }
+    impl<T> Clone for SessionServiceServer<T> {
+        fn clone(&self) -> Self {
+            Self {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+            }
+        }
+    }
+    impl<T> tonic::server::NamedService for SessionServiceServer<T> {
+        const NAME: &str = "rookery.admin.v1.SessionService";
+    }
+    impl<T: SessionService> Service<http::Request<Body>> for SessionServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/rookery.admin.v1.SessionService/List" => {
+                    call.unary(
+                        list_codec(),
+                        |it, request| async move { it.list(request).await },
+                    )
+                }
+                "/rookery.admin.v1.SessionService/Get" => {
+                    call.unary(
+                        get_codec(),
+                        |it, request| async move { it.get(request).await },
+                    )
+                }
+                "/rookery.admin.v1.SessionService/Kick" => {
+                    call.unary(
+                        kick_codec(),
+                        |it, request| async move { it.kick(request).await },
+                    )
+                }
+                "/rookery.admin.v1.SessionService/Delete" => {
+                    call.unary(
+                        delete_codec(),
+                        |it, request| async move { it.delete(request).await },
+                    )
+                }
+                _ => unknown_method(),
+            }
+        }
+    }
+}
+/// Generated client implementations.
+#[cfg(feature = "clients")]
+pub mod space_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Registries and brokers in use, and routes. Needs the role VIEWER.
+    #[derive(Debug, Clone)]
+    pub struct SpaceServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl SpaceServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> SpaceServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> SpaceServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            SpaceServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Registries and brokers with sessions, by identifier.
+        pub async fn list(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListSpacesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListSpacesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.SpaceService/List",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.SpaceService", "List"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Who would get a message, on which nodes. Publishes nothing.
+        pub async fn get_routes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetRoutesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetRoutesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.SpaceService/GetRoutes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.SpaceService", "GetRoutes"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+pub mod space_service_server {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn list_codec() -> crate::server::UnaryCodec<
+        super::ListSpacesRequest,
+        super::ListSpacesResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn get_routes_codec() -> crate::server::UnaryCodec<
+        super::GetRoutesRequest,
+        super::GetRoutesResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    /// Registries and brokers in use, and routes. Needs the role VIEWER.
+    pub trait SpaceService: Send + Sync + 'static {
+        /// Registries and brokers with sessions, by identifier.
+        fn list(
+            &self,
+            request: Request<super::ListSpacesRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListSpacesResponse>, Status>,
+        > + Send;
+        /// Who would get a message, on which nodes. Publishes nothing.
+        fn get_routes(
+            &self,
+            request: Request<super::GetRoutesRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::GetRoutesResponse>, Status>,
+        > + Send;
+    }
+    pub struct SpaceServiceServer<T> {
+        service: Arc<T>,
+        limits: MessageLimits,
+    }
+    impl<T> SpaceServiceServer<T> {
+        pub fn new(service: T) -> Self {
+            Self {
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
+            }
+        }
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
+            self
+        }
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
+            self
+        }
+    }
+    impl<T> Clone for SpaceServiceServer<T> {
+        fn clone(&self) -> Self {
+            Self {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+            }
+        }
+    }
+    impl<T> tonic::server::NamedService for SpaceServiceServer<T> {
+        const NAME: &str = "rookery.admin.v1.SpaceService";
+    }
+    impl<T: SpaceService> Service<http::Request<Body>> for SpaceServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/rookery.admin.v1.SpaceService/List" => {
+                    call.unary(
+                        list_codec(),
+                        |it, request| async move { it.list(request).await },
+                    )
+                }
+                "/rookery.admin.v1.SpaceService/GetRoutes" => {
+                    call.unary(
+                        get_routes_codec(),
+                        |it, request| async move { it.get_routes(request).await },
+                    )
+                }
+                _ => unknown_method(),
+            }
+        }
+    }
+}
+/// The sessions of one login that subscribe to the same `$share/NAME/FILTER`. Each message goes to one of them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Group {
+    /// Stays the same until its last member leaves.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// `NAME`.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// `FILTER`, as its members wrote it.
+    #[prost(string, tag = "3")]
+    pub topic_filter: ::prost::alloc::string::String,
+    /// Id of the registry or broker in whose topic space it is.
+    #[prost(string, tag = "4")]
+    pub space_id: ::prost::alloc::string::String,
+    /// Id of the registry, device or broker as which its members log in.
+    #[prost(string, tag = "5")]
+    pub entity_id: ::prost::alloc::string::String,
+    /// `registry`, `device` or `broker`.
+    #[prost(string, tag = "6")]
+    pub entity_type: ::prost::alloc::string::String,
+    /// Name of that registry, device or broker; empty if it has none.
+    #[prost(string, tag = "7")]
+    pub entity_name: ::prost::alloc::string::String,
+    /// When its first member joined.
+    #[prost(message, optional, tag = "8")]
+    pub created_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// Including persistent sessions whose clients are away.
+    #[prost(uint32, tag = "9")]
+    pub members: u32,
+    #[prost(uint32, tag = "10")]
+    pub connected_members: u32,
+    /// Members that are slow, as far as their nodes answered. Absent in lists of queues.
+    #[prost(uint32, optional, tag = "11")]
+    pub slow_members: ::core::option::Option<u32>,
+    /// Whether it has queues: from its first persistent member on.
+    #[prost(bool, tag = "12")]
+    pub persistent: bool,
+    /// Its queues together, as far as their partitions answered. Absent if it has none, or no partition answered.
+    #[prost(message, optional, tag = "13")]
+    pub queue: ::core::option::Option<QueueState>,
+}
+impl ::prost::Name for Group {
+    const NAME: &'static str = "Group";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.Group".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.Group".into()
+    }
+}
+/// Selects groups and the page. All given conditions must hold.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListGroupsRequest {
+    /// Entries per page; 0 means 100.
+    #[prost(int64, tag = "1")]
+    pub page_size: i64,
+    /// `next_page_token` of the previous page; empty for the first.
+    #[prost(string, tag = "2")]
+    pub page_token: ::prost::alloc::string::String,
+    /// Id of a registry or broker.
+    #[prost(string, tag = "3")]
+    pub space_id: ::prost::alloc::string::String,
+    /// Id of a registry, device or broker.
+    #[prost(string, tag = "4")]
+    pub entity_id: ::prost::alloc::string::String,
+    /// The name of the group begins with it.
+    #[prost(string, tag = "5")]
+    pub name_prefix: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListGroupsRequest {
+    const NAME: &'static str = "ListGroupsRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.ListGroupsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.ListGroupsRequest".into()
+    }
+}
+/// One page of groups.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListGroupsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub groups: ::prost::alloc::vec::Vec<Group>,
+    /// Empty on the last page.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+    /// Partitions that did not answer within five seconds: what waits there is not counted.
+    #[prost(uint32, repeated, tag = "3")]
+    pub silent_partitions: ::prost::alloc::vec::Vec<u32>,
+    /// Names of the nodes that did not answer: whether their members are slow is not known.
+    #[prost(string, repeated, tag = "4")]
+    pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for ListGroupsResponse {
+    const NAME: &'static str = "ListGroupsResponse";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.ListGroupsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.ListGroupsResponse".into()
+    }
+}
+/// Names the group.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetGroupRequest {
+    #[prost(string, tag = "1")]
+    pub group_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GetGroupRequest {
+    const NAME: &'static str = "GetGroupRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.GetGroupRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.GetGroupRequest".into()
+    }
+}
+/// A group in detail.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GroupDetails {
+    #[prost(message, optional, tag = "1")]
+    pub group: ::core::option::Option<Group>,
+    /// In the order in which they joined.
+    #[prost(message, repeated, tag = "2")]
+    pub members: ::prost::alloc::vec::Vec<GroupMember>,
+    /// Partitions that did not answer within five seconds: what waits there is not counted.
+    #[prost(uint32, repeated, tag = "3")]
+    pub silent_partitions: ::prost::alloc::vec::Vec<u32>,
+    /// Names of the nodes that did not answer: their members have no `queues`.
+    #[prost(string, repeated, tag = "4")]
+    pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for GroupDetails {
+    const NAME: &'static str = "GroupDetails";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.GroupDetails".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.GroupDetails".into()
+    }
+}
+/// A session in a group.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupMember {
+    /// Without `persistence.queue`, which is about its other subscriptions.
+    #[prost(message, optional, tag = "1")]
+    pub session: ::core::option::Option<Session>,
+    /// Granted QoS.
+    #[prost(uint32, tag = "2")]
+    pub qos: u32,
+    /// What its connection holds in memory, for all its subscriptions. Absent if it has none, or its node did not answer.
+    #[prost(message, optional, tag = "3")]
+    pub queues: ::core::option::Option<SessionQueues>,
+    /// Whether `queues.oldest_in_flight_s` is five seconds or more.
+    #[prost(bool, tag = "4")]
+    pub slow: bool,
+}
+impl ::prost::Name for GroupMember {
+    const NAME: &'static str = "GroupMember";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.GroupMember".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.GroupMember".into()
+    }
+}
+/// Generated client implementations.
+#[cfg(feature = "clients")]
+pub mod group_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// The shared subscriptions of all nodes. Needs the role VIEWER. Any node answers. `QueueService` takes the id of a
+    /// group to show or drop the messages that wait for it.
+    #[derive(Debug, Clone)]
+    pub struct GroupServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl GroupServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> GroupServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> GroupServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            GroupServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Lists groups by identifier.
+        pub async fn list(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListGroupsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListGroupsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.GroupService/List",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.GroupService", "List"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// A group with its members, and what each of them has not acknowledged.
+        pub async fn get(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetGroupRequest>,
+        ) -> std::result::Result<tonic::Response<super::GroupDetails>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.GroupService/Get",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.GroupService", "Get"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+pub mod group_service_server {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn list_codec() -> crate::server::UnaryCodec<
+        super::ListGroupsRequest,
+        super::ListGroupsResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn get_codec() -> crate::server::UnaryCodec<
+        super::GetGroupRequest,
+        super::GroupDetails,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    /// The shared subscriptions of all nodes. Needs the role VIEWER. Any node answers. `QueueService` takes the id of a
+    /// group to show or drop the messages that wait for it.
+    pub trait GroupService: Send + Sync + 'static {
+        /// Lists groups by identifier.
+        fn list(
+            &self,
+            request: Request<super::ListGroupsRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListGroupsResponse>, Status>,
+        > + Send;
+        /// A group with its members, and what each of them has not acknowledged.
+        fn get(
+            &self,
+            request: Request<super::GetGroupRequest>,
+        ) -> impl Future<Output = Result<Response<super::GroupDetails>, Status>> + Send;
+    }
+    pub struct GroupServiceServer<T> {
+        service: Arc<T>,
+        limits: MessageLimits,
+    }
+    impl<T> GroupServiceServer<T> {
+        pub fn new(service: T) -> Self {
+            Self {
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
+            }
+        }
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
+            self
+        }
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
+            self
+        }
+    }
+    impl<T> Clone for GroupServiceServer<T> {
+        fn clone(&self) -> Self {
+            Self {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+            }
+        }
+    }
+    impl<T> tonic::server::NamedService for GroupServiceServer<T> {
+        const NAME: &str = "rookery.admin.v1.GroupService";
+    }
+    impl<T: GroupService> Service<http::Request<Body>> for GroupServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/rookery.admin.v1.GroupService/List" => {
+                    call.unary(
+                        list_codec(),
+                        |it, request| async move { it.list(request).await },
+                    )
+                }
+                "/rookery.admin.v1.GroupService/Get" => {
+                    call.unary(
+                        get_codec(),
+                        |it, request| async move { it.get(request).await },
+                    )
+                }
+                _ => unknown_method(),
+            }
+        }
+    }
+}
 /// Names the node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetNodeStatusRequest {
@@ -3343,1042 +4801,10 @@ pub mod node_service_server {
         }
     }
 }
-/// A session.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Session {
-    /// That of its connection; of an offline session, that of `persistence`.
-    #[prost(string, tag = "1")]
-    pub id: ::prost::alloc::string::String,
-    /// Name of the node that holds it. An offline session has neither this nor `connected_at` nor `address`.
-    #[prost(string, tag = "2")]
-    pub node: ::prost::alloc::string::String,
-    /// Id of the registry or broker in whose topic space it is.
-    #[prost(string, tag = "3")]
-    pub space_id: ::prost::alloc::string::String,
-    /// Id of the registry, device or broker that logged in.
-    #[prost(string, tag = "4")]
-    pub entity_id: ::prost::alloc::string::String,
-    /// `registry`, `device` or `broker`.
-    #[prost(string, tag = "5")]
-    pub entity_type: ::prost::alloc::string::String,
-    #[prost(string, tag = "6")]
-    pub client_id: ::prost::alloc::string::String,
-    #[prost(message, optional, tag = "7")]
-    pub connected_at: ::core::option::Option<::prost_types::Timestamp>,
-    #[prost(string, tag = "8")]
-    pub address: ::prost::alloc::string::String,
-    #[prost(uint32, tag = "9")]
-    pub subscriptions: u32,
-    /// Name of the registry, device or broker that logged in; empty if it has none.
-    #[prost(string, tag = "10")]
-    pub entity_name: ::prost::alloc::string::String,
-    /// The version of MQTT that the client speaks: `3.1`, `3.1.1` or `5`.
-    #[prost(string, tag = "11")]
-    pub mqtt_version: ::prost::alloc::string::String,
-    /// Absent if the session ends with its connection.
-    #[prost(message, optional, tag = "12")]
-    pub persistence: ::core::option::Option<Persistence>,
-}
-impl ::prost::Name for Session {
-    const NAME: &'static str = "Session";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.Session".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.Session".into()
-    }
-}
-/// What is kept of a session while its client is away.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Persistence {
-    /// Stays the same over all its connections.
-    #[prost(string, tag = "1")]
-    pub session_id: ::prost::alloc::string::String,
-    /// How long it is kept after its client has left; 4294967295: for ever.
-    #[prost(uint32, tag = "2")]
-    pub expiry_s: u32,
-    /// Absent while the client is connected.
-    #[prost(message, optional, tag = "3")]
-    pub offline_since: ::core::option::Option<::prost_types::Timestamp>,
-    /// When it ends unless the client returns; absent while that is connected, and if it is kept for ever.
-    #[prost(message, optional, tag = "4")]
-    pub expires_at: ::core::option::Option<::prost_types::Timestamp>,
-    /// The partition that has its queue.
-    #[prost(uint32, tag = "5")]
-    pub partition: u32,
-    /// Absent in lists of connected sessions, and if the partition did not answer within five seconds.
-    #[prost(message, optional, tag = "6")]
-    pub queue: ::core::option::Option<QueueState>,
-}
-impl ::prost::Name for Persistence {
-    const NAME: &'static str = "Persistence";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.Persistence".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.Persistence".into()
-    }
-}
-/// The queue of a persistent session.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct QueueState {
-    /// Those that wait, including those that were sent and not acknowledged.
-    #[prost(uint64, tag = "1")]
-    pub messages: u64,
-    #[prost(uint64, tag = "2")]
-    pub bytes: u64,
-    /// When the first of them was published; absent if there is none.
-    #[prost(message, optional, tag = "3")]
-    pub oldest_at: ::core::option::Option<::prost_types::Timestamp>,
-    /// Messages that it has dropped since the session began, and when the last one.
-    #[prost(uint64, tag = "4")]
-    pub dropped: u64,
-    #[prost(message, optional, tag = "5")]
-    pub last_dropped_at: ::core::option::Option<::prost_types::Timestamp>,
-}
-impl ::prost::Name for QueueState {
-    const NAME: &'static str = "QueueState";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.QueueState".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.QueueState".into()
-    }
-}
-/// Selects sessions and the page. All given conditions must hold.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListSessionsRequest {
-    /// Entries per page; 0 means 100.
-    #[prost(int64, tag = "1")]
-    pub page_size: i64,
-    /// `next_page_token` of the previous page; empty for the first.
-    #[prost(string, tag = "2")]
-    pub page_token: ::prost::alloc::string::String,
-    /// Id of a registry or broker.
-    #[prost(string, tag = "3")]
-    pub space_id: ::prost::alloc::string::String,
-    /// Id of a registry, device or broker.
-    #[prost(string, tag = "4")]
-    pub entity_id: ::prost::alloc::string::String,
-    /// The client identifier begins with it.
-    #[prost(string, tag = "5")]
-    pub client_id_prefix: ::prost::alloc::string::String,
-    /// Name or identifier of a node.
-    #[prost(string, tag = "6")]
-    pub node: ::prost::alloc::string::String,
-    /// Persistent sessions whose clients are away, instead of those that are connected. Not with `node`.
-    #[prost(bool, tag = "7")]
-    pub offline: bool,
-}
-impl ::prost::Name for ListSessionsRequest {
-    const NAME: &'static str = "ListSessionsRequest";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.ListSessionsRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.ListSessionsRequest".into()
-    }
-}
-/// One page of sessions.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ListSessionsResponse {
-    #[prost(message, repeated, tag = "1")]
-    pub sessions: ::prost::alloc::vec::Vec<Session>,
-    /// Empty on the last page.
-    #[prost(string, tag = "2")]
-    pub next_page_token: ::prost::alloc::string::String,
-}
-impl ::prost::Name for ListSessionsResponse {
-    const NAME: &'static str = "ListSessionsResponse";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.ListSessionsResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.ListSessionsResponse".into()
-    }
-}
-/// Names the session.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetSessionRequest {
-    #[prost(string, tag = "1")]
-    pub session_id: ::prost::alloc::string::String,
-}
-impl ::prost::Name for GetSessionRequest {
-    const NAME: &'static str = "GetSessionRequest";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.GetSessionRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.GetSessionRequest".into()
-    }
-}
-/// A subscription.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Subscription {
-    /// As the client sent it.
-    #[prost(string, tag = "1")]
-    pub filter: ::prost::alloc::string::String,
-    #[prost(uint32, tag = "2")]
-    pub qos: u32,
-    /// Options of MQTT 5: the subscription identifier (0: none), No Local and Retain As Published.
-    #[prost(uint32, tag = "3")]
-    pub identifier: u32,
-    #[prost(bool, tag = "4")]
-    pub no_local: bool,
-    #[prost(bool, tag = "5")]
-    pub retain_as_published: bool,
-}
-impl ::prost::Name for Subscription {
-    const NAME: &'static str = "Subscription";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.Subscription".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.Subscription".into()
-    }
-}
-/// A session in detail.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct SessionDetails {
-    #[prost(message, optional, tag = "1")]
-    pub session: ::core::option::Option<Session>,
-    #[prost(message, repeated, tag = "2")]
-    pub subscriptions: ::prost::alloc::vec::Vec<Subscription>,
-    /// What its connection holds in memory. Absent if it has none, or its node did not answer.
-    #[prost(message, optional, tag = "3")]
-    pub queues: ::core::option::Option<SessionQueues>,
-}
-impl ::prost::Name for SessionDetails {
-    const NAME: &'static str = "SessionDetails";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.SessionDetails".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.SessionDetails".into()
-    }
-}
-/// What waits for a client.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SessionQueues {
-    /// Sent and not acknowledged.
-    #[prost(uint64, tag = "1")]
-    pub in_flight_messages: u64,
-    /// Waiting for room in the in-flight window.
-    #[prost(uint64, tag = "2")]
-    pub queued_messages: u64,
-    /// Of both, and what the socket has not taken.
-    #[prost(uint64, tag = "3")]
-    pub bytes: u64,
-}
-impl ::prost::Name for SessionQueues {
-    const NAME: &'static str = "SessionQueues";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.SessionQueues".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.SessionQueues".into()
-    }
-}
-/// Names the session to end.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct KickSessionRequest {
-    #[prost(string, tag = "1")]
-    pub session_id: ::prost::alloc::string::String,
-}
-impl ::prost::Name for KickSessionRequest {
-    const NAME: &'static str = "KickSessionRequest";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.KickSessionRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.KickSessionRequest".into()
-    }
-}
-/// The session is being ended.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct KickSessionResponse {}
-impl ::prost::Name for KickSessionResponse {
-    const NAME: &'static str = "KickSessionResponse";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.KickSessionResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.KickSessionResponse".into()
-    }
-}
-/// Names the persistent session to end.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DeleteSessionRequest {
-    #[prost(string, tag = "1")]
-    pub session_id: ::prost::alloc::string::String,
-}
-impl ::prost::Name for DeleteSessionRequest {
-    const NAME: &'static str = "DeleteSessionRequest";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.DeleteSessionRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.DeleteSessionRequest".into()
-    }
-}
-/// The session has ended.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DeleteSessionResponse {}
-impl ::prost::Name for DeleteSessionResponse {
-    const NAME: &'static str = "DeleteSessionResponse";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.DeleteSessionResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.DeleteSessionResponse".into()
-    }
-}
-/// Selects the page.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListSpacesRequest {
-    /// Entries per page; 0 means 100.
-    #[prost(int64, tag = "1")]
-    pub page_size: i64,
-    /// `next_page_token` of the previous page; empty for the first.
-    #[prost(string, tag = "2")]
-    pub page_token: ::prost::alloc::string::String,
-}
-impl ::prost::Name for ListSpacesRequest {
-    const NAME: &'static str = "ListSpacesRequest";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.ListSpacesRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.ListSpacesRequest".into()
-    }
-}
-/// A registry or broker with its live counts.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Space {
-    #[prost(string, tag = "1")]
-    pub id: ::prost::alloc::string::String,
-    /// `registry` or `broker`.
-    #[prost(string, tag = "2")]
-    pub r#type: ::prost::alloc::string::String,
-    #[prost(string, tag = "3")]
-    pub name: ::prost::alloc::string::String,
-    /// Sessions on all nodes.
-    #[prost(uint64, tag = "4")]
-    pub sessions: u64,
-    /// Subscriptions of these sessions, and of those that are offline.
-    #[prost(uint64, tag = "5")]
-    pub subscriptions: u64,
-    /// Devices of a registry.
-    #[prost(uint64, tag = "6")]
-    pub devices: u64,
-}
-impl ::prost::Name for Space {
-    const NAME: &'static str = "Space";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.Space".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.Space".into()
-    }
-}
-/// One page of spaces.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ListSpacesResponse {
-    #[prost(message, repeated, tag = "1")]
-    pub spaces: ::prost::alloc::vec::Vec<Space>,
-    /// Empty on the last page.
-    #[prost(string, tag = "2")]
-    pub next_page_token: ::prost::alloc::string::String,
-}
-impl ::prost::Name for ListSpacesResponse {
-    const NAME: &'static str = "ListSpacesResponse";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.ListSpacesResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.ListSpacesResponse".into()
-    }
-}
-/// A publish that might be made.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetRoutesRequest {
-    /// Id of the registry, device or broker that would publish.
-    #[prost(string, tag = "1")]
-    pub entity_id: ::prost::alloc::string::String,
-    /// As the client would write it.
-    #[prost(string, tag = "2")]
-    pub topic: ::prost::alloc::string::String,
-}
-impl ::prost::Name for GetRoutesRequest {
-    const NAME: &'static str = "GetRoutesRequest";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.GetRoutesRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.GetRoutesRequest".into()
-    }
-}
-/// Where the message would go.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct GetRoutesResponse {
-    /// What the topic stands for.
-    #[prost(string, tag = "1")]
-    pub canonical_topic: ::prost::alloc::string::String,
-    /// Whether the message would be stored.
-    #[prost(bool, tag = "2")]
-    pub permanent: bool,
-    /// At most 1000; see `total`.
-    #[prost(message, repeated, tag = "3")]
-    pub targets: ::prost::alloc::vec::Vec<RouteTarget>,
-    /// How many sessions would get it.
-    #[prost(uint64, tag = "4")]
-    pub total: u64,
-}
-impl ::prost::Name for GetRoutesResponse {
-    const NAME: &'static str = "GetRoutesResponse";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.GetRoutesResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.GetRoutesResponse".into()
-    }
-}
-/// Somebody who would get the message.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RouteTarget {
-    /// Empty for a persistent session whose client is away.
-    #[prost(string, tag = "1")]
-    pub node: ::prost::alloc::string::String,
-    #[prost(string, tag = "2")]
-    pub session_id: ::prost::alloc::string::String,
-    #[prost(string, tag = "3")]
-    pub entity_id: ::prost::alloc::string::String,
-    #[prost(string, tag = "4")]
-    pub client_id: ::prost::alloc::string::String,
-    /// The topic as it would be delivered.
-    #[prost(string, tag = "5")]
-    pub topic: ::prost::alloc::string::String,
-    /// Granted QoS.
-    #[prost(uint32, tag = "6")]
-    pub qos: u32,
-}
-impl ::prost::Name for RouteTarget {
-    const NAME: &'static str = "RouteTarget";
-    const PACKAGE: &'static str = "rookery.admin.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.admin.v1.RouteTarget".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.admin.v1.RouteTarget".into()
-    }
-}
-/// Generated client implementations.
-#[cfg(feature = "clients")]
-pub mod session_service_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    /// The sessions of all nodes. Reading needs the role VIEWER, changing ADMIN. Any node answers. A persistent
-    /// session has an id of its own beside that of its connection; `session_id` may be either.
-    #[derive(Debug, Clone)]
-    pub struct SessionServiceClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl SessionServiceClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
-        }
-    }
-    impl<T> SessionServiceClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> SessionServiceClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            SessionServiceClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Lists sessions by identifier.
-        pub async fn list(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListSessionsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListSessionsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/rookery.admin.v1.SessionService/List",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("rookery.admin.v1.SessionService", "List"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// A session with its subscriptions, and what its node knows about its queues.
-        pub async fn get(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetSessionRequest>,
-        ) -> std::result::Result<tonic::Response<super::SessionDetails>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/rookery.admin.v1.SessionService/Get",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("rookery.admin.v1.SessionService", "Get"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Ends a connection; its client may connect again. A persistent session stays.
-        pub async fn kick(
-            &mut self,
-            request: impl tonic::IntoRequest<super::KickSessionRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::KickSessionResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/rookery.admin.v1.SessionService/Kick",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("rookery.admin.v1.SessionService", "Kick"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Ends a persistent session with its subscriptions and waiting messages, and its connection if it has one.
-        pub async fn delete(
-            &mut self,
-            request: impl tonic::IntoRequest<super::DeleteSessionRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DeleteSessionResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/rookery.admin.v1.SessionService/Delete",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("rookery.admin.v1.SessionService", "Delete"));
-            self.inner.unary(req, path, codec).await
-        }
-    }
-}
-pub mod session_service_server {
-    use std::convert::Infallible;
-    use std::sync::Arc;
-    use std::task::{Context, Poll};
-    use tonic::body::Body;
-    use tonic::codegen::{Service, http};
-    use tonic::{Request, Response, Status};
-    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
-    #[inline(never)]
-    fn list_codec() -> crate::server::UnaryCodec<
-        super::ListSessionsRequest,
-        super::ListSessionsResponse,
-    > {
-        crate::server::UnaryCodec::new()
-    }
-    #[inline(never)]
-    fn get_codec() -> crate::server::UnaryCodec<
-        super::GetSessionRequest,
-        super::SessionDetails,
-    > {
-        crate::server::UnaryCodec::new()
-    }
-    #[inline(never)]
-    fn kick_codec() -> crate::server::UnaryCodec<
-        super::KickSessionRequest,
-        super::KickSessionResponse,
-    > {
-        crate::server::UnaryCodec::new()
-    }
-    #[inline(never)]
-    fn delete_codec() -> crate::server::UnaryCodec<
-        super::DeleteSessionRequest,
-        super::DeleteSessionResponse,
-    > {
-        crate::server::UnaryCodec::new()
-    }
-    /// The sessions of all nodes. Reading needs the role VIEWER, changing ADMIN. Any node answers. A persistent
-    /// session has an id of its own beside that of its connection; `session_id` may be either.
-    pub trait SessionService: Send + Sync + 'static {
-        /// Lists sessions by identifier.
-        fn list(
-            &self,
-            request: Request<super::ListSessionsRequest>,
-        ) -> impl Future<
-            Output = Result<Response<super::ListSessionsResponse>, Status>,
-        > + Send;
-        /// A session with its subscriptions, and what its node knows about its queues.
-        fn get(
-            &self,
-            request: Request<super::GetSessionRequest>,
-        ) -> impl Future<
-            Output = Result<Response<super::SessionDetails>, Status>,
-        > + Send;
-        /// Ends a connection; its client may connect again. A persistent session stays.
-        fn kick(
-            &self,
-            request: Request<super::KickSessionRequest>,
-        ) -> impl Future<
-            Output = Result<Response<super::KickSessionResponse>, Status>,
-        > + Send;
-        /// Ends a persistent session with its subscriptions and waiting messages, and its connection if it has one.
-        fn delete(
-            &self,
-            request: Request<super::DeleteSessionRequest>,
-        ) -> impl Future<
-            Output = Result<Response<super::DeleteSessionResponse>, Status>,
-        > + Send;
-    }
-    pub struct SessionServiceServer<T> {
-        service: Arc<T>,
-        limits: MessageLimits,
-    }
-    impl<T> SessionServiceServer<T> {
-        pub fn new(service: T) -> Self {
-            Self {
-                service: Arc::new(service),
-                limits: MessageLimits::default(),
-            }
-        }
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
-            self.limits.decoding = Some(bytes);
-            self
-        }
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
-            self.limits.encoding = Some(bytes);
-            self
-        }
-    }
-    impl<T> Clone for SessionServiceServer<T> {
-        fn clone(&self) -> Self {
-            Self {
-                service: Arc::clone(&self.service),
-                limits: self.limits,
-            }
-        }
-    }
-    impl<T> tonic::server::NamedService for SessionServiceServer<T> {
-        const NAME: &str = "rookery.admin.v1.SessionService";
-    }
-    impl<T: SessionService> Service<http::Request<Body>> for SessionServiceServer<T> {
-        type Response = http::Response<Body>;
-        type Error = Infallible;
-        type Future = HttpAnswer;
-        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
-            let call = ServiceCall {
-                service: Arc::clone(&self.service),
-                limits: self.limits,
-                request,
-            };
-            match call.request.uri().path() {
-                "/rookery.admin.v1.SessionService/List" => {
-                    call.unary(
-                        list_codec(),
-                        |it, request| async move { it.list(request).await },
-                    )
-                }
-                "/rookery.admin.v1.SessionService/Get" => {
-                    call.unary(
-                        get_codec(),
-                        |it, request| async move { it.get(request).await },
-                    )
-                }
-                "/rookery.admin.v1.SessionService/Kick" => {
-                    call.unary(
-                        kick_codec(),
-                        |it, request| async move { it.kick(request).await },
-                    )
-                }
-                "/rookery.admin.v1.SessionService/Delete" => {
-                    call.unary(
-                        delete_codec(),
-                        |it, request| async move { it.delete(request).await },
-                    )
-                }
-                _ => unknown_method(),
-            }
-        }
-    }
-}
-/// Generated client implementations.
-#[cfg(feature = "clients")]
-pub mod space_service_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    /// Registries and brokers in use, and routes. Needs the role VIEWER.
-    #[derive(Debug, Clone)]
-    pub struct SpaceServiceClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl SpaceServiceClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
-        }
-    }
-    impl<T> SpaceServiceClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> SpaceServiceClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            SpaceServiceClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Registries and brokers with sessions, by identifier.
-        pub async fn list(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListSpacesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListSpacesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/rookery.admin.v1.SpaceService/List",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("rookery.admin.v1.SpaceService", "List"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Who would get a message, on which nodes. Publishes nothing.
-        pub async fn get_routes(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetRoutesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetRoutesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/rookery.admin.v1.SpaceService/GetRoutes",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("rookery.admin.v1.SpaceService", "GetRoutes"));
-            self.inner.unary(req, path, codec).await
-        }
-    }
-}
-pub mod space_service_server {
-    use std::convert::Infallible;
-    use std::sync::Arc;
-    use std::task::{Context, Poll};
-    use tonic::body::Body;
-    use tonic::codegen::{Service, http};
-    use tonic::{Request, Response, Status};
-    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
-    #[inline(never)]
-    fn list_codec() -> crate::server::UnaryCodec<
-        super::ListSpacesRequest,
-        super::ListSpacesResponse,
-    > {
-        crate::server::UnaryCodec::new()
-    }
-    #[inline(never)]
-    fn get_routes_codec() -> crate::server::UnaryCodec<
-        super::GetRoutesRequest,
-        super::GetRoutesResponse,
-    > {
-        crate::server::UnaryCodec::new()
-    }
-    /// Registries and brokers in use, and routes. Needs the role VIEWER.
-    pub trait SpaceService: Send + Sync + 'static {
-        /// Registries and brokers with sessions, by identifier.
-        fn list(
-            &self,
-            request: Request<super::ListSpacesRequest>,
-        ) -> impl Future<
-            Output = Result<Response<super::ListSpacesResponse>, Status>,
-        > + Send;
-        /// Who would get a message, on which nodes. Publishes nothing.
-        fn get_routes(
-            &self,
-            request: Request<super::GetRoutesRequest>,
-        ) -> impl Future<
-            Output = Result<Response<super::GetRoutesResponse>, Status>,
-        > + Send;
-    }
-    pub struct SpaceServiceServer<T> {
-        service: Arc<T>,
-        limits: MessageLimits,
-    }
-    impl<T> SpaceServiceServer<T> {
-        pub fn new(service: T) -> Self {
-            Self {
-                service: Arc::new(service),
-                limits: MessageLimits::default(),
-            }
-        }
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
-            self.limits.decoding = Some(bytes);
-            self
-        }
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
-            self.limits.encoding = Some(bytes);
-            self
-        }
-    }
-    impl<T> Clone for SpaceServiceServer<T> {
-        fn clone(&self) -> Self {
-            Self {
-                service: Arc::clone(&self.service),
-                limits: self.limits,
-            }
-        }
-    }
-    impl<T> tonic::server::NamedService for SpaceServiceServer<T> {
-        const NAME: &str = "rookery.admin.v1.SpaceService";
-    }
-    impl<T: SpaceService> Service<http::Request<Body>> for SpaceServiceServer<T> {
-        type Response = http::Response<Body>;
-        type Error = Infallible;
-        type Future = HttpAnswer;
-        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
-            let call = ServiceCall {
-                service: Arc::clone(&self.service),
-                limits: self.limits,
-                request,
-            };
-            match call.request.uri().path() {
-                "/rookery.admin.v1.SpaceService/List" => {
-                    call.unary(
-                        list_codec(),
-                        |it, request| async move { it.list(request).await },
-                    )
-                }
-                "/rookery.admin.v1.SpaceService/GetRoutes" => {
-                    call.unary(
-                        get_routes_codec(),
-                        |it, request| async move { it.get_routes(request).await },
-                    )
-                }
-                _ => unknown_method(),
-            }
-        }
-    }
-}
 /// Selects queues. All given conditions must hold.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListQueuesRequest {
-    /// Most entries; 0 means 100.
+    /// Most entries, sessions and groups together; 0 means 100.
     #[prost(int64, tag = "1")]
     pub limit: i64,
     /// Id of a registry or broker.
@@ -4401,12 +4827,15 @@ impl ::prost::Name for ListQueuesRequest {
 /// The largest queues.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListQueuesResponse {
-    /// Their owners, each with `persistence.queue`.
+    /// The owners that are sessions, each with `persistence.queue`.
     #[prost(message, repeated, tag = "1")]
     pub sessions: ::prost::alloc::vec::Vec<Session>,
     /// Partitions that did not answer within five seconds: their queues are missing.
     #[prost(uint32, repeated, tag = "2")]
     pub silent_partitions: ::prost::alloc::vec::Vec<u32>,
+    /// The owners that are groups, each with `queue`.
+    #[prost(message, repeated, tag = "3")]
+    pub groups: ::prost::alloc::vec::Vec<Group>,
 }
 impl ::prost::Name for ListQueuesResponse {
     const NAME: &'static str = "ListQueuesResponse";
@@ -4444,6 +4873,9 @@ pub struct PeekQueueResponse {
     /// counts from then.
     #[prost(message, repeated, tag = "1")]
     pub messages: ::prost::alloc::vec::Vec<super::super::messages::v1::Message>,
+    /// Of a group: partitions that did not answer within five seconds, whose messages are missing.
+    #[prost(uint32, repeated, tag = "2")]
+    pub silent_partitions: ::prost::alloc::vec::Vec<u32>,
 }
 impl ::prost::Name for PeekQueueResponse {
     const NAME: &'static str = "PeekQueueResponse";
@@ -4563,8 +4995,8 @@ pub mod queue_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Messages that wait for persistent sessions. Any node answers. `session_id` is the id of the persistent session, or of
-    /// its connection.
+    /// Messages that wait for persistent sessions and for groups. Any node answers. `session_id` is the id of a persistent
+    /// session, of its connection, or of a group. The queues that a group has in all partitions count as one.
     #[derive(Debug, Clone)]
     pub struct QueueServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -4695,7 +5127,7 @@ pub mod queue_service_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.QueueService", "Peek"));
             self.inner.unary(req, path, codec).await
         }
-        /// Drops all messages of a queue. The session and its subscriptions stay. Needs the role ADMIN.
+        /// Drops all messages of a queue. The session or group and its subscriptions stay. Needs the role ADMIN.
         pub async fn purge(
             &mut self,
             request: impl tonic::IntoRequest<super::PurgeQueueRequest>,
@@ -4751,8 +5183,8 @@ pub mod queue_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Messages that wait for persistent sessions. Any node answers. `session_id` is the id of the persistent session, or of
-    /// its connection.
+    /// Messages that wait for persistent sessions and for groups. Any node answers. `session_id` is the id of a persistent
+    /// session, of its connection, or of a group. The queues that a group has in all partitions count as one.
     pub trait QueueService: Send + Sync + 'static {
         /// The queues that are not empty, with their owners; the one with most bytes first. Needs the role VIEWER.
         fn list(
@@ -4768,7 +5200,7 @@ pub mod queue_service_server {
         ) -> impl Future<
             Output = Result<Response<super::PeekQueueResponse>, Status>,
         > + Send;
-        /// Drops all messages of a queue. The session and its subscriptions stay. Needs the role ADMIN.
+        /// Drops all messages of a queue. The session or group and its subscriptions stay. Needs the role ADMIN.
         fn purge(
             &self,
             request: Request<super::PurgeQueueRequest>,

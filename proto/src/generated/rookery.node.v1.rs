@@ -4,7 +4,7 @@
 pub struct Question {
     #[prost(
         oneof = "question::Question",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24"
     )]
     pub question: ::core::option::Option<question::Question>,
 }
@@ -45,6 +45,8 @@ pub mod question {
         /// Most sessions.
         #[prost(uint32, tag = "23")]
         Backlogs(u32),
+        #[prost(message, tag = "24")]
+        Sessions(super::AskSessions),
     }
 }
 impl ::prost::Name for Question {
@@ -55,6 +57,23 @@ impl ::prost::Name for Question {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.node.v1.Question".into()
+    }
+}
+/// Asks what waits for the clients of some sessions. The answer is `backlogs`, without those that have ended.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AskSessions {
+    /// Identifiers of connections of the node; at most 1000.
+    #[prost(string, repeated, tag = "1")]
+    pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for AskSessions {
+    const NAME: &'static str = "AskSessions";
+    const PACKAGE: &'static str = "rookery.node.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.node.v1.AskSessions".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.node.v1.AskSessions".into()
     }
 }
 /// Asks what happened to the connections of a device.
@@ -321,7 +340,7 @@ impl ::prost::Name for RefusedClient {
         "type.googleapis.com/rookery.node.v1.RefusedClient".into()
     }
 }
-/// The sessions with the largest backlogs, in no order.
+/// The sessions with the largest backlogs, or those that were asked for; in no order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Backlogs {
     #[prost(message, repeated, tag = "1")]

@@ -1018,6 +1018,9 @@ pub struct PersistentSession {
     /// When each of the subscriptions began.
     #[prost(message, repeated, tag = "6")]
     pub subscribed: ::prost::alloc::vec::Vec<CatalogStamp>,
+    /// Which of its messages with QoS 2 the catalog has stored.
+    #[prost(message, optional, tag = "7")]
+    pub seen: ::core::option::Option<SeenSerials>,
 }
 impl ::prost::Name for PersistentSession {
     const NAME: &'static str = "PersistentSession";
@@ -1027,6 +1030,90 @@ impl ::prost::Name for PersistentSession {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.PersistentSession".into()
+    }
+}
+/// The numbers from one up to another, which is not among them.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NumberRange {
+    #[prost(uint64, tag = "1")]
+    pub start: u64,
+    #[prost(uint64, tag = "2")]
+    pub end: u64,
+}
+impl ::prost::Name for NumberRange {
+    const NAME: &'static str = "NumberRange";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.NumberRange".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.NumberRange".into()
+    }
+}
+/// Names a message that a persistent session publishes with QoS 2.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PublishTag {
+    /// The queue of the session.
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    #[prost(fixed64, tag = "2")]
+    pub queue: u64,
+    #[prost(uint64, tag = "3")]
+    pub serial: u64,
+    /// How far below it the lowest serial is that the client may still repeat.
+    #[prost(uint64, tag = "4")]
+    pub unreleased: u64,
+}
+impl ::prost::Name for PublishTag {
+    const NAME: &'static str = "PublishTag";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.PublishTag".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.PublishTag".into()
+    }
+}
+/// The messages with QoS 2 of one session that a receiver has had.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SeenSerials {
+    /// All below this one.
+    #[prost(uint64, tag = "1")]
+    pub lowest: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub serials: ::prost::alloc::vec::Vec<NumberRange>,
+}
+impl ::prost::Name for SeenSerials {
+    const NAME: &'static str = "SeenSerials";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.SeenSerials".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.SeenSerials".into()
+    }
+}
+/// A shared subscription.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Group {
+    /// Its login, and its whole filter in place of a client identifier.
+    #[prost(message, optional, tag = "1")]
+    pub session: ::core::option::Option<Session>,
+    /// In the order in which they have joined.
+    #[prost(message, repeated, tag = "2")]
+    pub members: ::prost::alloc::vec::Vec<SessionId>,
+    /// Absent while it has no queues.
+    #[prost(message, optional, tag = "3")]
+    pub queued_since: ::core::option::Option<CatalogStamp>,
+}
+impl ::prost::Name for Group {
+    const NAME: &'static str = "Group";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.Group".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.Group".into()
     }
 }
 /// A will that is neither published nor withdrawn yet.
@@ -1977,6 +2064,9 @@ pub struct SetPermanent {
     /// What came with it, as MQTT 5 encodes it. From format 2 on.
     #[prost(bytes = "bytes", tag = "9")]
     pub properties: ::prost::bytes::Bytes,
+    /// If a persistent session publishes it with QoS 2. From format 3 on.
+    #[prost(message, optional, tag = "10")]
+    pub tag: ::core::option::Option<PublishTag>,
 }
 impl ::prost::Name for SetPermanent {
     const NAME: &'static str = "SetPermanent";
@@ -2422,6 +2512,59 @@ impl ::prost::Name for QueuePosition {
         "type.googleapis.com/rookery.storage.v1.QueuePosition".into()
     }
 }
+/// The messages between two places.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueRange {
+    #[prost(message, optional, tag = "1")]
+    pub start: ::core::option::Option<QueuePosition>,
+    #[prost(message, optional, tag = "2")]
+    pub end: ::core::option::Option<QueuePosition>,
+}
+impl ::prost::Name for QueueRange {
+    const NAME: &'static str = "QueueRange";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.QueueRange".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.QueueRange".into()
+    }
+}
+/// What a queue has on record beside its head, mostly for QoS 2.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueueExchanges {
+    /// Messages after the head that are acknowledged.
+    #[prost(message, repeated, tag = "1")]
+    pub acknowledged: ::prost::alloc::vec::Vec<QueueRange>,
+    /// Whether it has ever had a message with QoS 2.
+    #[prost(bool, tag = "2")]
+    pub has_exactly_once: bool,
+    /// Dropped messages that may have been sent.
+    #[prost(message, optional, tag = "3")]
+    pub abandoned: ::core::option::Option<NumberRange>,
+    /// The packet identifiers that its client has not released, each with its serial.
+    #[prost(uint32, repeated, tag = "4")]
+    pub identifiers: ::prost::alloc::vec::Vec<u32>,
+    #[prost(uint64, repeated, tag = "5")]
+    pub serials: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, tag = "6")]
+    pub next_serial: u64,
+    /// What the partition has had from the session of this queue, and in which partition that is at home.
+    #[prost(message, optional, tag = "7")]
+    pub seen: ::core::option::Option<SeenSerials>,
+    #[prost(uint32, optional, tag = "8")]
+    pub home: ::core::option::Option<u32>,
+}
+impl ::prost::Name for QueueExchanges {
+    const NAME: &'static str = "QueueExchanges";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.QueueExchanges".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.QueueExchanges".into()
+    }
+}
 /// Stored messages that new subscriptions are still to get.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Backfill {
@@ -2466,12 +2609,15 @@ impl ::prost::Name for QueueBatch {
     }
 }
 /// A node that does not know the kind of a command must not go on.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct QueueCommand {
     /// Of the commands that are about one queue.
     #[prost(fixed64, tag = "1")]
     pub queue: u64,
-    #[prost(oneof = "queue_command::Body", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(
+        oneof = "queue_command::Body",
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
+    )]
     pub body: ::core::option::Option<queue_command::Body>,
 }
 /// Nested message and enum types in `QueueCommand`.
@@ -2482,6 +2628,9 @@ pub mod queue_command {
         pub queues: ::prost::alloc::vec::Vec<u64>,
         #[prost(message, optional, tag = "2")]
         pub message: ::core::option::Option<super::QueuedMessage>,
+        /// Topic, properties and payload are left out: they are those of the command before.
+        #[prost(bool, tag = "3")]
+        pub is_same: bool,
     }
     impl ::prost::Name for Append {
         const NAME: &'static str = "Append";
@@ -2491,6 +2640,78 @@ pub mod queue_command {
         }
         fn type_url() -> ::prost::alloc::string::String {
             "type.googleapis.com/rookery.storage.v1.QueueCommand.Append".into()
+        }
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Once {
+        #[prost(message, optional, tag = "1")]
+        pub tag: ::core::option::Option<super::PublishTag>,
+        /// How many of the next commands it is about.
+        #[prost(uint32, tag = "2")]
+        pub appends: u32,
+    }
+    impl ::prost::Name for Once {
+        const NAME: &'static str = "Once";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.QueueCommand.Once".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.QueueCommand.Once".into()
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Receive {
+        #[prost(message, optional, tag = "1")]
+        pub connection: ::core::option::Option<super::CatalogStamp>,
+        #[prost(uint64, tag = "2")]
+        pub first_serial: u64,
+        #[prost(uint32, repeated, tag = "3")]
+        pub identifiers: ::prost::alloc::vec::Vec<u32>,
+    }
+    impl ::prost::Name for Receive {
+        const NAME: &'static str = "Receive";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.QueueCommand.Receive".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.QueueCommand.Receive".into()
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Release {
+        #[prost(message, optional, tag = "1")]
+        pub connection: ::core::option::Option<super::CatalogStamp>,
+        #[prost(uint32, repeated, tag = "2")]
+        pub identifiers: ::prost::alloc::vec::Vec<u32>,
+    }
+    impl ::prost::Name for Release {
+        const NAME: &'static str = "Release";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.QueueCommand.Release".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.QueueCommand.Release".into()
+        }
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Acknowledge {
+        #[prost(message, repeated, tag = "1")]
+        pub ranges: ::prost::alloc::vec::Vec<super::QueueRange>,
+        /// Absent if the head is to stay.
+        #[prost(fixed64, optional, tag = "2")]
+        pub oldest_at: ::core::option::Option<u64>,
+    }
+    impl ::prost::Name for Acknowledge {
+        const NAME: &'static str = "Acknowledge";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.QueueCommand.Acknowledge".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.QueueCommand.Acknowledge".into()
         }
     }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2624,7 +2845,7 @@ pub mod queue_command {
             "type.googleapis.com/rookery.storage.v1.QueueCommand.Fence".into()
         }
     }
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Body {
         #[prost(message, tag = "2")]
         Append(Append),
@@ -2646,6 +2867,14 @@ pub mod queue_command {
         Backfill(super::Backfill),
         #[prost(message, tag = "11")]
         EndBackfill(super::Backfill),
+        #[prost(message, tag = "12")]
+        Once(Once),
+        #[prost(message, tag = "13")]
+        Receive(Receive),
+        #[prost(message, tag = "14")]
+        Release(Release),
+        #[prost(message, tag = "15")]
+        Acknowledge(Acknowledge),
     }
 }
 impl ::prost::Name for QueueCommand {
@@ -2705,6 +2934,8 @@ pub struct QueueRecord {
     pub backfills: ::prost::alloc::vec::Vec<Backfill>,
     #[prost(bool, tag = "11")]
     pub has_shared: bool,
+    #[prost(message, optional, tag = "12")]
+    pub exchanges: ::core::option::Option<QueueExchanges>,
 }
 impl ::prost::Name for QueueRecord {
     const NAME: &'static str = "QueueRecord";
@@ -2754,14 +2985,14 @@ impl ::prost::Name for SavedPage {
     }
 }
 /// A request to the leader of a partition.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct QueueRequest {
-    #[prost(oneof = "queue_request::Body", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "queue_request::Body", tags = "1, 2, 3, 4, 5, 6")]
     pub body: ::core::option::Option<queue_request::Body>,
 }
 /// Nested message and enum types in `QueueRequest`.
 pub mod queue_request {
-    /// Answered when there is a message.
+    /// Answered when there is a message; the first of a connection at once.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Fetch {
         #[prost(fixed64, tag = "1")]
@@ -2782,6 +3013,40 @@ pub mod queue_request {
         }
         fn type_url() -> ::prost::alloc::string::String {
             "type.googleapis.com/rookery.storage.v1.QueueRequest.Fetch".into()
+        }
+    }
+    /// For the members of a group on one thread. Answered when there is a message, or at once if it asks for none.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Take {
+        #[prost(fixed64, tag = "1")]
+        pub queue: u64,
+        #[prost(fixed64, tag = "2")]
+        pub consumer: u64,
+        /// The epoch of its node.
+        #[prost(uint64, tag = "3")]
+        pub epoch: u64,
+        #[prost(uint64, tag = "4")]
+        pub sequence: u64,
+        /// The last request whose answer has come, and what was in that.
+        #[prost(uint64, tag = "5")]
+        pub answered: u64,
+        #[prost(message, optional, tag = "6")]
+        pub received: ::core::option::Option<super::QueueRange>,
+        #[prost(message, repeated, tag = "7")]
+        pub returned: ::prost::alloc::vec::Vec<super::QueueRange>,
+        #[prost(uint32, tag = "8")]
+        pub messages_max: u32,
+        #[prost(uint32, tag = "9")]
+        pub bytes_max: u32,
+    }
+    impl ::prost::Name for Take {
+        const NAME: &'static str = "Take";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.QueueRequest.Take".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.QueueRequest.Take".into()
         }
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2816,7 +3081,7 @@ pub mod queue_request {
             "type.googleapis.com/rookery.storage.v1.QueueRequest.Peek".into()
         }
     }
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Body {
         #[prost(message, tag = "1")]
         Fetch(Fetch),
@@ -2829,6 +3094,8 @@ pub mod queue_request {
         Peek(Peek),
         #[prost(fixed64, tag = "5")]
         Purge(u64),
+        #[prost(message, tag = "6")]
+        Take(Take),
     }
 }
 impl ::prost::Name for QueueRequest {
@@ -2844,7 +3111,7 @@ impl ::prost::Name for QueueRequest {
 /// Its answer.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct QueueAnswer {
-    /// To Fetch and Peek.
+    /// To Fetch, Take and Peek.
     #[prost(message, optional, tag = "1")]
     pub first: ::core::option::Option<QueuePosition>,
     #[prost(message, repeated, tag = "2")]
@@ -2857,6 +3124,9 @@ pub struct QueueAnswer {
     pub reports: ::prost::alloc::vec::Vec<queue_answer::Report>,
     #[prost(uint64, tag = "5")]
     pub purged: u64,
+    /// To the first Fetch of a connection.
+    #[prost(message, optional, tag = "6")]
+    pub exchanges: ::core::option::Option<QueueExchanges>,
 }
 /// Nested message and enum types in `QueueAnswer`.
 pub mod queue_answer {
@@ -2901,7 +3171,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -2963,6 +3233,8 @@ pub mod snapshot_item {
         /// The index of the entry that last published a will.
         #[prost(uint64, tag = "25")]
         LastWill(u64),
+        #[prost(message, tag = "26")]
+        Group(super::Group),
     }
 }
 impl ::prost::Name for SnapshotItem {

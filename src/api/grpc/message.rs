@@ -85,6 +85,7 @@ async fn delete(catalog: CatalogHandle, space: SpaceId, message: Arc<StoredMessa
         at: clock::now(),
         origin: None,
         publisher: None,
+        tag: None,
     };
     match catalog.make(&Command::SetPermanent(empty)).await {
         // Its device has gone meanwhile, and the message with it.

@@ -22,7 +22,8 @@ use crate::actors::address::own_node::OwnNode;
 use crate::actors::address::post::post_always;
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::close::CloseReason;
-use crate::actors::message::OutgoingMessage;
+use crate::actors::message::route::GroupTarget;
+use crate::actors::message::{DealtMessage, OutgoingMessage};
 use crate::actors::routing::{fan_out, lookup};
 use crate::actors::shard::{Control, Shards};
 use crate::actors::space::Space;
@@ -35,10 +36,12 @@ use crate::domain::catalog::event::Event;
 use crate::domain::catalog::{Catalog, PendingWill, WillFate};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::interest::Interest;
+use crate::domain::placement::home_of_topic;
 use crate::domain::principal::{Principal, SpaceId};
+use crate::domain::queue::QueueId;
 use crate::domain::resolve::{self, FreeSelection, TopicOptions};
 use crate::domain::session::{CloseCause, Session, SessionId};
-use crate::domain::subscription::{Grant, SubscriptionOptions};
+use crate::domain::subscription::{Grant, SubscriptionOptions, split_shared};
 use crate::mqtt::properties::Properties;
 use crate::store::Effects;
 use crate::store::queues::QueueSignals;
@@ -117,6 +120,11 @@ impl ApplyObserver for Observer {
             }
             Event::SessionOpened { session } => self.session_opened(index, session),
             Event::AttachmentChanged { session } => self.attachment_changed(session),
+            Event::GroupChanged { session } => {
+                self.group_changed(catalog, QueueId::of(session.id));
+                // Routes remember the members.
+                self.spaces.space(&session.principal.space()).names_changed();
+            }
             Event::PersistentSessionEnded { session } => {
                 self.remove_subscriptions(session);
                 self.queues.session_ended(session.id);
@@ -135,6 +143,8 @@ impl ApplyObserver for Observer {
     fn restored(&self, catalog: &Catalog) {
         self.spaces.note_end(catalog.applied_index());
         self.spaces.note_will(None, catalog.last_will_index());
+        let groups = catalog.groups().map(|group| QueueId::of(group.session.id));
+        groups.chain(self.spaces.groups.ids()).for_each(|id| self.group_changed(catalog, id));
         self.rebuild(catalog);
         self.close_what_has_ended(catalog);
         self.queues.restored();
@@ -169,6 +179,24 @@ impl Observer {
         let route = lookup::matching(&space, topic.clone(), topic.as_str(), catalog);
         let route = if is_stored { route.without_queues() } else { route.direct(message.qos) };
         fan_out::deliver_on_this_node(&self.shards, route, message);
+        // Every node picks the same member, and the one that has it delivers.
+        let turn = catalog.applied_index() as usize
+            + usize::from(home_of_topic(topic.as_str().as_bytes(), u16::MAX));
+        for GroupTarget { name, group, .. } in &route.groups {
+            let member = &group.members[turn % group.members.len()];
+            if member.node_id.is_none() {
+                fan_out::deal_on_this_node(
+                    &self.shards,
+                    &DealtMessage { group: group.id, hops: 0, name, message },
+                    member,
+                );
+            }
+        }
+    }
+
+    fn group_changed(&self, catalog: &Catalog, id: QueueId) {
+        self.spaces.groups.update(id, catalog, self.own_node.get());
+        self.shards.iter().for_each(|shard| shard.control(Control::GroupChanged(id)));
     }
 
     fn will_ended(&self, catalog: &Catalog, pending: &Arc<PendingWill>, fate: &WillFate) {
@@ -303,7 +331,10 @@ impl Observer {
     /// Rebuilds all indices.
     fn rebuild(&self, catalog: &Catalog) {
         let mut by_space: HashMap<SpaceId, Vec<(SessionId, Interest, Grant)>> = HashMap::new();
-        let sessions = catalog.all_sessions().chain(catalog.all_persistent_sessions());
+        let sessions = catalog
+            .all_sessions()
+            .chain(catalog.all_persistent_sessions())
+            .chain(catalog.groups().map(|group| &group.session));
         for session in sessions.filter(|session| !session.subscriptions.is_empty()) {
             let subscriptions = by_space.entry(session.principal.space()).or_default();
             subscriptions.extend(session.grants().filter_map(|(filter, granted)| {
@@ -335,6 +366,7 @@ impl Observer {
             let retains = catalog.keeps_retained(&session.principal.space());
             let mut interests = session.subscriptions.iter();
             !interests.any(|(filter, _)| {
+                let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
                 hides_will
                     || retains && !filter.starts_with('$')
                     || self

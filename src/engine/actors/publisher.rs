@@ -14,10 +14,11 @@ use crate::actors::message::route::{QueuedRoute, Route};
 use crate::actors::routing::dispatcher::OwnedMessage;
 use crate::actors::routing::lookup;
 use crate::clock;
+use crate::domain::placement::home_of_topic;
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueuedMessage;
 use crate::domain::queue::command::QueueBatch;
-use crate::domain::queue::copies::QueueCopy;
+use crate::domain::queue::copies::{appends, each_partition, partitions_of};
 use crate::domain::resolve::PublishRefusal;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
@@ -113,7 +114,7 @@ pub async fn publish(
         return if is_same { Ok(receipt) } else { Err(PublisherError::Fenced) };
     }
     let (sender, receiver) = oneshot::channel();
-    let message = OwnedMessage { payload, properties, qos, origin: None };
+    let message = OwnedMessage { payload, properties, qos, origin: None, tag: None };
     environment.dispatcher.store(&space, principal, &route.topic, message, move |result| {
         // The caller may have gone away; the message is stored all the same.
         let _ = sender.send(result);
@@ -161,7 +162,8 @@ fn append(
     message: &OutgoingMessage<'_>,
     epoch: u64,
 ) -> Result<Vec<oneshot::Receiver<()>>, PublisherError> {
-    match route.load(queues).0 {
+    let home = home_of_topic(&route.topic, route.partitions);
+    match route.load(queues, home).0 {
         PartitionLoad::Free => {}
         PartitionLoad::Congested => return Err(PublisherError::Congested),
         PartitionLoad::Full => return Err(PublisherError::QueuesFull),
@@ -170,11 +172,12 @@ fn append(
         (message.properties.to_vec().into(), Bytes::copy_from_slice(message.payload.bytes()));
     let message =
         Arc::new(QueuedMessage::new(clock::now(), route.topic.clone(), message.qos, properties, payload));
-    let submit = |copy: &QueueCopy| {
+    let submit = |partition| {
         let (sender, receiver) = oneshot::channel();
-        let batch = QueueBatch { stamp: route.stamp, commands: vec![copy.append(&message, None)?] };
-        queues.submit_awaited(copy.partition, epoch, &batch, move || sender.send(()).unwrap_or_default());
-        Some(receiver)
+        let commands = appends(&route.copies, (partition, home), &message, None).collect();
+        let batch = QueueBatch { stamp: route.stamp, commands };
+        queues.submit_awaited(partition, epoch, &batch, move || sender.send(()).unwrap_or_default());
+        receiver
     };
-    Ok(route.copies.iter().filter_map(submit).collect())
+    Ok(each_partition(partitions_of(&route.copies, home)).map(submit).collect())
 }

@@ -19,7 +19,15 @@ pub const REPLICAS: usize = 3;
 /// part of the format.
 pub fn home(principal: &Principal, client_id: &str, partitions: u16) -> u16 {
     let client_id = if principal.device().is_some() { "" } else { client_id };
-    let bytes = principal.id().bytes().chain([0]).chain(client_id.bytes());
+    partition_of(principal.id().bytes().chain([0]).chain(client_id.bytes()), partitions)
+}
+
+/// What stands in for the home of a publisher where that is not known: it keeps the order of one topic.
+pub fn home_of_topic(topic: &[u8], partitions: u16) -> u16 {
+    partition_of(topic.iter().copied(), partitions)
+}
+
+fn partition_of(bytes: impl Iterator<Item = u8>, partitions: u16) -> u16 {
     let hash = bytes
         .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
     // The low bits of this hash depend on the low bits of the bytes alone.

@@ -35,7 +35,16 @@ pub struct SessionId {
     pub generation: u32,
 }
 
+/// What the identifier of a group has in place of a partition.
+pub const EVERY_PARTITION: u16 = u16::MAX;
+
 impl SessionId {
+    /// Whether it names a group, which subscribes as if it were a session.
+    #[inline]
+    pub const fn is_group(self) -> bool {
+        self.node == 0 && self.shard == EVERY_PARTITION
+    }
+
     /// The least of all identifiers of sessions of a node.
     pub const fn first_of(node: u32) -> Self {
         Self { node, shard: 0, index: 0, generation: 0 }

@@ -5,6 +5,12 @@ use std::fmt;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
 
+/// The name and the topic filter of a shared subscription, `$share/NAME/FILTER` (MQTT5-4.8.2-1, MQTT5-4.8.2-2).
+pub fn split_shared(filter: &str) -> Option<(&str, &str)> {
+    let (name, filter) = filter.strip_prefix("$share/")?.split_once('/')?;
+    (!name.is_empty() && !name.contains(['+', '#']) && !filter.is_empty()).then_some((name, filter))
+}
+
 /// What is granted with a topic filter. All but the QoS is of MQTT 5; other clients cannot ask for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubscriptionOptions {

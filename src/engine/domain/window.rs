@@ -61,6 +61,7 @@ pub struct Unexpected;
 #[derive(Debug)]
 struct InFlight<F> {
     packet_identifier: u16,
+    first_sent_tick: u32,
     sent_tick: u32,
     stage: Stage<F>,
 }
@@ -83,11 +84,18 @@ pub struct Window<F> {
     waiting: VecDeque<(F, usize)>,
     bytes: usize,
     next_packet_identifier: u16,
+    lowest_packet_identifier: u16,
 }
 
 impl<F> Default for Window<F> {
     fn default() -> Self {
-        Self { in_flight: VecDeque::new(), waiting: VecDeque::new(), bytes: 0, next_packet_identifier: 1 }
+        Self {
+            in_flight: VecDeque::new(),
+            waiting: VecDeque::new(),
+            bytes: 0,
+            next_packet_identifier: 1,
+            lowest_packet_identifier: 1,
+        }
     }
 }
 
@@ -95,6 +103,28 @@ impl<F> Default for Window<F> {
 const PACKET_IDENTIFIER_MAX: u16 = u16::MAX;
 
 impl<F: WindowMessage> Window<F> {
+    /// A window whose packet identifiers are above `reserved`, a power of two, and begin near `first`. Its limits
+    /// must allow fewer messages in flight than it has identifiers.
+    pub fn above(reserved: u16, first: u16) -> Self {
+        let lowest_packet_identifier = reserved + 1;
+        let next_packet_identifier = (first | reserved).max(lowest_packet_identifier);
+        Self { next_packet_identifier, lowest_packet_identifier, ..Self::default() }
+    }
+
+    /// The messages that the client has not acknowledged, sent or not, in their order.
+    pub fn frames(&self) -> impl Iterator<Item = &F> {
+        let sent = self.in_flight.iter().filter_map(|entry| match &entry.stage {
+            Stage::Sent(frame, _) => Some(frame),
+            Stage::Released => None,
+        });
+        sent.chain(self.waiting.iter().map(|(frame, _)| frame))
+    }
+
+    /// For how many ticks the first message in flight has been so; 0 without one.
+    pub fn oldest_ticks(&self, tick: u32) -> u32 {
+        self.in_flight.front().map_or(0, |entry| tick.wrapping_sub(entry.first_sent_tick))
+    }
+
     /// Bytes of all messages in flight and waiting.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -142,6 +172,7 @@ impl<F: WindowMessage> Window<F> {
         let packet_identifier = self.take_identifier();
         self.in_flight.push_back(InFlight {
             packet_identifier,
+            first_sent_tick: tick,
             sent_tick: tick,
             stage: Stage::Sent(frame, bytes),
         });
@@ -150,7 +181,8 @@ impl<F: WindowMessage> Window<F> {
 
     fn take_identifier(&mut self) -> u16 {
         let taken = self.next_packet_identifier;
-        self.next_packet_identifier = if taken == PACKET_IDENTIFIER_MAX { 1 } else { taken + 1 };
+        self.next_packet_identifier =
+            if taken == PACKET_IDENTIFIER_MAX { self.lowest_packet_identifier } else { taken + 1 };
         taken
     }
 

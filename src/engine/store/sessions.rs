@@ -11,6 +11,8 @@ use crate::domain::catalog::{
     Catalog, ChangeSubscriptions, CloseSession, Command, LogPosition, OpenSession, Outcome, Page,
     PageRequest, SessionFilter, WillKey,
 };
+use crate::domain::permission::{Action, free_rights};
+use crate::domain::principal::Principal;
 use crate::domain::session::{Session, SessionId};
 use crate::domain::stamp::Stamp;
 use crate::mqtt::packet::subscribe::SubackCode;
@@ -37,6 +39,14 @@ pub struct ChangedSubscriptions {
 }
 
 impl CatalogHandle {
+    /// Whether a login may be sent a queued message that it had the right to when it was published. Only the rights to
+    /// the free topics of a registry ever change.
+    pub fn may_still_read(&self, principal: &Principal, topic: &str) -> bool {
+        topic.starts_with('$')
+            || matches!(principal, Principal::Broker(_))
+            || self.read(|catalog| free_rights(principal, catalog).allow(Action::Subscribe, topic))
+    }
+
     /// Proposes to open a session without waiting. `on_done` is called as that of [`Self::set_permanent_async`]; errors
     /// that say that the session may have been opened oblige the caller to close it.
     pub fn open_session_async(

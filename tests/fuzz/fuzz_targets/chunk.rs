@@ -45,6 +45,26 @@ fn read(chunk: &[u8]) -> Option<(Topics, Messages)> {
                 assert!(usize::from(topic) < topics.len());
                 messages.push((topic, qos, properties.to_vec(), payload.to_vec()));
             }
+            ChunkFrame::Tag(tag) => {
+                let mut writer = ChunkWriter::default();
+                writer.tag(&tag);
+                assert_eq!(
+                    ChunkReader::new(&writer.take()).expect("a version").next(),
+                    Some(Ok(ChunkFrame::Tag(tag)))
+                );
+            }
+            ChunkFrame::Dealt(frame) => frame.read(|dealt, member| {
+                let mut writer = ChunkWriter::default();
+                writer.deal(dealt, member);
+                let chunk = writer.take();
+                let Some(Ok(ChunkFrame::Dealt(again))) = ChunkReader::new(&chunk).expect("a version").next()
+                else {
+                    panic!("what was written is not read");
+                };
+                again.read(|again, to| {
+                    assert_eq!(format!("{again:?} {to:?}"), format!("{dealt:?} {member:?}"))
+                });
+            }),
         }
     }
     Some((topics, messages))

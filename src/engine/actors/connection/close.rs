@@ -67,7 +67,7 @@ impl ConnectionActor {
                     match session.publish(&self.environment, &mut shard, self.slot, &packet, None) {
                         Flow::Close(reason) => return Some(reason),
                         // The client is gone and cannot wait for room: the rest is lost, as if it had not arrived.
-                        Flow::Later => break,
+                        Flow::Later | Flow::Unnumbered => break,
                         Flow::Continue | Flow::Pause => {}
                     }
                 }

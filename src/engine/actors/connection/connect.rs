@@ -286,7 +286,7 @@ impl ConnectionActor {
         match flow {
             Flow::Close(reason) => self.close(&reason, context),
             Flow::Continue => self.resume(),
-            Flow::Pause | Flow::Later => {}
+            Flow::Pause | Flow::Later | Flow::Unnumbered => {}
         }
     }
 
@@ -437,12 +437,12 @@ impl ConnectionActor {
         }
         shard.handle().counters.connects_accepted.add(1);
         self.accept(shard, &connecting, session_lease.id, &granted);
-        shard.release(self.slot.into());
         if let Some(attachment) = granted.persistent
             && let Some(address) = QueueAddress::of(attachment.session)
         {
             shard.begin_feed(self.slot.into(), address, attachment.attached);
         }
+        shard.release(self.slot.into());
         let Connecting { session_expiry_s, will, is_all_logged, is_bridge, span, .. } = *connecting;
         traces::connected(&span, ConnectReturnCode::Accepted as u8);
         let will = will.filter(|_| !is_all_logged);
@@ -468,7 +468,7 @@ impl ConnectionActor {
             packet_bytes_max: u32::try_from(announced_packet_bytes(&self.environment.settings)).ok(),
             assigned_client_id: assigned.as_deref(),
             topic_alias_maximum: TOPIC_ALIAS_MAX,
-            shared_subscriptions: false,
+            shared_subscriptions: connecting.is_all_logged,
             ..ConnackProperties::default()
         };
         let version = self.link.version.get();

@@ -1,7 +1,7 @@
 //! Messages that a client publishes with QoS 2: each is accepted once, however often it is sent (MQTT-4.3.3-2).
 //!
 //! A message is delivered when it comes; from then on its identifier is remembered, until PUBREL says that the client
-//! will not send it again.
+//! will not send it again. For a persistent session that goes on across connections ([`crate::domain::queue::once`]).
 
 use std::collections::BTreeMap;
 

@@ -45,6 +45,7 @@ use crate::actors::shard::link::{Link, RetainedTurn};
 use crate::actors::shard::{self, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::actors::space_actor::messages::{Attached, Subscribed, Unsubscribed};
+use crate::domain::queue::IDENTIFIERS;
 use crate::domain::window::Answer;
 use crate::mqtt::frame::{Frame, FrameLimits, next_frame};
 use crate::mqtt::packet::acknowledge::Acknowledgement;
@@ -75,6 +76,8 @@ enum Flow {
     Pause,
     /// As [`Self::Pause`]; the packet was not handled, and is handled after the pause.
     Later,
+    /// As [`Self::Later`], for a message with QoS 2 whose serial has to be recorded first.
+    Unnumbered,
     /// End the connection.
     Close(CloseReason),
 }
@@ -210,8 +213,11 @@ impl ConnectionActor {
                     self.link.paused.set(true);
                     break;
                 }
-                Flow::Later => {
+                flow @ (Flow::Later | Flow::Unnumbered) => {
                     consumed -= frame.len;
+                    if matches!(flow, Flow::Unnumbered) {
+                        self.number(shard, &bytes[consumed..], limits);
+                    }
                     self.link.paused.set(true);
                     break;
                 }
@@ -222,6 +228,11 @@ impl ConnectionActor {
             }
         }
         consumed
+    }
+
+    #[cold]
+    fn number(&self, shard: &mut ShardState, bytes: &[u8], limits: FrameLimits) {
+        shard.number(self.slot.into(), queued::identifiers_ahead(bytes, self.link.version.get(), limits));
     }
 
     /// `bytes` begin with a packet that cannot be read. Returns how many of them are dealt with.
@@ -237,7 +248,7 @@ impl ConnectionActor {
                     self.link.go_on();
                     return self.skip(bytes.len());
                 }
-                Some(Flow::Pause | Flow::Later) => {
+                Some(Flow::Pause | Flow::Later | Flow::Unnumbered) => {
                     self.link.paused.set(true);
                     return 0;
                 }
@@ -278,31 +289,38 @@ impl ConnectionActor {
             }
             Ok(ClientPacket::Puback(packet)) => {
                 session.note(shard, Activity::Other);
-                if session.persistent.is_some() {
-                    shard.acknowledge_queued(self.slot.into(), packet.packet_identifier.get());
-                    return Flow::Continue;
-                }
-                self.answered(shard, packet, Answer::Acknowledged)
+                let is_persistent = session.persistent.is_some();
+                self.answered(shard, packet, Answer::Acknowledged, is_persistent)
             }
             Ok(ClientPacket::Pubrec(packet)) => {
                 session.note(shard, Activity::Other);
+                let is_persistent = session.persistent.is_some();
                 if packet.reason.is_error() {
-                    return self.answered(shard, packet, Answer::Refused);
+                    return self.answered(shard, packet, Answer::Refused, is_persistent);
                 }
-                let flow = self.answered(shard, packet, Answer::Received);
-                if matches!(flow, Flow::Continue) {
+                let flow = self.answered(shard, packet, Answer::Received, is_persistent);
+                if matches!(flow, Flow::Continue) && !is_persistent {
                     shard.send_acknowledgement(self.slot, PacketType::Pubrel, packet.packet_identifier);
                 }
                 flow
             }
             Ok(ClientPacket::Pubcomp(packet)) => {
                 session.note(shard, Activity::Other);
-                self.answered(shard, packet, Answer::Completed)
+                let is_persistent = session.persistent.is_some();
+                self.answered(shard, packet, Answer::Completed, is_persistent)
             }
-            Ok(ClientPacket::Pubrel(packet)) => {
+            Ok(ClientPacket::Pubrel(Acknowledgement { packet_identifier, .. })) => {
                 session.note(shard, Activity::Other);
-                session.incoming.release(packet.packet_identifier.get());
-                shard.send_acknowledgement(self.slot, PacketType::Pubcomp, packet.packet_identifier);
+                session.incoming.release(packet_identifier.get());
+                if session.persistent.is_some() {
+                    return LiveSession::release_queued(
+                        &self.environment,
+                        shard,
+                        self.slot,
+                        packet_identifier,
+                    );
+                }
+                shard.send_acknowledgement(self.slot, PacketType::Pubcomp, packet_identifier);
                 Flow::Continue
             }
             Ok(ClientPacket::Subscribe(packet)) => {
@@ -321,9 +339,20 @@ impl ConnectionActor {
     }
 
     /// Handles the client's acknowledgement of a message that it was sent.
-    fn answered(&self, shard: &mut ShardState, packet: Acknowledgement, answer: Answer) -> Flow {
+    fn answered(
+        &self,
+        shard: &mut ShardState,
+        packet: Acknowledgement,
+        answer: Answer,
+        is_persistent: bool,
+    ) -> Flow {
         let packet_identifier = packet.packet_identifier;
-        if shard.answered(self.slot, packet_identifier, answer).is_err() {
+        let result = if is_persistent && u64::from(packet_identifier.get()) <= IDENTIFIERS {
+            shard.answer_queued(self.slot.into(), packet_identifier.get(), answer)
+        } else {
+            shard.answered(self.slot, packet_identifier, answer)
+        };
+        if result.is_err() {
             let violation =
                 Violation::UnexpectedAcknowledgement { packet_identifier: packet_identifier.get() };
             return Flow::Close(self.violated(shard, violation));

@@ -56,7 +56,7 @@ impl RetainedInFlight {
     /// The log has answered. The message is not in flight any more when other nodes and the queues have it, too.
     pub fn applied(self, dispatcher: &Dispatcher, space: &SpaceId) {
         let catalog = &dispatcher.catalog;
-        let spooled = catalog.read(|it| it.newest_spooled().filter(|_| it.has_persistent_sessions(space)));
+        let spooled = catalog.read(|it| it.newest_spooled().filter(|_| it.has_queues(space)));
         let Some(stamp) = spooled else { return dispatcher.when_everywhere(move || drop(self)) };
         let shared = Arc::new(self);
         let other = Arc::clone(&shared);

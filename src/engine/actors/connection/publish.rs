@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Flow;
+use super::queued::deliver_once;
 use super::refuse::{is_bridge_state, over_rate, version};
 use super::session::LiveSession;
 use crate::actors::address::slot::{OutboxSlot, PendingSlot};
@@ -21,6 +22,7 @@ use crate::actors::shard::outbox::PublishAnswer;
 use crate::actors::shard::wills::SentWill;
 use crate::actors::shard::{Control, ShardState};
 use crate::actors::space_actor::activity::Activity;
+use crate::domain::queue::once::PublishTag;
 use crate::domain::resolve::PublishRefusal;
 use crate::domain::session::Will;
 use crate::mqtt::frame::FrameLimits;
@@ -49,7 +51,7 @@ impl LiveSession {
         if packet.topic_alias.is_some() || packet.qos == QoS::ExactlyOnce {
             return self.publish_once(environment, shard, slot, packet);
         }
-        self.publish_now(environment, shard, slot, packet, received)
+        self.publish_now(environment, shard, slot, packet, received, None)
     }
 
     /// As [`Self::publish`], for what most clients never send: a topic alias, and QoS 2.
@@ -88,8 +90,13 @@ impl LiveSession {
         if self.incoming.len() >= usize::from(receive_maximum) && version(shard, slot) == Version::V5 {
             return violated(shard, Violation::ReceiveMaximumExceeded { max: receive_maximum });
         }
-        let flow = self.publish_now(environment, shard, slot, &packet, None);
-        if !matches!(flow, Flow::Later) {
+        let tag = self.persistent.and_then(|_| shard.tag_of(slot.into(), packet_identifier.get()));
+        if self.persistent.is_some() && tag.is_none() {
+            return Flow::Unnumbered;
+        }
+        let flow = self.publish_now(environment, shard, slot, &packet, None, tag.as_ref());
+        // A message that is withheld has had no PUBREC, and must get none when it is repeated.
+        if !matches!(flow, Flow::Later) && !shard.is_withheld(slot) {
             self.incoming.add(packet_identifier.get());
         }
         flow
@@ -102,6 +109,7 @@ impl LiveSession {
         slot: OutboxSlot,
         packet: &PublishRef<'_>,
         received: Option<ReceivedPacket<'_>>,
+        tag: Option<&PublishTag>,
     ) -> Flow {
         let settings = &environment.settings;
         if packet.payload.len() > settings.payload_bytes_max
@@ -122,9 +130,11 @@ impl LiveSession {
                 return Flow::Later;
             }
             if let Some(queued) = route.queued.as_deref().filter(|_| packet.qos != QoS::AtMostOnce) {
-                return self.publish_queued(environment, shard, slot, queued, packet);
+                return self.publish_queued(environment, shard, slot, queued, (packet, tag));
             }
-            if let Some(node_id) = shard.congested_node(&route, packet.qos) {
+            if !route.is_local()
+                && let Some(node_id) = shard.congested_node(&route, packet.qos)
+            {
                 shard.wait_for_node(slot, node_id);
                 return Flow::Later;
             }
@@ -138,17 +148,21 @@ impl LiveSession {
         shard.handle().counters.messages_received.add(1);
         self.note(shard, Activity::Publish);
         if is_stored {
-            return self.store(environment, shard, slot, &route, packet);
+            return self.store(environment, shard, slot, &route, (packet, tag));
         }
         let message = OutgoingMessage {
             publisher: Some(slot),
             received,
+            tag,
             ..OutgoingMessage::new(packet.payload, packet.properties, packet.qos)
         };
-        let waits = packet.packet_identifier.is_some() && !route.remotes().is_empty();
+        let waits = packet.packet_identifier.is_some() && !route.is_local();
         let pending = if waits { shard.next_pending(slot) } else { None };
         shard.begin_sample(1);
-        let missing = fan_out::deliver(shard, &route, &message, pending);
+        let missing = match tag {
+            None => fan_out::deliver(shard, &route, &message, pending),
+            Some(_) => deliver_once(environment, shard, &route, &message, pending),
+        };
         shard.end_sample();
         let Some(packet_identifier) = packet.packet_identifier else { return Flow::Continue };
         let is_alone = packet.qos == QoS::AtLeastOnce && route.is_empty();
@@ -209,13 +223,14 @@ impl LiveSession {
         shard: &mut ShardState,
         slot: OutboxSlot,
         route: &Route,
-        packet: &PublishRef<'_>,
+        (packet, tag): (&PublishRef<'_>, Option<&PublishTag>),
     ) -> Flow {
         let message = OwnedMessage {
             payload: Bytes::copy_from_slice(packet.payload),
             properties: packet.properties.to_vec().into(),
             qos: packet.qos,
             origin: Some(self.session_lease.id),
+            tag: tag.copied(),
         };
         let (dispatcher, publisher) = (&environment.dispatcher, &self.identity.principal);
         let handle = Arc::clone(&environment.shards[usize::from(slot.shard)]);
@@ -276,6 +291,7 @@ impl LiveSession {
             properties: Bytes::copy_from_slice(&will.properties),
             qos: will.qos,
             origin: None,
+            tag: None,
         };
         let handle = Arc::clone(&environment.shards[usize::from(self.session_lease.id.shard)]);
         let forwarding = Arc::clone(&environment.forwarding);

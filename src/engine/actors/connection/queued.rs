@@ -8,28 +8,66 @@ use bytes::Bytes;
 use super::Flow;
 use super::refuse::{over_rate, version};
 use super::session::LiveSession;
-use crate::actors::address::slot::{LocalSlot, OutboxSlot};
+use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::environment::Environment;
 use crate::actors::message::OutgoingMessage;
-use crate::actors::message::route::{PacketOptions, QueuedRoute};
+use crate::actors::message::route::{PacketOptions, QueuedRoute, Route};
 use crate::actors::refusal::MessageRefusal;
 use crate::actors::routing::fan_out;
-use crate::actors::shard::ShardState;
 use crate::actors::shard::frame::{AcknowledgedFrame, encode_acknowledged, encode_plain};
 use crate::actors::shard::link::RetainedTurn;
 use crate::actors::shard::outbox::PublishAnswer;
+use crate::actors::shard::{QueuePublisher, ShardState};
 use crate::actors::space_actor::activity::Activity;
-use crate::domain::permission::{Action, free_rights};
+use crate::domain::placement::home;
 use crate::domain::queue::QueuedMessage;
-use crate::mqtt::packet::publish::PublishRef;
+use crate::domain::queue::feed::NextMessage;
+use crate::domain::queue::once::PublishTag;
+use crate::mqtt::frame::{FrameLimits, next_frame};
+use crate::mqtt::packet::publish::{self, PublishRef};
+use crate::mqtt::packet_type::PacketType;
 use crate::mqtt::properties::Properties;
-use crate::mqtt::qos::QoS;
+use crate::mqtt::qos::{PacketIdentifier, QoS};
 use crate::mqtt::reason::Reason;
+use crate::mqtt::version::Version;
 use crate::store::queues::PartitionLoad;
 
 /// Most queued messages that are sent in one go before the thread's other connections get their turn.
 const SENT_AT_ONCE_MAX: usize = 256;
+
+/// As [`fan_out::deliver`]. The sessions of this node do not get a message with a tag that they have had.
+pub(super) fn deliver_once(
+    environment: &Environment,
+    shard: &mut ShardState,
+    route: &Route,
+    message: &OutgoingMessage<'_>,
+    pending: Option<PendingSlot>,
+) -> u16 {
+    let tag = message.tag.filter(|_| !route.names.is_empty());
+    if tag.is_none_or(|tag| environment.spaces.seen.insert(tag, &environment.catalog)) {
+        fan_out::deliver(shard, route, message, pending)
+    } else {
+        fan_out::deliver_elsewhere(shard, route, message, pending)
+    }
+}
+
+/// The packet identifiers of the messages with QoS 2 among the complete packets of `bytes`. A client that sends many
+/// at once has their serials recorded together.
+pub(super) fn identifiers_ahead(
+    mut bytes: &[u8],
+    version: Version,
+    limits: FrameLimits,
+) -> impl Iterator<Item = u16> {
+    let frames = std::iter::from_fn(move || {
+        let frame = next_frame(bytes, limits).ok()??;
+        bytes = &bytes[frame.len..];
+        Some(frame)
+    });
+    let messages = frames.filter(|frame| frame.header.packet_type == PacketType::Publish);
+    let messages = messages.map_while(move |frame| publish::decode(&frame, version, "").ok());
+    messages.filter(|it| it.qos == QoS::ExactlyOnce).filter_map(|it| it.packet_identifier).map(|it| it.get())
+}
 
 impl LiveSession {
     /// Publishes a message with QoS 1 or 2 that has queues on its route. It is answered when they all have it.
@@ -40,9 +78,10 @@ impl LiveSession {
         shard: &mut ShardState,
         slot: OutboxSlot,
         route: &QueuedRoute,
-        packet: &PublishRef<'_>,
+        (packet, tag): (&PublishRef<'_>, Option<&PublishTag>),
     ) -> Flow {
-        let (settings, load) = (&environment.settings, route.load(&environment.queues));
+        let home = self.home(route.partitions);
+        let (settings, load) = (&environment.settings, route.load(&environment.queues, home));
         if load.0 == PartitionLoad::Full || shard.is_withheld(slot) {
             return self.refuse_full(environment, shard, slot, packet, load.1);
         }
@@ -68,20 +107,40 @@ impl LiveSession {
             (packet.properties.to_vec().into(), Bytes::copy_from_slice(packet.payload));
         let message =
             Arc::new(QueuedMessage::new(shard.time(), route.topic.clone(), packet.qos, properties, payload));
-        let origin = self.persistent.map(|attachment| attachment.session);
-        let mut missing = shard.queue_message(
-            (&route.copies, route.stamp),
-            (&message, origin),
-            pending,
-            self.session_lease.epoch,
-        );
+        let session = self.persistent.map(|attachment| (attachment.session, attachment.attached));
+        let publisher = QueuePublisher { home, epoch: self.session_lease.epoch, session, tag };
+        let mut missing = shard.queue_message(route, &message, &publisher, pending);
         if !route.direct.is_empty() {
             let message = OutgoingMessage::new(packet.payload, packet.properties, packet.qos);
-            let message = OutgoingMessage { publisher: Some(slot), ..message };
-            missing += fan_out::deliver(shard, &route.direct, &message, Some(pending));
+            let message = OutgoingMessage { publisher: Some(slot), tag, ..message };
+            missing += deliver_once(environment, shard, &route.direct, &message, Some(pending));
         }
         let answer = PublishAnswer::new(packet.qos, packet_identifier, Reason::Success);
         shard.answer_publish(slot, answer, missing, settings.storing_messages_max);
+        Flow::Continue
+    }
+
+    fn home(&mut self, partitions: u16) -> u16 {
+        *self.home.get_or_insert_with(|| match self.client_id.is_empty() {
+            true => home(&self.identity.principal, &self.session_lease.id.to_string(), partitions),
+            false => home(&self.identity.principal, &self.client_id, partitions),
+        })
+    }
+
+    /// Takes the PUBREL of a persistent session.
+    #[inline(never)]
+    pub(super) fn release_queued(
+        environment: &Environment,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        packet_identifier: PacketIdentifier,
+    ) -> Flow {
+        let Some(pending) = shard.next_pending(slot) else { return Flow::Continue };
+        let Some(missing) = shard.release_identifier(pending, packet_identifier.get()) else {
+            return Flow::Later;
+        };
+        let answer = PublishAnswer::completing(packet_identifier);
+        shard.answer_publish(slot, answer, missing, environment.settings.storing_messages_max);
         Flow::Continue
     }
 
@@ -128,7 +187,7 @@ impl LiveSession {
         for _ in 0..SENT_AT_ONCE_MAX {
             match shard.next_queued(target) {
                 Ok(next) => {
-                    let frame = self.encode_queued(environment, shard, target, &next.message);
+                    let frame = self.encode_queued(environment, shard, target, &next);
                     shard.send_queued(target, &next, frame.as_ref());
                 }
                 Err(turn) => return turn,
@@ -137,24 +196,24 @@ impl LiveSession {
         RetainedTurn::Due
     }
 
-    /// The packet of a message with QoS 1, if it is still to be sent. One with QoS 0 is sent here.
+    /// The packet of a message with QoS 1 or 2, if it is still to be sent. One with QoS 0 is sent here.
     fn encode_queued(
         &self,
         environment: &Environment,
         shard: &mut ShardState,
         target: LocalSlot,
-        queued: &QueuedMessage,
+        next: &NextMessage,
     ) -> Option<AcknowledgedFrame> {
-        let Some(properties) = queued.properties_at(shard.time()) else {
+        let queued = &*next.message;
+        // Expiry does not end an exchange that has begun (MQTT5-4.3.3-7).
+        let outlived = || next.has_begun().then(|| queued.properties_with_expiry(1));
+        let Some(properties) = queued.properties_at(shard.time()).or_else(outlived) else {
             shard.handle().counters.messages_dropped_expired.add(1);
             return None;
         };
         let (topic, name) =
             (std::str::from_utf8(&queued.topic).ok()?, std::str::from_utf8(queued.sent_name()).ok()?);
-        // Only the rights to free topics ever change.
-        let may_read =
-            |catalog: &_| free_rights(&self.identity.principal, catalog).allow(Action::Subscribe, topic);
-        if !topic.starts_with('$') && !environment.catalog.read(may_read) {
+        if !environment.catalog.may_still_read(&self.identity.principal, topic) {
             environment.queues.metrics().dropped_forbidden.fetch_add(1, Ordering::Relaxed);
             return None;
         }
@@ -169,7 +228,10 @@ impl LiveSession {
             shard.deliver_plain(target, &scratch, &shared);
             None
         } else {
-            Some(encode_acknowledged(&mut scratch, name, &message, &options, queued.retain))
+            Some(
+                encode_acknowledged(&mut scratch, name, &message, &options, queued.retain)
+                    .with_qos(queued.qos),
+            )
         };
         shard.scratch = scratch;
         frame

@@ -107,7 +107,7 @@ impl LiveSession {
         let granted = asked.filter_map(|(asked, decision)| {
             let is_wanted = asked.retain_handling != RetainHandling::DoNotSend;
             let options = SubscriptionOptions { qos: (*decision).ok()?, ..asked.options };
-            // The queue of a persistent session brings them for a subscription with QoS 1.
+            // The queue of a persistent session brings them for a subscription with QoS 1 or 2.
             let is_queued = is_persistent && options.qos != QoS::AtMostOnce;
             (is_wanted && !is_queued && !asked.filter.starts_with('$')).then_some((&asked.filter, options))
         });

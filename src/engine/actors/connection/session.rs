@@ -64,6 +64,8 @@ pub struct LiveSession {
     pub(super) catch_up: Option<Box<CatchUp>>,
     /// What it publishes with QoS 2.
     pub(super) incoming: UnreleasedIdentifiers,
+    /// The partition in which groups get its messages, once it has sent one to a queue.
+    pub(super) home: Option<u16>,
     /// Its topic aliases (MQTT 5).
     pub(super) topic_aliases: TopicAliases,
     /// When it may publish at full speed again, see [`crate::domain::rate::Rate`].
@@ -98,6 +100,7 @@ impl LiveSession {
             logged: Logged::default(),
             catch_up: None,
             incoming: UnreleasedIdentifiers::default(),
+            home: None,
             topic_aliases: TopicAliases::default(),
             full_at_ns: 0,
             reporter,

@@ -71,7 +71,14 @@ fn messages(chunk: &[u8]) -> Vec<(String, QoS, Vec<u8>)> {
     let (mut topics, mut messages) = (Vec::new(), Vec::new());
     for frame in ChunkReader::new(chunk).expect("a version") {
         match frame.expect("a chunk") {
-            ChunkFrame::Space(_) => {}
+            ChunkFrame::Space(_) | ChunkFrame::Tag(_) => {}
+            ChunkFrame::Dealt(frame) => frame.read(|dealt, _| {
+                messages.push((
+                    dealt.name.to_owned(),
+                    dealt.message.qos,
+                    dealt.message.payload.bytes().to_vec(),
+                ));
+            }),
             ChunkFrame::Topic(topic) => topics.push(topic.to_owned()),
             ChunkFrame::Message { topic, qos, payload, .. } => {
                 messages.push((topics[usize::from(topic)].clone(), qos, payload.to_vec()));

@@ -4,9 +4,9 @@
 //! share: the links, the limit, and waiting outside of shards. What other nodes send is received by
 //! [`crate::actors::peer`].
 //!
-//! Invariants: a message crosses to a node once, however many of its sessions get it, and never leaves that node again;
-//! messages of one publisher keep their order; a PUBACK waits for every node that was sent the message, or for the end
-//! of that node's epoch.
+//! Invariants: a message crosses to a node once, however many of its sessions get it, and never leaves that node again
+//! unless a member of a group passes it on; messages of one publisher keep their order; a PUBACK waits for every node that
+//! was sent the message, or for the end of that node's epoch.
 
 #[cfg(test)]
 pub mod fixture;
@@ -23,8 +23,10 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use self::wire::ChunkWriter;
-use crate::actors::message::OutgoingMessage;
+use crate::actors::address::slot::OutboxSlot;
 use crate::actors::message::route::Route;
+use crate::actors::message::{DealtMessage, OutgoingMessage};
+use crate::actors::space::groups::Member;
 use crate::mqtt::qos::QoS;
 use crate::store::{LinkLoad, Links};
 
@@ -138,7 +140,9 @@ impl Forwarding {
 
     /// Whether the data in flight to a node of `route` exceeds the limit.
     pub fn is_congested(&self, route: &Route) -> bool {
+        let is_full = |member: &Member| member.node_id.is_some_and(|node_id| self.is_full(node_id));
         route.remotes().iter().any(|remote| self.is_full(remote.node_id))
+            || route.groups.iter().any(|target| target.group.members.iter().all(is_full))
     }
 
     fn is_full(&self, node_id: u64) -> bool {
@@ -164,6 +168,23 @@ impl Forwarding {
             tickets.extend(sequence.map(|sequence| Ticket { node_id: remote.node_id, sequence }));
         }
         tickets
+    }
+
+    /// As [`Self::send_message`], to one member of a group.
+    pub fn send_dealt(&self, node_id: u64, dealt: &DealtMessage<'_>, member: OutboxSlot) -> Option<Ticket> {
+        if dealt.message.qos == QoS::AtMostOnce && self.is_full(node_id) {
+            self.counters.messages_dropped_link_full.fetch_add(1, Ordering::Relaxed);
+            return None;
+        }
+        let mut chunk = ChunkWriter::default();
+        chunk.deal(dealt, member);
+        self.counters.messages_forwarded.fetch_add(1, Ordering::Relaxed);
+        self.send(node_id, chunk.finish()).map(|sequence| Ticket { node_id, sequence })
+    }
+
+    /// Whether a node takes messages now.
+    pub fn is_reached(&self, node_id: u64) -> bool {
+        self.load(node_id).is_connected && !self.is_full(node_id)
     }
 
     /// Waits until each of the nodes has acknowledged its chunk, or its epoch has ended.

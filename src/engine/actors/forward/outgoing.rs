@@ -11,9 +11,9 @@ use std::time::Instant;
 
 use super::wire::{CHUNK_BYTES, ChunkWriter};
 use super::{Forwarding, Ticket};
-use crate::actors::address::slot::{LocalSlot, PendingSlot};
-use crate::actors::message::OutgoingMessage;
-use crate::actors::message::route::{NumberedTopic, Remote, Route};
+use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
+use crate::actors::message::route::{GroupTarget, NumberedTopic, Remote, Route};
+use crate::actors::message::{DealtMessage, OutgoingMessage};
 use crate::clock;
 use crate::mqtt::qos::QoS;
 use crate::observe::histogram::Histogram;
@@ -82,10 +82,52 @@ impl Outgoing {
     /// message stays with its publisher until there is room, so the limit holds however many publishers there are.
     pub fn congested_node(&self, route: &Route, qos: QoS) -> Option<u64> {
         let limit = self.shared.backlog_bytes_max();
-        let waits =
-            |node: &&NodeOutgoing| node.is_full(limit) && (node.load.is_connected || qos != QoS::AtMostOnce);
-        let known = |node_id| self.nodes.iter().find(|node| node.node_id == node_id);
-        route.remotes().iter().filter_map(|remote| known(remote.node_id)).find(waits).map(|node| node.node_id)
+        let waits = |node_id: &u64| {
+            let node = self.nodes.iter().find(|node| node.node_id == *node_id);
+            node.is_some_and(|node| node.is_full(limit) && (node.load.is_connected || qos != QoS::AtMostOnce))
+        };
+        // A group holds up its publishers only if no member can be sent anything.
+        let of_group = |target: &GroupTarget| {
+            target.group.members.iter().try_fold(None, |_, member| member.node_id.filter(waits).map(Some))?
+        };
+        let of_sessions = route.remotes().iter().map(|remote| remote.node_id).find(waits);
+        of_sessions.or_else(|| route.groups.iter().find_map(of_group))
+    }
+
+    /// Whether a node is connected, and whether it has room.
+    pub fn state(&mut self, node_id: u64) -> (bool, bool) {
+        let (limit, shared) = (self.shared.backlog_bytes_max(), &self.shared);
+        if !self.nodes.iter().any(|node| node.node_id == node_id) {
+            let load = shared.load(node_id);
+            self.nodes.push(NodeOutgoing { load, ..NodeOutgoing::new(node_id, self.first_serial) });
+        }
+        let node = self.node(node_id);
+        (node.load.is_connected, !node.is_full(limit))
+    }
+
+    /// Reads the load of all links again: a node that is passed over is sent nothing that would tell.
+    pub fn refresh(&mut self) {
+        self.nodes.iter_mut().for_each(|node| node.load = self.shared.load(node.node_id));
+    }
+
+    /// As [`Self::append`], for one member of a group.
+    pub fn deal(
+        &mut self,
+        node_id: u64,
+        dealt: &DealtMessage<'_>,
+        member: OutboxSlot,
+        pending: Option<PendingSlot>,
+    ) {
+        let node = self.node(node_id);
+        node.chunk.deal(dealt, member);
+        if let Some(pending) = pending {
+            node.is_awaited = true;
+            node.awaiting.push_back((node.serial, pending));
+        }
+        if node.chunk.len() >= CHUNK_BYTES {
+            let shared = Arc::clone(&self.shared);
+            self.node(node_id).ship(&shared);
+        }
     }
 
     /// Puts a message into the buffers of the other nodes of its route. `pending`, if any, waits for all of them.

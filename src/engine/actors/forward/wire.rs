@@ -12,15 +12,20 @@
 //! | 2 | a topic; its number is the count of topics before it | length (2 bytes), canonical topic |
 //! | 3, 4 | a message with QoS 0, 1 | number of its topic (2 bytes), length (4 bytes), payload |
 //! | 5 | a message with properties, or with QoS 2 | number of its topic (2 bytes), QoS (1 byte), length of the properties (4 bytes), length (4 bytes), properties, payload |
+//! | 6 | the tag of the message that follows | partition (2 bytes), queue, serial, lowest serial (8 bytes each) |
+//! | 7 | a message for one member of a group | group (8 bytes), shard (2), index (4), generation (4), hops, QoS, RETAIN (1 each), lengths of name (2), properties (4) and payload (4), then these three |
 //!
-//! Frame 5 is for sessions of MQTT 5 and with QoS 2. A node has no such sessions or messages until its whole cluster
-//! can read the frame.
+//! Frame 5 is for sessions of MQTT 5 and with QoS 2, frame 6 for persistent sessions, frame 7 for groups. A node has
+//! none of these until its whole cluster can read the frame.
 //!
 //! Topics are length-prefixed, so no character in them acts as a delimiter.
 
-use crate::actors::message::OutgoingMessage;
+use crate::actors::address::slot::OutboxSlot;
+use crate::actors::message::{DealtMessage, OutgoingMessage, OutgoingPayload};
 use crate::domain::id::{BrokerId, IdError, RegistryId};
 use crate::domain::principal::SpaceId;
+use crate::domain::queue::once::PublishTag;
+use crate::domain::queue::{QueueAddress, QueueId};
 use crate::domain::subscription::Grant;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
@@ -42,6 +47,8 @@ const TOPIC: u8 = 2;
 const MESSAGE_QOS_0: u8 = 3;
 const MESSAGE_QOS_1: u8 = 4;
 const MESSAGE: u8 = 5;
+const TAG: u8 = 6;
+const DEALT: u8 = 7;
 
 const REGISTRY: u8 = 1;
 const BROKER: u8 = 2;
@@ -99,7 +106,47 @@ impl ChunkWriter {
     /// Writes as much of a message to topic `number` of this chunk as sessions with these grants get.
     pub fn send(&mut self, number: u16, message: &OutgoingMessage<'_>, granted: Grant) {
         let properties = if granted.has_properties() { message.properties } else { Properties::EMPTY };
+        if let Some(tag) = message.tag {
+            self.tag(tag);
+        }
         self.message(number, message.qos.min(granted.qos()), properties, message.payload.bytes());
+    }
+
+    /// Writes the tag of the next message.
+    #[cold]
+    pub fn tag(&mut self, tag: &PublishTag) {
+        self.start();
+        self.bytes.push(TAG);
+        self.bytes.extend_from_slice(&tag.publisher.partition.to_be_bytes());
+        self.bytes
+            .extend([tag.publisher.queue.0, tag.serial, tag.lowest].into_iter().flat_map(u64::to_be_bytes));
+    }
+
+    /// Writes a message for one member of a group.
+    ///
+    /// # Panics
+    /// If its name has 65,536 bytes or more.
+    pub fn deal(&mut self, dealt: &DealtMessage<'_>, member: OutboxSlot) {
+        self.start();
+        let (message, payload) = (dealt.message, dealt.message.payload.bytes());
+        let name_length = u16::try_from(dealt.name.len()).expect("a topic has fewer than 65,536 bytes");
+        let [properties, more_properties] = message.properties.parts();
+        let parts: [&[u8]; _] = [
+            &[DEALT],
+            &dealt.group.0.to_be_bytes(),
+            &member.shard.to_be_bytes(),
+            &member.index.to_be_bytes(),
+            &member.generation.to_be_bytes(),
+            &[dealt.hops, message.qos.bits(), message.retain.into()],
+            &name_length.to_be_bytes(),
+            &length_of(message.properties.len()),
+            &length_of(payload.len()),
+            dealt.name.as_bytes(),
+            properties,
+            more_properties,
+            payload,
+        ];
+        parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
     }
 
     /// Writes a message to topic `number` of this chunk.
@@ -176,6 +223,22 @@ pub enum ChunkFrame<'a> {
         /// The message.
         payload: &'a [u8],
     },
+    /// The next frame is a message with this tag.
+    Tag(PublishTag),
+    /// A message for one member of a group; [`DealtFrame::read`] says the rest.
+    Dealt(DealtFrame<'a>),
+}
+
+/// The bytes of a message for one member of a group. Kept unread, so that the frequent frames stay small.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DealtFrame<'a>(&'a [u8]);
+
+impl DealtFrame<'_> {
+    /// Gives `take` the message and its member.
+    pub fn read(&self, take: impl FnOnce(&DealtMessage<'_>, OutboxSlot)) {
+        let mut reader = ChunkReader { rest: self.0, has_space: false, topics: 0 };
+        reader.dealt(take).expect("it was read when the frame was found");
+    }
 }
 
 /// Why bytes are not a chunk.
@@ -267,8 +330,43 @@ impl<'a> ChunkReader<'a> {
             MESSAGE_QOS_0 => self.message(Some(QoS::AtMostOnce)),
             MESSAGE_QOS_1 => self.message(Some(QoS::AtLeastOnce)),
             MESSAGE => self.message(None),
+            _ => self.rare_frame(tag),
+        }
+    }
+
+    #[inline(never)]
+    fn rare_frame(&mut self, tag: u8) -> Result<ChunkFrame<'a>, ChunkError> {
+        match tag {
+            TAG => {
+                let partition = u16::from_be_bytes(self.number()?);
+                let mut number = || self.number().map(u64::from_be_bytes);
+                let publisher = QueueAddress { partition, queue: QueueId(number()?) };
+                Ok(ChunkFrame::Tag(PublishTag { publisher, serial: number()?, lowest: number()? }))
+            }
+            DEALT => {
+                let all = self.rest;
+                self.dealt(|_, _| {})?;
+                Ok(ChunkFrame::Dealt(DealtFrame(&all[..all.len() - self.rest.len()])))
+            }
             _ => Err(ChunkError::UnknownFrame(tag)),
         }
+    }
+
+    fn dealt(&mut self, take: impl FnOnce(&DealtMessage<'_>, OutboxSlot)) -> Result<(), ChunkError> {
+        let (group, shard) =
+            (QueueId(u64::from_be_bytes(self.number()?)), u16::from_be_bytes(self.number()?));
+        let (index, generation) = (u32::from_be_bytes(self.number()?), u32::from_be_bytes(self.number()?));
+        let [hops, bits, retain] = self.number()?;
+        let qos = QoS::from_bits(bits).ok_or(ChunkError::UnknownQos(bits))?;
+        let lengths = (u16::from_be_bytes(self.number()?), self.length()?, self.length()?);
+        let (name, properties) =
+            (self.text(lengths.0.into())?, Properties::from_checked(self.take(lengths.1)?));
+        // One member gets it, so even a large one is copied just once.
+        let payload = OutgoingPayload::Copied(self.take(lengths.2)?);
+        let message =
+            OutgoingMessage { payload, retain: retain != 0, ..OutgoingMessage::new(&[], properties, qos) };
+        take(&DealtMessage { group, hops, name, message: &message }, OutboxSlot { shard, index, generation });
+        Ok(())
     }
 
     fn space(&mut self) -> Result<ChunkFrame<'a>, ChunkError> {

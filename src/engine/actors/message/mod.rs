@@ -7,6 +7,8 @@ pub mod route;
 use std::sync::Arc;
 
 use crate::actors::address::slot::OutboxSlot;
+use crate::domain::queue::QueueId;
+use crate::domain::queue::once::PublishTag;
 use crate::mqtt::frame::Frame;
 use crate::mqtt::packet::publish::PublishRef;
 use crate::mqtt::properties::Properties;
@@ -99,6 +101,8 @@ pub struct OutgoingMessage<'a> {
     pub publisher: Option<OutboxSlot>,
     /// The packet that it came in.
     pub received: Option<ReceivedPacket<'a>>,
+    /// If a persistent session publishes it with QoS 2, and may repeat it.
+    pub tag: Option<&'a PublishTag>,
 }
 
 impl<'a> OutgoingMessage<'a> {
@@ -106,6 +110,19 @@ impl<'a> OutgoingMessage<'a> {
     #[inline]
     pub fn new(payload: &'a [u8], properties: Properties<'a>, qos: QoS) -> Self {
         let payload = OutgoingPayload::new(payload);
-        Self { payload, properties, qos, retain: false, publisher: None, received: None }
+        Self { payload, properties, qos, retain: false, publisher: None, received: None, tag: None }
     }
+}
+
+/// A message for one member of a group that does not get it through a queue.
+#[derive(Debug, Clone, Copy)]
+pub struct DealtMessage<'a> {
+    /// The group.
+    pub group: QueueId,
+    /// How many members have passed it on.
+    pub hops: u8,
+    /// The name under which members get it.
+    pub name: &'a str,
+    /// The message.
+    pub message: &'a OutgoingMessage<'a>,
 }

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
+use crate::actors::space::groups::LiveGroup;
 use crate::actors::space::{Space, SpaceEpochs};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::principal::SpaceId;
-use crate::domain::queue::copies::QueueCopy;
+use crate::domain::queue::copies::{QueueCopy, each_partition, partitions_of};
 use crate::domain::stamp::Stamp;
 use crate::domain::subscription::Grant;
 use crate::mqtt::packet::publish::put_subscription_identifier;
@@ -33,7 +34,10 @@ pub struct Route {
     /// The other nodes with sessions that subscribe, each once. A node is sent the canonical topic and finds the names
     /// itself.
     pub(crate) remotes: Box<[Remote]>,
-    /// If persistent sessions subscribe with QoS 1. The rest of the route is then that of messages with QoS 0.
+    /// The groups of which one member gets a message. The node that accepts it picks that member.
+    pub(crate) groups: Box<[GroupTarget]>,
+    /// If persistent sessions subscribe with QoS 1 or 2, or groups with queues. The rest of the route is then that of
+    /// messages with QoS 0.
     pub(crate) queued: Option<Box<QueuedRoute>>,
 }
 
@@ -46,16 +50,32 @@ pub struct QueuedRoute {
     pub copies: Vec<QueueCopy>,
     /// How far the catalog was that had them.
     pub stamp: Stamp,
+    /// How many partitions there are.
+    pub partitions: u16,
     /// All other subscribers.
     pub direct: Route,
 }
 
 impl QueuedRoute {
-    /// The highest load of its partitions, and a partition that has it.
-    pub fn load(&self, queues: &Queues) -> (PartitionLoad, u16) {
-        let loads = self.copies.iter().map(|copy| (queues.load(copy.partition), copy.partition));
-        loads.max().unwrap_or((PartitionLoad::Free, 0))
+    /// The highest load of the partitions that get a message of a publisher with this home, and one that has it.
+    pub fn load(&self, queues: &Queues, home: u16) -> (PartitionLoad, u16) {
+        let partitions = each_partition(partitions_of(&self.copies, home));
+        partitions
+            .map(|partition| (queues.load(partition), partition))
+            .max()
+            .unwrap_or((PartitionLoad::Free, 0))
     }
+}
+
+/// A group on a route.
+#[derive(Debug)]
+pub struct GroupTarget {
+    /// The name under which its members get a message.
+    pub name: Arc<str>,
+    /// Whether it is the one that the publisher uses.
+    pub is_as_published: bool,
+    /// The group.
+    pub group: Arc<LiveGroup>,
 }
 
 /// What the packets of a message differ in, beside its name and QoS: subscribers with the same options get the same
@@ -202,7 +222,13 @@ impl Route {
     /// Whether no connection subscribes, on any node.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.names.is_empty() && self.remotes.is_empty()
+        self.names.is_empty() && self.is_local()
+    }
+
+    /// Whether a message certainly stays on this node.
+    #[inline]
+    pub fn is_local(&self) -> bool {
+        self.remotes.len() | self.groups.len() == 0
     }
 
     /// The subscribers, if all are on this node and get a plain packet of this version as its publisher has sent it.
@@ -210,7 +236,7 @@ impl Route {
     pub(crate) fn verbatim_targets(&self, version: Version) -> Option<&[ShardTargets]> {
         let [group] = self.names.as_slice() else { return None };
         let is_verbatim = group.takes_received(version.has_properties()) && !group.options.no_local;
-        (is_verbatim && self.remotes.is_empty() && !self.is_stored(false)).then_some(&group.shards)
+        (is_verbatim && self.is_local() && !self.is_stored(false)).then_some(&group.shards)
     }
 
     /// The space of the topic.
@@ -231,6 +257,7 @@ impl Route {
         let remotes = nodes.iter().map(|(node_id, qos)| Remote::new(*node_id, (*qos).into())).collect();
         let (epochs, topic) = (SpaceEpochs { index: 0, names: 0 }, CanonicalTopic::free(topic));
         let published_as = topic.as_str().into();
-        Self { published_as, space, epochs, topic, retains: false, names: Vec::new(), remotes, queued: None }
+        let (names, groups) = Default::default();
+        Self { published_as, space, epochs, topic, retains: false, names, remotes, groups, queued: None }
     }
 }

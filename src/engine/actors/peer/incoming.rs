@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use crate::actors::forward::wire::{ChunkError, ChunkFrame, ChunkReader};
+use crate::actors::forward::wire::{ChunkError, ChunkFrame, ChunkReader, DealtFrame};
 use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::Route;
 use crate::actors::routing::{fan_out, lookup};
@@ -60,12 +60,19 @@ impl ChunkRouter {
         // For each topic of the chunk: the index of its route.
         let mut topics: Vec<Option<usize>> = Vec::new();
         let mut space = None;
-        for frame in ChunkReader::new(chunk)? {
+        let mut frames = ChunkReader::new(chunk)?;
+        while let Some(frame) = frames.next() {
             match frame? {
                 ChunkFrame::Space(id) => space = spaces.find(&id),
                 ChunkFrame::Topic(topic) => {
                     topics.push(space.as_deref().and_then(|space| self.position(space, topic, catalog)));
                 }
+                ChunkFrame::Tag(tag) => {
+                    if !spaces.seen.insert(&tag, catalog) {
+                        frames.next().transpose()?;
+                    }
+                }
+                ChunkFrame::Dealt(frame) => self.deal(&frame, spaces, &mut unpacked),
                 ChunkFrame::Message { topic, qos, properties, payload } => {
                     unpacked.messages += 1;
                     if let Some(position) = topics.get(usize::from(topic)).copied().flatten() {
@@ -79,6 +86,19 @@ impl ChunkRouter {
             }
         }
         Ok(unpacked)
+    }
+
+    /// A message whose member has left goes to the shard all the same, which passes it on.
+    #[inline(never)]
+    fn deal(&mut self, frame: &DealtFrame<'_>, spaces: &Spaces, unpacked: &mut Unpacked) {
+        unpacked.messages += 1;
+        frame.read(|dealt, slot| {
+            let group = spaces.groups.get(dealt.group);
+            let mut members = group.iter().flat_map(|group| &group.members);
+            let member = members.find(|member| member.slot == slot && member.node_id.is_none());
+            let shard = usize::from(slot.shard) % unpacked.batches.len();
+            unpacked.batches[shard].push_dealt(dealt, member, &mut self.scratch);
+        });
     }
 
     /// The index of a topic's current route.

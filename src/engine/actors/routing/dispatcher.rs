@@ -8,8 +8,8 @@ use bytes::Bytes;
 
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::forward::{Forwarding, Ticket};
-use crate::actors::message::OutgoingMessage;
-use crate::actors::message::route::Route;
+use crate::actors::message::route::{GroupTarget, Route};
+use crate::actors::message::{DealtMessage, OutgoingMessage};
 use crate::actors::routing::{fan_out, lookup};
 use crate::actors::shard::Shards;
 use crate::actors::space::Space;
@@ -19,6 +19,7 @@ use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::Catalog;
 use crate::domain::catalog::command::SetPermanent;
 use crate::domain::principal::Principal;
+use crate::domain::queue::once::PublishTag;
 use crate::domain::session::SessionId;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
@@ -35,6 +36,8 @@ pub struct OwnedMessage {
     pub qos: QoS,
     /// The session of this node that it came from.
     pub origin: Option<SessionId>,
+    /// As in [`OutgoingMessage`].
+    pub tag: Option<PublishTag>,
 }
 
 impl OwnedMessage {
@@ -68,7 +71,21 @@ impl Dispatcher {
     pub fn deliver(&self, route: &Route, message: &OutgoingMessage<'_>) -> Vec<Ticket> {
         let route = route.direct(message.qos);
         fan_out::deliver_on_this_node(&self.shards, route, message);
-        self.forwarding.send_message(route, message)
+        let mut tickets = self.forwarding.send_message(route, message);
+        for GroupTarget { name, group, .. } in &route.groups {
+            let is_reached = |node_id| self.forwarding.is_reached(node_id);
+            let mut members = group.from(group.turn()).filter(|(_, it)| it.node_id.is_none_or(is_reached));
+            let Some((position, member)) = members.next().or_else(|| group.from(group.turn()).next()) else {
+                continue;
+            };
+            group.end_turn(position);
+            let dealt = DealtMessage { group: group.id, hops: 0, name, message };
+            match member.node_id {
+                None => fan_out::deal_on_this_node(&self.shards, &dealt, member),
+                Some(node_id) => tickets.extend(self.forwarding.send_dealt(node_id, &dealt, member.slot)),
+            }
+        }
+        tickets
     }
 
     /// The route of a canonical topic.
@@ -87,7 +104,7 @@ impl Dispatcher {
         message: OwnedMessage,
         done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
     ) {
-        let OwnedMessage { payload, properties, qos, origin } = message;
+        let OwnedMessage { payload, properties, qos, origin, tag } = message;
         let message = SetPermanent {
             space: space.id.clone(),
             topic: topic.shared(),
@@ -96,6 +113,7 @@ impl Dispatcher {
             qos,
             at: clock::now(),
             origin,
+            tag,
             // Permanent topics belong to an entity, regardless of the publisher.
             publisher: publisher.device().filter(|_| topic.is_free()).cloned(),
         };

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use crate::actors::address::slot::{LocalSlot, PendingSlot};
 use crate::actors::message::route::{NameTargets, PacketOptions, Route, ShardTargets};
-use crate::actors::message::{OutgoingMessage, ReceivedPacket};
+use crate::actors::message::{DealtMessage, OutgoingMessage, ReceivedPacket};
 use crate::actors::shard::frame::{self, AcknowledgedFrame, SharedPayload};
 use crate::actors::shard::inbox::ShardBatch;
 use crate::actors::shard::{ShardState, Shards};
+use crate::actors::space::groups::Member;
 use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::qos::QoS;
 
@@ -88,7 +89,22 @@ pub fn deliver(
         return 0;
     }
     deliver_here(shard, route, message);
-    shard.forward(route, message, pending)
+    if route.is_local() { 0 } else { deliver_elsewhere(shard, route, message, pending) }
+}
+
+/// As [`deliver`], without the sessions of this node, apart from members of groups.
+#[inline]
+pub fn deliver_elsewhere(
+    shard: &mut ShardState,
+    route: &Route,
+    message: &OutgoingMessage<'_>,
+    pending: Option<PendingSlot>,
+) -> u16 {
+    let mut missing = shard.forward(route, message, pending);
+    for target in &route.groups {
+        missing = missing.saturating_add(shard.deal(target, message, pending));
+    }
+    missing
 }
 
 /// Passes a burst on as it came, to the [`Route::verbatim_targets`].
@@ -201,8 +217,8 @@ pub fn collect(
     }
 }
 
-/// Hands a message to the shards of its route on this node only, from a thread that is not a shard. The caller bounds
-/// its own rate.
+/// Hands a message to the shards of its route on this node only, from a thread that is not a shard; not to groups. The
+/// caller bounds its own rate.
 pub fn deliver_on_this_node(shards: &Shards, route: &Route, message: &OutgoingMessage<'_>) {
     if route.names.is_empty() {
         return;
@@ -214,4 +230,11 @@ pub fn deliver_on_this_node(shards: &Shards, route: &Route, message: &OutgoingMe
             shard.push(batch);
         }
     }
+}
+
+/// Hands a message to a member of a group on this node, from a thread that is not a shard.
+pub fn deal_on_this_node(shards: &Shards, dealt: &DealtMessage<'_>, member: &Member) {
+    let mut batch = ShardBatch::default();
+    batch.push_dealt(dealt, Some(member), &mut Vec::new());
+    shards[usize::from(member.slot.shard) % shards.len()].push(batch);
 }

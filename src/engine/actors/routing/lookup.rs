@@ -12,13 +12,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
-use crate::actors::message::route::{NameTargets, PacketOptions, QueuedRoute, Remote, Route, ShardTargets};
+use crate::actors::message::route::{
+    GroupTarget, NameTargets, PacketOptions, QueuedRoute, Remote, Route, ShardTargets,
+};
 use crate::actors::shard::ShardState;
 use crate::actors::space::{Space, SpaceEpochs};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::Catalog;
 use crate::domain::index::{Matches, NameGroup};
 use crate::domain::principal::Principal;
+use crate::domain::queue::QueueId;
 use crate::domain::queue::copies::{self, is_queued};
 use crate::domain::resolve::{self, PublishRefusal};
 use crate::domain::session::{Session, SessionId};
@@ -95,7 +98,7 @@ pub fn matching(space: &Space, topic: CanonicalTopic, published_as: &str, catalo
     // Read before the index: a change in between makes the route look older than it is, never newer.
     let epochs = space.epochs();
     let found = space.matches(&topic, catalog);
-    // Persistent sessions sort first.
+    // Persistent sessions and groups sort first.
     let is_persistent =
         |group: &NameGroup<SessionId>| group.targets.first().is_some_and(|(it, _)| it.node == 0);
     if found.groups.iter().any(is_persistent) {
@@ -104,7 +107,7 @@ pub fn matching(space: &Space, topic: CanonicalTopic, published_as: &str, catalo
     to_connections((space, epochs), topic, published_as, &found.groups, catalog)
 }
 
-/// The route of a topic that persistent sessions subscribe to.
+/// The route of a topic that persistent sessions or groups subscribe to.
 #[cold]
 fn with_queues(
     space: (&Space, SpaceEpochs),
@@ -116,8 +119,10 @@ fn with_queues(
     // The route to the connections of the subscribers that pass a check.
     let connected = |passes: fn(SessionId, Grant) -> bool| {
         let connection = |&(session, granted): &(SessionId, Grant)| {
-            let Some(persistence) = catalog.persistence(session) else { return Some((session, granted)) };
-            let connection = catalog.session(persistence.connection?)?;
+            if session.node != 0 {
+                return Some((session, granted));
+            }
+            let connection = catalog.session(catalog.persistence(session)?.connection?)?;
             Some((connection.id, granted.for_version(connection.version)))
         };
         let group = |group: &NameGroup<SessionId>| {
@@ -125,7 +130,8 @@ fn with_queues(
             NameGroup { name: Arc::clone(&group.name), targets: targets.filter_map(connection).collect() }
         };
         let groups: Vec<_> = found.groups.iter().map(group).collect();
-        to_connections(space, topic.clone(), published_as, &groups, catalog)
+        let route = to_connections(space, topic.clone(), published_as, &groups, catalog);
+        Route { groups: group_targets(space.0, published_as, found, passes), ..route }
     };
     let copies = copies::copies(topic.as_str(), found, |session, granted, name| {
         granted.is_particular().then(|| asked(catalog.session(session), name))
@@ -135,9 +141,33 @@ fn with_queues(
         // The other node must see the QoS, or it would send the message to the connections that have queues too.
         direct.remotes.iter_mut().for_each(|it| it.granted = it.granted.and(QoS::AtLeastOnce.into()));
         let topic = Bytes::copy_from_slice(topic.as_str().as_bytes());
-        Box::new(QueuedRoute { topic, copies, stamp: catalog.stamp(), direct })
+        Box::new(QueuedRoute {
+            topic,
+            copies,
+            stamp: catalog.stamp(),
+            partitions: catalog.partition_count(),
+            direct,
+        })
     });
     Route { queued, ..connected(|_, _| true) }
+}
+
+/// The groups that pass a check, and have a member that is connected.
+fn group_targets(
+    space: &Space,
+    published_as: &str,
+    found: &Matches<SessionId>,
+    passes: fn(SessionId, Grant) -> bool,
+) -> Box<[GroupTarget]> {
+    let mut targets = Vec::new();
+    for NameGroup { name, targets: all } in found.groups.iter().filter(|it| is_sendable(&it.name)) {
+        let ids = all.iter().filter(|(id, granted)| id.is_group() && passes(*id, *granted));
+        let groups =
+            ids.filter_map(|(id, _)| space.groups.get(QueueId::of(*id))).filter(|it| !it.members.is_empty());
+        let is_as_published = **name == *published_as;
+        targets.extend(groups.map(|group| GroupTarget { name: Arc::clone(name), is_as_published, group }));
+    }
+    targets.into()
 }
 
 #[inline]
@@ -166,6 +196,7 @@ fn to_connections(
         retains: false,
         names,
         remotes,
+        groups: Box::default(),
         queued: None,
     }
 }

@@ -34,7 +34,11 @@ impl ShardState {
         let before = state.window.bytes();
         state.window.answered(packet_identifier.get(), answer)?;
         let (freed, waiting) = (before - state.window.bytes(), state.window.waiting_messages());
+        let has_taken = !state.taken.is_empty();
         self.bytes -= freed;
+        if has_taken {
+            self.acknowledge_taken(target, packet_identifier.get());
+        }
         if waiting > 0 {
             self.send_waiting(target);
         }
@@ -157,8 +161,9 @@ impl ShardState {
 
     /// As [`Self::settle`], for a message that is refused. Only MQTT 5 can say so.
     pub fn refuse(&mut self, pending: PendingSlot, reason: Reason) {
-        if let Some(outbox) = self.get(pending.target).filter(|outbox| outbox.version().has_properties()) {
-            outbox.acknowledgements().refuse(pending.number, reason);
+        let outbox = self.get(pending.target).filter(|outbox| outbox.version().has_properties());
+        if let Some(freed) = outbox.and_then(|it| it.acknowledgements().refuse(pending.number, reason)) {
+            self.release_refused(pending.target, freed.get());
         }
         self.settle(pending);
     }

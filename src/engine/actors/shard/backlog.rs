@@ -49,7 +49,7 @@ impl ShardState {
         let found = largest.positions().filter_map(|position| {
             let (outbox, index) = (&self.outboxes[position], u32::try_from(position).ok()?);
             let slot = OutboxSlot { shard: self.number, index, generation: outbox.generation };
-            Some((slot, outbox.inspect()))
+            Some((slot, outbox.inspect(self.wheel.now())))
         });
         found.collect()
     }

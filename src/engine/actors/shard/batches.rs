@@ -1,11 +1,17 @@
-//! What a shard keeps for the partitions; [`super::queueing`] works with it.
+//! What a shard keeps for the partitions; [`super::queueing`] and [`super::sharing`] work with it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use super::inbox::Recorded;
 use crate::actors::address::slot::{LocalSlot, PendingSlot};
-use crate::domain::queue::QueueAddress;
-use crate::domain::queue::command::{NewHead, QueueBatch};
-use crate::store::queues::Queues;
+use crate::actors::space::groups::{LiveGroups, Member};
+use crate::domain::principal::Principal;
+use crate::domain::queue::QueueId;
+use crate::domain::queue::command::QueueBatch;
+use crate::domain::queue::group_feed::GroupFeed;
+use crate::store::CatalogHandle;
+use crate::store::queues::{PendingRequest, Queues};
 
 #[derive(Default)]
 pub(super) struct Queueing {
@@ -14,8 +20,11 @@ pub(super) struct Queueing {
     /// The epoch of this node in which the batches were begun.
     pub(super) epoch: u64,
     pub(super) batches: BTreeMap<u16, PartitionBatch>,
-    /// How far clients have acknowledged, with the epochs of their connections.
-    pub(super) progress: BTreeMap<QueueAddress, (u64, NewHead)>,
+    /// Whether the end of the turn has anything to do for the partitions.
+    pub(super) is_due: bool,
+    /// Connections whose queues have yet to be told of their answers: soon, and at the end of the turn.
+    pub(super) progress: BTreeSet<LocalSlot>,
+    pub(super) urgent: BTreeSet<LocalSlot>,
     pub(super) is_progress_timed: bool,
     /// Connections that are not read until a batch is applied.
     pub(super) paused: Vec<LocalSlot>,
@@ -29,4 +38,35 @@ pub(super) struct PartitionBatch {
     pub(super) bytes: usize,
     /// What waits until it is applied.
     pub(super) pending: Vec<PendingSlot>,
+    pub(super) recorded: Vec<(LocalSlot, Recorded)>,
+}
+
+#[derive(Default)]
+pub(super) struct Sharing {
+    /// `None` before the first connection.
+    pub(super) context: Option<SharingContext>,
+    /// The connections of this shard that are members, by group.
+    pub(super) members: BTreeMap<QueueId, Vec<LocalSlot>>,
+    /// Of the groups that have queues.
+    pub(super) consumers: BTreeMap<QueueId, GroupConsumer>,
+    /// Those to serve at the end of the turn.
+    pub(super) due: Vec<QueueId>,
+}
+
+pub(super) struct SharingContext {
+    pub(super) groups: Arc<LiveGroups>,
+    pub(super) catalog: CatalogHandle,
+}
+
+/// This shard as a consumer of one group's queues.
+pub(super) struct GroupConsumer {
+    pub(super) feed: GroupFeed,
+    pub(super) principal: Principal,
+    pub(super) members: Vec<Member>,
+    pub(super) turn: usize,
+    /// The last request to each partition.
+    pub(super) requests: BTreeMap<u16, PendingRequest>,
+    /// Since when messages wait for a member.
+    pub(super) waits_since_tick: u32,
+    pub(super) is_due: bool,
 }

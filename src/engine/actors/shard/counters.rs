@@ -115,6 +115,12 @@ counters! {
     counter filters_refused,
     /// Messages sent again with DUP.
     counter messages_redelivered,
+    /// Members of groups that have left a message unacknowledged for 5 s.
+    gauge group_members_slow,
+    /// Messages of groups that went to another member, because the first was busy or gone.
+    counter group_messages_passed_on,
+    /// QoS 1 messages of groups without queues that no member was left to take.
+    counter group_messages_dropped,
     /// Messages without a subscriber.
     counter messages_unmatched,
     /// Stored messages that a new subscriber had no room for.

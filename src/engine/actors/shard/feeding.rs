@@ -1,22 +1,27 @@
 //! From the queue of a persistent session to the outbox of its connection.
 //!
-//! The shard asks for pages and takes the PUBACKs. The connection decides on each message, because that needs the
+//! The shard asks for pages and takes the client's answers. The connection decides on each message, because that needs the
 //! catalog (`connection::queued`).
 
 use std::sync::Arc;
 
 use super::acknowledgement::DUP_FLAG;
 use super::frame::AcknowledgedFrame;
-use super::inbox::Control;
+use super::inbox::{Control, Recorded};
 use super::link::RetainedTurn;
 use super::outbox::ConnectionFeed;
 use super::state::ShardState;
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
+use crate::clock;
 use crate::domain::queue::QueueAddress;
 use crate::domain::queue::command::QueueChange;
-use crate::domain::queue::feed::{Feed, FeedProgress, NextMessage, QueuePage};
+use crate::domain::queue::feed::{Feed, FeedReport, FeedStep, NextMessage, QueuePage};
+use crate::domain::queue::once::Numbering;
 use crate::domain::stamp::Stamp;
+use crate::domain::window::{Answer, Unexpected};
+use crate::mqtt::packet_type::PacketType;
+use crate::mqtt::qos::PacketIdentifier;
 use crate::store::queues::Fetch;
 
 /// Unwritten bytes of a connection above which it is sent no further queued messages for the moment.
@@ -33,14 +38,18 @@ impl ShardState {
             connection,
             epoch,
             request: None,
+            numbering: None,
+            is_awaited: false,
         }));
         self.fetch(target);
     }
 
     /// The connection has ended: the next one goes on where it has come to.
     #[cold]
-    pub(super) fn end_feed(&mut self, ended: &ConnectionFeed) {
-        self.report_progress_of(ended.address);
+    pub(super) fn end_feed(&mut self, ended: &mut ConnectionFeed) {
+        for change in ended.feed.report().changes {
+            self.change_queue(ended.address, ended.epoch, change);
+        }
         let detach = QueueChange::Detach { connection: ended.connection, sent: ended.feed.sent_below() };
         self.change_queue(ended.address, ended.epoch, detach);
     }
@@ -68,10 +77,17 @@ impl ShardState {
     }
 
     /// A page has come.
-    pub(super) fn take_page(&mut self, target: LocalSlot, page: QueuePage) {
+    pub(super) fn take_page(&mut self, target: LocalSlot, mut page: QueuePage) {
         let Some(outbox) = self.get(target) else { return };
         let (Some(fed), Some(link)) = (&mut outbox.feed, &outbox.link) else { return };
         fed.request = None;
+        fed.numbering.get_or_insert_with(|| {
+            let serials = page.exchanges.as_mut().map(|it| std::mem::take(&mut it.serials));
+            Numbering::new(serials.unwrap_or_default(), clock::now().nanoseconds / 1000)
+        });
+        if std::mem::take(&mut fed.is_awaited) {
+            link.resume();
+        }
         fed.feed.take(page);
         link.retained.set(RetainedTurn::Due);
         link.wake();
@@ -84,16 +100,29 @@ impl ShardState {
     /// [`RetainedTurn::Waits`] until the client has taken something; [`RetainedTurn::Over`] until the next page.
     pub fn next_queued(&mut self, target: LocalSlot) -> Result<NextMessage, RetainedTurn> {
         let (limits, unwritten_max) = (self.limits.window, self.plain_limit().min(UNWRITTEN_BYTES_MAX));
-        let outbox = self.get(target).ok_or(RetainedTurn::Over)?;
-        let in_flight_max = outbox.window_limits(limits).in_flight_messages_max;
-        let feed = &outbox.feed.as_ref().ok_or(RetainedTurn::Over)?.feed;
-        if feed.waiting().0 == 0 {
-            self.fetch(target);
-            return Err(RetainedTurn::Over);
+        loop {
+            let outbox = self.get(target).ok_or(RetainedTurn::Over)?;
+            let in_flight_max = usize::from(limits.in_flight_messages_max.min(outbox.receive_maximum));
+            let has_room = outbox.output.pending_bytes() < unwritten_max;
+            let in_flight_max = if has_room { in_flight_max.saturating_sub(outbox.queued().0) } else { 0 };
+            let step = self.with_feed(target, |feed| feed.step(in_flight_max).ok_or(feed.has_waiting()));
+            match step.ok_or(RetainedTurn::Over)? {
+                Ok(FeedStep::Publish(next)) => return Ok(next),
+                Ok(FeedStep::Release(packet_identifier)) => self.send_release(target, packet_identifier),
+                Err(true) => return Err(RetainedTurn::Waits),
+                Err(false) => {
+                    self.fetch(target);
+                    self.note_room_of_member(target);
+                    return Err(RetainedTurn::Over);
+                }
+            }
         }
-        feed.peek(in_flight_max)
-            .filter(|_| outbox.output.pending_bytes() < unwritten_max)
-            .ok_or(RetainedTurn::Waits)
+    }
+
+    fn send_release(&mut self, target: LocalSlot, packet_identifier: u16) {
+        if let Some(packet_identifier) = PacketIdentifier::new(packet_identifier) {
+            self.send_acknowledgement(self.slot(target), PacketType::Pubrel, packet_identifier);
+        }
     }
 
     /// Sends the next queued message as `frame`. Without one it was sent with QoS 0, or is left out.
@@ -109,25 +138,58 @@ impl ShardState {
             // As if it had been delivered (MQTT5-3.1.2-25).
             None => self.handle().counters.messages_dropped_too_large.add(u64::from(frame.is_some())),
         }
-        self.bytes -= next.message.bytes();
-        self.with_feed(target, |feed| feed.advance(fits.is_some()));
+        self.with_feed(target, |feed| feed.advance(next, fits.is_some()));
     }
 
-    /// Takes the PUBACK of a queued message.
+    /// Takes the client's answer to a queued message.
+    ///
+    /// # Errors
+    /// [`Unexpected`] if it is not a valid answer to the message.
     #[inline(never)]
-    pub fn acknowledge_queued(&mut self, target: LocalSlot, packet_identifier: u16) {
-        self.with_feed(target, |feed| feed.acknowledge(packet_identifier));
-        self.get(target)
-            .and_then(|outbox| outbox.link.as_ref())
-            .into_iter()
-            .for_each(|link| link.note_room());
+    pub fn answer_queued(
+        &mut self,
+        target: LocalSlot,
+        packet_identifier: u16,
+        answer: Answer,
+    ) -> Result<(), Unexpected> {
+        if self.with_feed(target, |feed| feed.answered(packet_identifier, answer)).transpose()? == Some(true)
+        {
+            self.send_release(target, packet_identifier);
+        }
+        self.note_room_of_member(target);
+        Ok(())
     }
 
-    fn with_feed(&mut self, target: LocalSlot, step: impl FnOnce(&mut Feed) -> Option<FeedProgress>) {
-        let Some(fed) = self.get(target).and_then(|outbox| outbox.feed.as_mut()) else { return };
-        if let Some(progress) = step(&mut fed.feed) {
-            let (address, epoch) = (fed.address, fed.epoch);
-            self.note_progress(address, epoch, progress);
+    /// Changes the feed of a connection, and has its queue told what is new.
+    fn with_feed<T>(&mut self, target: LocalSlot, step: impl FnOnce(&mut Feed) -> T) -> Option<T> {
+        let feed = &mut self.get(target)?.feed.as_mut()?.feed;
+        let before = (feed.waiting().1, feed.has_news(), feed.is_urgent());
+        let result = step(feed);
+        let (freed, has_news, is_urgent) = (before.0 - feed.waiting().1, feed.has_news(), feed.is_urgent());
+        self.bytes -= freed;
+        if is_urgent && !before.2 {
+            self.queueing.urgent.insert(target);
+            self.wake_queueing();
+        } else if has_news && !before.1 {
+            self.queueing.progress.insert(target);
+            self.time_progress();
         }
+        Some(result)
+    }
+
+    /// Tells the queue of a connection what its client has answered.
+    pub(super) fn report_feed(&mut self, target: LocalSlot) {
+        let Some(fed) = self.get(target).and_then(|outbox| outbox.feed.as_mut()) else { return };
+        let (FeedReport { changes, awaited }, address, epoch) = (fed.feed.report(), fed.address, fed.epoch);
+        changes.into_iter().for_each(|change| self.change_queue(address, epoch, change));
+        if let Some(report) = awaited {
+            self.batch(address.partition, epoch).recorded.push((target, Recorded::Report(report)));
+        }
+    }
+
+    /// The PUBRECs of a report are on record.
+    pub(super) fn send_releases(&mut self, target: LocalSlot, report: u64) {
+        let due: Option<Vec<u16>> = self.with_feed(target, |feed| feed.recorded(report).collect());
+        due.into_iter().flatten().for_each(|packet_identifier| self.send_release(target, packet_identifier));
     }
 }

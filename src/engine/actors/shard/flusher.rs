@@ -42,6 +42,8 @@ fn tick(state: &Rc<RefCell<ShardState>>) {
     shard.resume_publishers();
     shard.resume_slowed();
     shard.tick_queueing();
+    shard.tick_groups();
+    shard.nodes.refresh();
     shard.publish_gauges();
     shard.handle().counters.heartbeat_s.set(crate::clock::now().seconds());
 }
@@ -97,8 +99,8 @@ fn turn(shard: &mut ShardState) {
     let was_congested = shard.congested();
     shard.hand_over();
     shard.ship();
-    if !shard.queueing.batches.is_empty() {
-        shard.submit_batches();
+    if shard.queueing.is_due {
+        shard.finish_queueing();
     }
     shard.finish_wills();
     if was_congested && !shard.congested() {
@@ -142,7 +144,9 @@ fn apply(shard: &mut ShardState, control: Control) {
             shard.end_session(target, epoch, reason, guard);
         }
         Control::Keep { kept, guard } => shard.keep_sessions(&kept, &guard),
-        Control::Queued(pending) => shard.queued(pending),
+        Control::Queued(pending, recorded) => shard.queued(pending, recorded),
+        Control::GroupChanged(id) => shard.group_changed(id),
+        Control::Taken(page) => shard.taken(*page),
         Control::Fed(target, page) => shard.take_page(target, page),
         Control::ReportProgress => shard.report_progress(),
         Control::GoOn(target) => {
@@ -151,17 +155,19 @@ fn apply(shard: &mut ShardState, control: Control) {
             }
         }
         Control::Inspect(target, reply) => {
+            let tick = shard.tick();
             if let Some(outbox) = shard.get(target) {
                 // The requester may have stopped waiting.
-                let _ = reply.send(outbox.inspect());
+                let _ = reply.send(outbox.inspect(tick));
             }
         }
         Control::Backlogs(count, reply) => {
             // Likewise.
             let _ = reply.send(shard.largest_backlogs(count));
         }
+        Control::LinkChanged => shard.nodes.refresh(),
         // They only wake the flusher, whose turn finds out what can resume.
-        Control::Uncongested | Control::LinkChanged => {}
+        Control::Uncongested | Control::Continue => {}
     }
 }
 

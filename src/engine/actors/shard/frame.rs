@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use super::wheel::TICK_MS;
 use crate::actors::message::route::PacketOptions;
-use crate::actors::message::{OutgoingMessage, OutgoingPayload, ReceivedPacket};
+use crate::actors::message::{DealtMessage, OutgoingMessage, OutgoingPayload, ReceivedPacket};
+use crate::actors::space::groups::Member;
+use crate::domain::queue::QueueId;
 use crate::domain::window::WindowMessage;
 use crate::mqtt::packet::publish::{
     SentProperties, TemplateOffsets, encode_publish_head_template, encode_publish_template,
 };
 use crate::mqtt::qos::QoS;
+use crate::mqtt::version::Version;
 
 /// The bits in which the first byte of a PUBLISH differs between QoS 1 and QoS 2.
 const EXACTLY_ONCE: u8 = (QoS::AtLeastOnce.bits() ^ QoS::ExactlyOnce.bits()) << 1;
@@ -36,6 +39,10 @@ pub struct AcknowledgedFrame {
     since_tick: u32,
     /// Bits to flip in the first byte: `head` has QoS 1.
     pub(super) flags: u8,
+    /// For a member of a group without queues: how many have passed it on, and the version that it is encoded in.
+    pub(super) dealt: Option<(u8, Version)>,
+    /// That group.
+    pub(super) group: QueueId,
 }
 
 impl AcknowledgedFrame {
@@ -48,6 +55,8 @@ impl AcknowledgedFrame {
             expiry_at: 0,
             since_tick: 0,
             flags: 0,
+            dealt: None,
+            group: QueueId(0),
         }
     }
 
@@ -146,7 +155,42 @@ pub fn encode_acknowledged(
         expiry_at: offsets.expiry_at.and_then(|at| u32::try_from(at).ok()).unwrap_or(0),
         since_tick: 0,
         flags: 0,
+        dealt: None,
+        group: QueueId(0),
     }
+}
+
+/// The packet of a message for one member of a group.
+pub(super) enum MemberPacket {
+    /// With QoS 0: it is in the scratch space, and this follows it.
+    Plain(SharedPayload),
+    Acknowledged(AcknowledgedFrame),
+}
+
+/// Encodes a message for a member; for none, so that nothing is lost when it is passed on. The packet in which it was
+/// received is used if that fits, so it must have this name.
+#[inline]
+pub(super) fn encode_for_member(
+    scratch: &mut Vec<u8>,
+    &DealtMessage { group, hops, name, message }: &DealtMessage<'_>,
+    member: Option<&Member>,
+) -> MemberPacket {
+    let (version, asked) =
+        member.map_or((Version::V5, QoS::AtLeastOnce.into()), |it| (it.version, it.options));
+    let retain = message.retain && (asked.retain_as_published || member.is_none());
+    let options = || PacketOptions::new(version, asked.identifier);
+    if message.qos.min(asked.qos) == QoS::AtMostOnce {
+        return MemberPacket::Plain(encode_plain(scratch, name, message, &options(), retain));
+    }
+    let fits = |it: &&ReceivedPacket<'_>| {
+        it.has_properties == version.has_properties() && asked.identifier.is_none()
+    };
+    let mut frame = match message.received.as_ref().filter(fits) {
+        Some(packet) => AcknowledgedFrame::received(packet),
+        None => encode_acknowledged(scratch, name, message, &options(), retain),
+    };
+    (frame.dealt, frame.group) = (Some((hops, version)), group);
+    MemberPacket::Acknowledged(frame)
 }
 
 #[inline]
@@ -180,7 +224,6 @@ mod tests {
     use crate::mqtt::packet::publish::{PublishRef, decode, encode_publish};
     use crate::mqtt::properties::Properties;
     use crate::mqtt::qos::PacketIdentifier;
-    use crate::mqtt::version::Version;
 
     const TOPIC: &str = "plant/7";
 

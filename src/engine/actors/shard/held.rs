@@ -41,6 +41,11 @@ impl Held {
         self.messages.len()
     }
 
+    /// All, oldest first.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &HeldMessage> {
+        self.messages.iter()
+    }
+
     /// The bytes of all.
     pub fn bytes(&self) -> usize {
         self.plain_bytes + self.acknowledged_bytes
@@ -64,6 +69,10 @@ impl Held {
 }
 
 impl HeldMessage {
+    pub(super) fn acknowledged(&self) -> Option<&AcknowledgedFrame> {
+        if let Self::Acknowledged(frame) = self { Some(frame) } else { None }
+    }
+
     /// The topic name, which follows the fixed header.
     pub fn topic(&self) -> Option<&str> {
         let (Self::Plain(head, _) | Self::Acknowledged(AcknowledgedFrame { head, .. })) = self;
@@ -99,6 +108,7 @@ impl ShardState {
                 HeldMessage::Acknowledged(frame) => self.deliver_acknowledged(target, &frame.at(tick)),
             }
         }
+        self.note_room_of_member(target);
     }
 
     /// What `deliver` sends to the connection goes ahead of the held messages.
@@ -114,7 +124,7 @@ impl ShardState {
     /// The held messages, oldest first.
     pub fn held(&mut self, target: LocalSlot) -> impl Iterator<Item = &HeldMessage> {
         let held = self.get(target).and_then(|outbox| outbox.held.as_deref());
-        held.into_iter().flat_map(|held| &held.messages)
+        held.into_iter().flat_map(Held::iter)
     }
 
     /// Whether messages are held, and one more of `bytes` would fill more than three quarters of the outbox or queue.

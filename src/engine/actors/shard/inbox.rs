@@ -12,11 +12,14 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::counters::ShardCounters;
-use super::frame::{AcknowledgedFrame, SharedPayload};
+use super::frame::{AcknowledgedFrame, MemberPacket, SharedPayload, encode_for_member};
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::forward::Ticket;
+use crate::actors::message::DealtMessage;
+use crate::actors::space::groups::Member;
 use crate::domain::catalog::WillFate;
+use crate::domain::queue::QueueId;
 use crate::domain::queue::feed::QueuePage;
 use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::reason::Reason;
@@ -57,6 +60,8 @@ pub enum Delivery {
         /// The subscribers.
         targets: Arc<[LocalSlot]>,
     },
+    /// With QoS 1, for a member of a group; without one, for any.
+    Dealt(AcknowledgedFrame, Option<LocalSlot>),
 }
 
 /// Messages for one shard, collected by another thread during one turn of its loop.
@@ -117,6 +122,18 @@ impl ShardBatch {
         self.shared_bytes += frame.bytes();
         self.deliveries.push(Delivery::Acknowledged { frame: frame.clone(), targets: Arc::clone(targets) });
     }
+
+    /// Adds a message for a member of a group, or for whichever the shard finds.
+    pub fn push_dealt(&mut self, dealt: &DealtMessage<'_>, member: Option<&Member>, scratch: &mut Vec<u8>) {
+        let target = member.map(|member| LocalSlot::from(member.slot));
+        match encode_for_member(scratch, dealt, member) {
+            MemberPacket::Plain(payload) => self.push_plain(scratch, &payload, &target.into_iter().collect()),
+            MemberPacket::Acknowledged(frame) => {
+                self.shared_bytes += frame.bytes();
+                self.deliveries.push(Delivery::Dealt(frame, target));
+            }
+        }
+    }
 }
 
 /// Something for one connection of the shard that is not a message.
@@ -163,10 +180,14 @@ pub enum Control {
     AwaitWill(LocalSlot, EffectGuard),
     /// The catalog is done with a will that this node has to count.
     CountWill(Box<WillFate>),
-    /// A partition has the messages that these PUBACKs and wills wait for.
-    Queued(Vec<PendingSlot>),
+    /// A partition has applied a batch that these PUBACKs and wills wait for, and these connections.
+    Queued(Vec<PendingSlot>, Vec<(LocalSlot, Recorded)>),
     /// The next page of the connection's queue.
     Fed(LocalSlot, QueuePage),
+    /// The members of a group have changed, or it has ended.
+    GroupChanged(QueueId),
+    /// The answer to a request for messages of a group.
+    Taken(Box<TakenPage>),
     /// It is time to tell the queues what their clients have acknowledged.
     ReportProgress,
     /// What the connection did not handle yet can be handled now.
@@ -177,9 +198,36 @@ pub enum Control {
     Backlogs(usize, oneshot::Sender<Vec<(OutboxSlot, Inspection)>>),
     /// A shard that could not take a batch has caught up: try again.
     Uncongested,
+    /// Work is left for another turn.
+    Continue,
     /// The load of a link to another node has changed: check again.
     LinkChanged,
 }
+
+/// What the queue of a session has on record now.
+#[derive(Debug, Clone, Copy)]
+pub enum Recorded {
+    /// The PUBRECs of this report.
+    Report(u64),
+    /// The serials below this one.
+    Serials(u64),
+    /// That the message with this serial was refused.
+    Refusal(u64),
+}
+
+/// Messages from one queue of a group.
+#[derive(Debug)]
+pub struct TakenPage {
+    /// The group.
+    pub group: QueueId,
+    /// The consumer, partition and sequence of the request.
+    pub request: (u64, u16, u64),
+    /// `None` if the answer cannot be read.
+    pub page: Option<QueuePage>,
+}
+
+/// A member of a group is slow when a message has waited this long for its acknowledgement, in seconds.
+pub const SLOW_AFTER_S: u32 = 5;
 
 /// What waits for a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -190,6 +238,8 @@ pub struct Inspection {
     pub queued_messages: usize,
     /// The bytes of all these, plus those not yet written to the socket.
     pub bytes: usize,
+    /// How long the oldest message in flight has been so, in seconds. The session's own queue is left out.
+    pub oldest_in_flight_s: u32,
 }
 
 #[derive(Debug, Default)]

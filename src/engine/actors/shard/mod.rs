@@ -7,13 +7,14 @@
 //! Reading order: [`state`] is what a thread keeps, above all an [`outbox`] per connection, which holds [`frame`]s in a
 //! [`buffer`] and writes them through a [`link`]. [`delivery`] (with [`held`] for new subscriptions) fills outboxes,
 //! [`flusher`] empties them, [`acknowledgement`] follows QoS 1 and 2. [`transfer`] and [`inbox`] lead to other shards,
-//! [`forwarding`] to other nodes, [`queueing`] (in [`batches`]) to
-//! the queues of persistent sessions and [`feeding`] back from them.
+//! [`forwarding`] to other nodes, [`queueing`] (in [`batches`]) to the queues of persistent sessions and [`feeding`]
+//! back from them; [`numbering`] prepares what those sessions publish with QoS 2. Members of groups get messages by
+//! [`dealing`], or by [`sharing`] from queues.
 //! [`deadline`] has the timeouts, on a [`wheel`]; [`wills`] and [`fence`] deal with
 //! ended connections and a lost lease. [`counters`], [`sampler`] and [`backlog`] measure.
 //!
-//! Invariants: a shard never waits for a client; it knows no topic, no device and no catalog; nothing here locks on the
-//! path from a PUBLISH to an outbox of the same thread.
+//! Invariants: a shard never waits for a client; it resolves no topic, and asks the catalog only whether a group may
+//! still read one; nothing here locks on the path from a PUBLISH to an outbox of the same thread.
 
 mod acknowledgement;
 mod backlog;
@@ -21,6 +22,7 @@ mod batches;
 pub mod buffer;
 pub mod counters;
 mod deadline;
+mod dealing;
 pub mod delivery;
 mod feeding;
 mod fence;
@@ -30,9 +32,11 @@ pub mod frame;
 pub mod held;
 pub mod inbox;
 pub mod link;
+mod numbering;
 pub mod outbox;
 mod queueing;
 mod sampler;
+mod sharing;
 pub mod state;
 mod transfer;
 pub mod wheel;
@@ -44,7 +48,8 @@ use std::sync::Arc;
 
 use crate::actors::forward::Forwarding;
 
-pub use inbox::{Control, Inspection, ShardHandle, Shards};
+pub use inbox::{Control, Inspection, SLOW_AFTER_S, ShardHandle, Shards};
+pub use queueing::QueuePublisher;
 pub use state::{OutboxLimits, ShardState};
 
 thread_local! {

@@ -9,9 +9,12 @@ use super::frame::AcknowledgedFrame;
 use super::held::Held;
 use super::inbox::Inspection;
 use super::link::Link;
+use super::wheel::TICK_MS;
 use crate::actors::space::traffic::Presence;
-use crate::domain::queue::QueueAddress;
 use crate::domain::queue::feed::Feed;
+use crate::domain::queue::group_feed::GroupPlace;
+use crate::domain::queue::once::Numbering;
+use crate::domain::queue::{IDENTIFIERS, QueueAddress, QueueId};
 use crate::domain::stamp::Stamp;
 use crate::domain::window::{Window, WindowLimits};
 use crate::mqtt::packet::acknowledge::acknowledgement;
@@ -25,7 +28,7 @@ use crate::store::queues::PendingRequest;
 /// Maximum size in bytes of a CONNACK or DISCONNECT without its reason string.
 const REASON_BYTES: usize = 16;
 
-/// The answer to a PUBLISH: PUBACK or PUBREC.
+/// The answer to a PUBLISH, PUBACK or PUBREC; or a PUBCOMP that waits like them.
 #[derive(Debug, Clone, Copy)]
 pub struct PublishAnswer {
     packet_type: PacketType,
@@ -38,6 +41,11 @@ impl PublishAnswer {
     pub fn new(qos: QoS, packet_identifier: PacketIdentifier, reason: Reason) -> Self {
         let packet_type = if qos == QoS::ExactlyOnce { PacketType::Pubrec } else { PacketType::Puback };
         Self { packet_type, packet_identifier, reason }
+    }
+
+    /// To a PUBREL.
+    pub fn completing(packet_identifier: PacketIdentifier) -> Self {
+        Self { packet_type: PacketType::Pubcomp, packet_identifier, reason: Reason::Success }
     }
 
     /// The bytes of the packet, and how many of them there are.
@@ -73,9 +81,31 @@ pub struct Acknowledgements {
     pub searched_tick: Option<u32>,
     /// One bit for each partition that was given a message since no PUBACK was pending.
     pub partitions: u64,
+    /// The messages in the window that come from the queues of groups.
+    pub taken: VecDeque<TakenMessage>,
+}
+
+/// A message from a queue of a group that a member has in flight.
+#[derive(Debug)]
+pub struct TakenMessage {
+    /// Its packet identifier.
+    pub packet_identifier: u16,
+    /// The group.
+    pub group: QueueId,
+    /// The consumer that has taken it.
+    pub consumer: u64,
+    /// Where it is.
+    pub place: GroupPlace,
 }
 
 impl Acknowledgements {
+    #[cold]
+    fn new(is_persistent: bool) -> Box<Self> {
+        // It begins anywhere, so that a late PUBACK for the last connection's message does not find one of this.
+        let upper_half = || Window::above(IDENTIFIERS as u16, rand::random());
+        Box::new(Self { window: is_persistent.then(upper_half).unwrap_or_default(), ..Self::default() })
+    }
+
     /// The partitions that may not have all messages of the client yet, one bit each.
     pub fn awaited_partitions(&self) -> u64 {
         if self.pending.is_empty() { 0 } else { self.partitions }
@@ -87,14 +117,13 @@ impl Acknowledgements {
         self.first_pending.wrapping_add(pending)
     }
 
-    /// The message that answer `number` waits for is refused.
-    pub fn refuse(&mut self, number: u32, reason: Reason) {
-        let at = number.wrapping_sub(self.first_pending) as usize;
-        let Some(PendingAcknowledgement { answer, .. }) = self.pending.get_mut(at) else { return };
+    /// The message that answer `number` waits for is refused. Returns its packet identifier if it has QoS 2.
+    pub fn refuse(&mut self, number: u32, reason: Reason) -> Option<PacketIdentifier> {
+        let answer = &mut self.pending.get_mut(number.wrapping_sub(self.first_pending) as usize)?.answer;
         answer.reason = reason;
-        if answer.packet_type == PacketType::Pubrec {
-            self.refused.push(answer.packet_identifier);
-        }
+        let freed = (answer.packet_type == PacketType::Pubrec).then_some(answer.packet_identifier);
+        self.refused.extend(freed);
+        freed
     }
 
     /// One more receiver has the message that PUBACK `number` waits for. Returns whether PUBACKs can be sent.
@@ -119,6 +148,10 @@ pub struct ConnectionFeed {
     pub epoch: u64,
     /// The request for the next page.
     pub request: Option<PendingRequest>,
+    /// The serials of what the client publishes with QoS 2; `None` until the first page has come.
+    pub numbering: Option<Numbering>,
+    /// Whether the connection is not read until then.
+    pub is_awaited: bool,
 }
 
 /// Deadlines of a connection, in ticks of the shard's wheel.
@@ -156,7 +189,7 @@ pub struct Outbox {
     pub acknowledgements: Option<Box<Acknowledgements>>,
     /// Live messages that wait behind a SUBACK and the stored messages that follow it; `None` at all other times.
     pub held: Option<Box<Held>>,
-    /// If the session is persistent. All its messages with QoS 1 come this way.
+    /// If the session is persistent. All its messages with QoS 1 and 2 come this way, but those of groups.
     pub feed: Option<Box<ConnectionFeed>>,
     /// When the client times out.
     pub deadlines: Deadlines,
@@ -218,8 +251,8 @@ impl Outbox {
         (messages, bytes)
     }
 
-    /// What waits for the client.
-    pub fn inspect(&self) -> Inspection {
+    /// What waits for the client at this tick.
+    pub fn inspect(&self, tick: u32) -> Inspection {
         let window = self.acknowledgements.as_ref().map(|state| &state.window);
         let feed = self.feed.as_ref().map(|fed| &fed.feed);
         Inspection {
@@ -229,6 +262,8 @@ impl Outbox {
                 + window.map_or(0, |window| window.waiting_messages())
                 + self.held.as_ref().map_or(0, |held| held.messages()),
             bytes: self.bytes(),
+            oldest_in_flight_s: window
+                .map_or(0, |it| (u64::from(it.oldest_ticks(tick)) * TICK_MS / 1000) as u32),
         }
     }
 
@@ -251,12 +286,18 @@ impl Outbox {
 
     /// The limits of the window, with what the client allows.
     pub fn window_limits(&self, limits: WindowLimits) -> WindowLimits {
-        let in_flight_messages_max = limits.in_flight_messages_max.min(self.receive_maximum);
+        let mut in_flight_messages_max = limits.in_flight_messages_max.min(self.receive_maximum);
+        if let Some(fed) = &self.feed {
+            // The feed has the lower half of the packet identifiers, and its share of the client's maximum.
+            let open = fed.feed.in_flight_messages() as u16;
+            in_flight_messages_max = in_flight_messages_max.saturating_sub(open).min(IDENTIFIERS as u16 - 2);
+        }
         WindowLimits { in_flight_messages_max, ..limits }
     }
 
     /// The state of QoS 1 and 2, made when first needed.
     pub fn acknowledgements(&mut self) -> &mut Acknowledgements {
-        self.acknowledgements.get_or_insert_with(Box::default)
+        let feed = &self.feed;
+        self.acknowledgements.get_or_insert_with(|| Acknowledgements::new(feed.is_some()))
     }
 }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::batches::{PartitionBatch, Queueing};
-use super::inbox::Control;
+use super::inbox::{Control, Recorded};
 use super::state::ShardState;
-use crate::actors::address::slot::{OutboxSlot, PendingSlot};
+use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
-use crate::domain::queue::command::{QueueChange, QueueCommand};
-use crate::domain::queue::copies::QueueCopy;
-use crate::domain::queue::feed::FeedProgress;
+use crate::actors::message::route::QueuedRoute;
+use crate::domain::queue::command::{QueueChange, QueueCommand, appended_bytes};
+use crate::domain::queue::copies::{appends, each_partition, partitions_of};
+use crate::domain::queue::once::PublishTag;
 use crate::domain::queue::{QueueAddress, QueuedMessage};
 use crate::domain::session::SessionId;
 use crate::domain::stamp::Stamp;
@@ -22,44 +23,69 @@ const BATCH_BYTES: usize = 128 * 1024;
 /// Acknowledgements wait this long for more, because each batch is an entry of a log. So many may be lost with a node.
 const PROGRESS_WAIT: Duration = Duration::from_millis(100);
 
+/// Who publishes a message to queues.
+#[derive(Debug, Clone, Copy)]
+pub struct QueuePublisher<'a> {
+    /// The partition in which groups get it.
+    pub home: u16,
+    /// The epoch of this node.
+    pub epoch: u64,
+    /// Its persistent session, and when the connection was attached to that.
+    pub session: Option<(SessionId, Stamp)>,
+    /// If the message may be repeated.
+    pub tag: Option<&'a PublishTag>,
+}
+
 impl ShardState {
     /// From now on messages for persistent sessions go to `queues`.
     pub fn use_queues(&mut self, queues: &Queues) {
         self.queueing.queues.get_or_insert_with(|| queues.clone());
     }
 
-    fn batch(&mut self, partition: u16, epoch: u64) -> &mut PartitionBatch {
+    /// Has [`Self::finish_queueing`] called at the end of the turn.
+    pub(super) fn wake_queueing(&mut self) {
+        self.queueing.is_due = true;
+        self.wake_flusher();
+    }
+
+    pub(super) fn batch(&mut self, partition: u16, epoch: u64) -> &mut PartitionBatch {
         if self.queueing.epoch != epoch {
             self.submit_batches();
             self.queueing.epoch = epoch;
         }
-        self.wake_flusher();
+        self.wake_queueing();
         self.queueing.batches.entry(partition).or_default()
     }
 
-    /// Adds a message of the client of `origin` to queues, which are known at `stamp`. Returns how many times `pending`
-    /// will be settled.
+    /// Adds a message to the queues of its route. Returns how many times `pending` will be settled.
     pub fn queue_message(
         &mut self,
-        (copies, stamp): (&[QueueCopy], Stamp),
-        (message, origin): (&Arc<QueuedMessage>, Option<SessionId>),
+        route: &QueuedRoute,
+        message: &Arc<QueuedMessage>,
+        publisher: &QueuePublisher<'_>,
         pending: PendingSlot,
-        epoch: u64,
     ) -> u16 {
+        let QueuePublisher { home, epoch, session, tag } = *publisher;
+        let (origin, attached) = session.unzip();
         let mut partitions = 0_u64;
-        for of_partition in copies.chunk_by(|one, other| one.partition == other.partition) {
-            let partition = of_partition[0].partition;
-            let mut appends = of_partition.iter().filter_map(|copy| copy.append(message, origin)).peekable();
-            while let Some(append) = appends.next() {
-                let batch = self.batch(partition, epoch);
-                batch.batch.stamp = batch.batch.stamp.max(stamp);
-                batch.bytes += append.bytes();
-                batch.batch.commands.push(append);
-                batch.pending.extend(appends.peek().is_none().then_some(pending));
-                partitions |= 1 << partition;
-                if batch.bytes >= BATCH_BYTES {
-                    self.submit_batch(partition);
-                }
+        for partition in each_partition(partitions_of(&route.copies, home)) {
+            let mut appends = appends(&route.copies, (partition, home), message, origin).peekable();
+            if appends.peek().is_none() {
+                continue;
+            }
+            let PartitionBatch { batch, bytes, pending: awaited, .. } = self.batch(partition, epoch);
+            // The partition keeps what it has seen of the publisher for as long as the catalog has that session.
+            batch.stamp = batch.stamp.max(route.stamp).max(attached.unwrap_or_default());
+            let first = batch.commands.len();
+            batch.commands.extend(appends);
+            *bytes += appended_bytes(&batch.commands[first..]);
+            if let Some(tag) = tag {
+                batch.commands.insert(first, QueueCommand::Once(*tag, (batch.commands.len() - first) as u32));
+            }
+            awaited.push(pending);
+            partitions |= 1 << partition;
+            if *bytes >= BATCH_BYTES {
+                self.submit_batch(partition);
             }
         }
         if let Some(outbox) = self.get(pending.target) {
@@ -74,7 +100,7 @@ impl ShardState {
         let Some(outbox) = self.get(pending.target) else { return 0 };
         let epoch = outbox.link.as_ref().map_or(0, |link| link.epoch.get());
         let partitions = outbox.acknowledgements.as_ref().map_or(0, |state| state.awaited_partitions());
-        for partition in (0..u64::BITS as u16).filter(|partition| partitions >> partition & 1 == 1) {
+        for partition in each_partition(partitions) {
             self.batch(partition, epoch).pending.push(pending);
         }
         partitions.count_ones() as u16
@@ -110,12 +136,9 @@ impl ShardState {
         self.queueing.withheld.contains_key(&slot.into())
     }
 
-    /// Notes how far a client has acknowledged.
-    pub(super) fn note_progress(&mut self, address: QueueAddress, epoch: u64, progress: FeedProgress) {
-        self.queueing.progress.insert(address, (epoch, progress.head));
-        if progress.is_urgent {
-            self.report_progress_of(address);
-        } else if !mem::replace(&mut self.queueing.is_progress_timed, true) {
+    /// Has [`Self::report_progress`] called soon.
+    pub(super) fn time_progress(&mut self) {
+        if !mem::replace(&mut self.queueing.is_progress_timed, true) {
             let handle = Arc::clone(&self.shards[usize::from(self.number)]);
             actix_rt::spawn(async move {
                 tokio::time::sleep(PROGRESS_WAIT).await;
@@ -124,25 +147,27 @@ impl ShardState {
         }
     }
 
-    pub(super) fn report_progress_of(&mut self, address: QueueAddress) {
-        if let Some((epoch, head)) = self.queueing.progress.remove(&address) {
-            self.change_queue(address, epoch, QueueChange::Progress(head));
-        }
-    }
-
+    /// Tells all queues what their clients have acknowledged.
     pub(super) fn report_progress(&mut self) {
         self.queueing.is_progress_timed = false;
-        for (address, (epoch, head)) in mem::take(&mut self.queueing.progress) {
-            self.change_queue(address, epoch, QueueChange::Progress(head));
-        }
+        mem::take(&mut self.queueing.progress).into_iter().for_each(|target| self.report_feed(target));
+        self.report_groups();
+    }
+
+    /// The turn is over.
+    #[inline(never)]
+    pub(super) fn finish_queueing(&mut self) {
+        self.serve_groups();
+        mem::take(&mut self.queueing.urgent).into_iter().for_each(|target| self.report_feed(target));
+        self.submit_batches();
+        self.queueing.is_due = !self.sharing.due.is_empty();
     }
 
     pub(super) fn change_queue(&mut self, address: QueueAddress, epoch: u64, change: QueueChange) {
         self.batch(address.partition, epoch).batch.commands.push(QueueCommand::Change(address.queue, change));
     }
 
-    #[inline(never)]
-    pub(super) fn submit_batches(&mut self) {
+    fn submit_batches(&mut self) {
         while let Some(&partition) = self.queueing.batches.keys().next() {
             self.submit_batch(partition);
         }
@@ -150,20 +175,29 @@ impl ShardState {
 
     fn submit_batch(&mut self, partition: u16) {
         let Queueing { queues, epoch, batches, .. } = &mut self.queueing;
-        let (Some(PartitionBatch { batch, pending, .. }), Some(queues)) =
+        let (Some(PartitionBatch { batch, pending, recorded, .. }), Some(queues)) =
             (batches.remove(&partition), queues)
         else {
             return;
         };
-        if pending.is_empty() {
+        if pending.is_empty() && recorded.is_empty() {
             return queues.submit(partition, *epoch, &batch);
         }
         let handle = Arc::clone(&self.shards[usize::from(self.number)]);
-        queues.submit_awaited(partition, *epoch, &batch, move || handle.control(Control::Queued(pending)));
+        queues.submit_awaited(partition, *epoch, &batch, move || {
+            handle.control(Control::Queued(pending, recorded))
+        });
     }
 
     /// A batch is applied.
-    pub(super) fn queued(&mut self, pending: Vec<PendingSlot>) {
+    pub(super) fn queued(&mut self, pending: Vec<PendingSlot>, recorded: Vec<(LocalSlot, Recorded)>) {
+        for (target, recorded) in recorded {
+            match recorded {
+                Recorded::Report(report) => self.send_releases(target, report),
+                Recorded::Serials(end) => self.serials_recorded(target, end),
+                Recorded::Refusal(serial) => self.refusal_recorded(target, serial),
+            }
+        }
         pending.into_iter().for_each(|pending| self.settle(pending));
         self.resume_paused();
     }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::batches::Queueing;
+use super::batches::{Queueing, Sharing};
 use super::buffer::BufferPool;
 use super::inbox::{ShardBatch, ShardHandle, Shards};
 use super::link::Link;
@@ -54,6 +54,8 @@ pub struct ShardState {
     pub(super) nodes: Outgoing,
     /// What the partitions are still to get.
     pub(super) queueing: Queueing,
+    /// The groups with members here.
+    pub(super) sharing: Sharing,
     pub(super) congested: bool,
     /// Connections that exceed their rate, or wait for another shard; they are read again from the next tick on.
     pub(super) slowed: Vec<LocalSlot>,
@@ -95,6 +97,7 @@ impl ShardState {
             outgoing: shards.iter().map(|_| ShardBatch::default()).collect(),
             nodes: Outgoing::new(number, forwarding),
             queueing: Queueing::default(),
+            sharing: Sharing::default(),
             congested: false,
             slowed: Vec::new(),
             lease: None,
@@ -180,12 +183,13 @@ impl ShardState {
     /// Frees the slot of a connection; what was still to be written is dropped.
     pub fn remove(&mut self, slot: OutboxSlot) {
         let Some(outbox) = self.get(LocalSlot::from(slot)) else { return };
-        let (bytes, feed) = (outbox.bytes(), outbox.feed.take());
-        *outbox = Outbox::free(slot.generation.wrapping_add(1));
-        self.bytes -= bytes;
-        if let Some(feed) = feed {
-            self.end_feed(&feed);
+        let mut ended = std::mem::replace(outbox, Outbox::free(slot.generation.wrapping_add(1)));
+        self.bytes -= ended.bytes();
+        if let Some(feed) = &mut ended.feed {
+            self.end_feed(feed);
         }
+        self.give_back_all(&mut ended);
+        self.pass_on_all(slot.into(), &ended);
         self.forget_sample(LocalSlot::from(slot));
         self.free.push(slot.index);
         let open = &self.handle().counters.connections_open;

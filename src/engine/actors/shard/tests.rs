@@ -111,7 +111,7 @@ fn a_burst_meets_the_limits_of_an_outbox_as_its_packets_would() {
         outbox.held = is_held.then(Default::default);
         shard.deliver_burst(slot.into(), Burst { bytes: &pair.repeat(pairs as usize), count: 2 * pairs });
         let sent = shard.handle().counters.messages_sent.get();
-        assert_eq!((sent, shard.get(slot.into()).expect("it is there").inspect().queued_messages), expected);
+        assert_eq!((sent, shard.get(slot.into()).expect("it is there").inspect(0).queued_messages), expected);
     }
 }
 
@@ -154,7 +154,7 @@ fn expired_messages_do_not_stay_in_memory_until_the_queue_is_full() {
     let (mut shard, _link, slot) = shard_with_one();
     (0..3).for_each(|_| shard.deliver_acknowledged(slot.into(), &expiring(1)));
     tick(&mut shard, 20_000 / TICK_MS);
-    let left = shard.get(slot.into()).expect("it is there").inspect();
+    let left = shard.get(slot.into()).expect("it is there").inspect(0);
     assert_eq!((left.in_flight_messages, left.queued_messages, left.bytes), (2, 0, shard.bytes));
 }
 

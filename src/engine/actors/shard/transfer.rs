@@ -39,7 +39,7 @@ impl ShardState {
 
     /// The batch for another shard, to which the caller adds one delivery.
     #[inline]
-    fn batch_for(&mut self, shard: u16) -> &mut ShardBatch {
+    pub(super) fn batch_for(&mut self, shard: u16) -> &mut ShardBatch {
         self.wake_flusher();
         let followed = self.hand_on_sample();
         let batch = &mut self.outgoing[usize::from(shard)];
@@ -111,6 +111,7 @@ impl ShardState {
                         self.deliver_acknowledged(*target, frame);
                     }
                 }
+                Delivery::Dealt(frame, target) => self.deliver_dealt(*target, frame),
             }
             if followed.is_some() {
                 self.end_sample();

@@ -3,10 +3,13 @@
 //!
 //! [`table`] has the spaces in use, [`traffic`] the load of each, and [`reindex`] follows a change of topic rules.
 //!
-//! [`namesakes`] tracks sessions of a registry or broker that have the same client identifier.
+//! [`namesakes`] tracks sessions of a registry or broker that have the same client identifier. [`groups`] has the
+//! members of shared subscriptions, and [`seen`] keeps repeated messages with QoS 2 from clean sessions.
 
+pub mod groups;
 pub mod namesakes;
 pub mod reindex;
+pub mod seen;
 pub mod table;
 pub mod traffic;
 
@@ -17,6 +20,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, RwLock};
 
 use crate::actors::address::own_node::OwnNode;
+use crate::actors::space::groups::LiveGroups;
 use crate::actors::space::reindex::Reindexing;
 use crate::actors::space::traffic::Traffic;
 use crate::clock;
@@ -59,6 +63,8 @@ pub struct Space {
     pub traffic: Arc<Traffic>,
     /// Which sessions of its own login publish their will.
     pub namesakes: namesakes::Namesakes,
+    /// Those of all spaces.
+    pub groups: Arc<LiveGroups>,
     own_node: OwnNode,
     index: RwLock<SubscriptionIndex<SessionId>>,
     reindexing: Reindexing,
@@ -76,9 +82,10 @@ pub struct Space {
 
 impl Space {
     /// A space without subscriptions, on the given node.
-    pub fn new(id: SpaceId, own_node: OwnNode) -> Self {
+    pub fn new(id: SpaceId, own_node: OwnNode, groups: Arc<LiveGroups>) -> Self {
         Self {
             id,
+            groups,
             traffic: Arc::default(),
             namesakes: namesakes::Namesakes::default(),
             own_node,
@@ -201,7 +208,8 @@ impl Space {
         if may_be_outdated {
             // Other nodes check their own sessions.
             let own_node = self.own_node();
-            found.retain(|id| Some(id.node) != own_node || catalog.may_read_free(id, topic.as_str()));
+            let is_checked = |id: SessionId| Some(id.node) == own_node || id.is_group();
+            found.retain(|id| !is_checked(id) || catalog.may_read_free(id, topic.as_str()));
         }
         found
     }

@@ -9,6 +9,8 @@ use parking_lot::RwLock;
 
 use crate::actors::address::own_node::OwnNode;
 use crate::actors::space::Space;
+use crate::actors::space::groups::LiveGroups;
+use crate::actors::space::seen::SeenMessages;
 use crate::domain::principal::SpaceId;
 use crate::domain::session::ClientName;
 
@@ -19,6 +21,10 @@ const WILL_PLACES: usize = 1024;
 /// about a kilobyte. They do not depend on their actors: an actor that ends because of a bug takes no subscription with
 /// it, and its successor goes on with the same space.
 pub struct Spaces {
+    /// The groups of all spaces.
+    pub groups: Arc<LiveGroups>,
+    /// What has come with QoS 2 from persistent sessions.
+    pub seen: SeenMessages,
     own_node: OwnNode,
     /// Index of the last entry that ended a session whose connection may still be there.
     last_end: AtomicU64,
@@ -31,7 +37,8 @@ impl Spaces {
     /// None yet, on node `own_node`.
     pub fn new(own_node: OwnNode) -> Self {
         let last_wills = (0..WILL_PLACES).map(|_| AtomicU64::new(0)).collect();
-        Self { own_node, last_end: AtomicU64::new(0), last_wills, by_id: RwLock::default() }
+        let (groups, seen) = Default::default();
+        Self { groups, seen, own_node, last_end: AtomicU64::new(0), last_wills, by_id: RwLock::default() }
     }
 
     /// An entry has ended a session that its connection did not close itself. For the observer only.
@@ -66,7 +73,7 @@ impl Spaces {
             return space;
         }
         let mut spaces = self.by_id.write();
-        let made = || Arc::new(Space::new(id.clone(), self.own_node.clone()));
+        let made = || Arc::new(Space::new(id.clone(), self.own_node.clone(), Arc::clone(&self.groups)));
         Arc::clone(spaces.entry(id.clone()).or_insert_with(made))
     }
 

@@ -8,11 +8,11 @@
 //!
 //! Retained messages of free topics can be many more: the connection reads them by itself (`connection::retained`).
 //!
-//! A persistent subscription with QoS 1 gets both kinds through its queue, by an item in the spool. Its SUBACK waits
-//! until that is taken, so that the stored messages are queued before those that are published afterwards.
+//! A persistent subscription with QoS 1 or 2 gets both kinds through its queue, by an item in the spool. Its SUBACK
+//! waits until that is taken, so that the stored messages are queued before those that are published afterwards.
+//! A shared subscription gets neither (MQTT5-4.8.2).
 
 use std::collections::HashSet;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,10 +29,12 @@ use crate::clock;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::command::ChangeSubscriptions;
 use crate::domain::catalog::{Catalog, LogPosition};
+use crate::domain::credential::CredentialReference;
 use crate::domain::interest::Interest;
-use crate::domain::principal::{Principal, SpaceId};
-use crate::domain::resolve;
+use crate::domain::principal::SpaceId;
+use crate::domain::resolve::{self, TopicOptions};
 use crate::domain::session::Session;
+use crate::domain::subscription::split_shared;
 use crate::mqtt::packet::subscribe::{RetainHandling, SubackCode};
 use crate::mqtt::qos::QoS;
 use crate::mqtt::reason::Reason;
@@ -61,13 +63,29 @@ impl Message for SubscriptionsApplied {
     type Result = ();
 }
 
-/// Why a filter is refused, for a client of MQTT 5.
-fn reason(filter: &str, is_malformed: bool) -> Reason {
-    match is_malformed {
-        _ if filter.starts_with("$share/") => Reason::SharedSubscriptionsNotSupported,
-        true => Reason::TopicFilterInvalid,
-        false => Reason::NotAuthorized,
-    }
+/// What a filter selects for a session, or why it is refused. `has_groups` says whether the cluster has those yet.
+fn interest_of(
+    session: &Session,
+    filter: &str,
+    catalog: &Catalog,
+    (topics, has_groups): (TopicOptions, bool),
+) -> Result<Interest, Reason> {
+    let filter = match split_shared(filter) {
+        None if filter.starts_with("$share/") => return Err(Reason::TopicFilterInvalid),
+        None => filter,
+        Some(_) if !has_groups => return Err(Reason::SharedSubscriptionsNotSupported),
+        // Who looks on with an API token must not take messages from the members.
+        Some(_) if matches!(session.credential, CredentialReference::Token(_)) => {
+            return Err(Reason::NotAuthorized);
+        }
+        Some((_, filter)) => filter,
+    };
+    resolve::filter(&session.principal, filter, catalog, topics).map_err(|refusal| {
+        match refusal.is_malformed() {
+            true => Reason::TopicFilterInvalid,
+            false => Reason::NotAuthorized,
+        }
+    })
 }
 
 /// The stored messages that a new subscription gets, up to `room`.
@@ -99,19 +117,14 @@ fn stored_messages(
 
 impl SpaceActor {
     /// What each filter means. Those that nothing can match are logged.
-    fn interests(
-        &self,
-        principal: &Principal,
-        peer: Option<IpAddr>,
-        request: &Subscribe,
-    ) -> Vec<Result<Interest, Reason>> {
-        let services = &self.services;
+    fn interests(&self, session: &Session, request: &Subscribe) -> Vec<Result<Interest, Reason>> {
+        let (services, principal) = (&self.services, &session.principal);
+        let options = (services.settings.topics, services.catalog.writes_sessions());
         let filters = || request.requests.iter().map(|asked| asked.filter.as_str());
         let mut in_vain = Vec::new();
         let mut resolve_all = |catalog: &Catalog| {
             let resolve_one = |filter| {
-                let interest = resolve::filter(principal, filter, catalog, services.settings.topics)
-                    .map_err(|refusal| reason(filter, refusal.is_malformed()))?;
+                let interest = interest_of(session, filter, catalog, options)?;
                 if catalog.cannot_match(principal, &interest) {
                     in_vain.push(filter);
                 }
@@ -125,7 +138,7 @@ impl SpaceActor {
                 false => resolve_all(&services.catalog.view()),
             };
         if !in_vain.is_empty() {
-            services.event_log.unmatchable_subscriptions(principal, peer, &in_vain);
+            services.event_log.unmatchable_subscriptions(principal, session.peer, &in_vain);
         }
         interests
     }
@@ -157,13 +170,14 @@ impl SpaceActor {
             return request.reply.close(CloseReason::NodeGone);
         };
         for asked in &mut request.requests {
-            if asked.retain_handling == RetainHandling::SendIfNew
-                && session.subscriptions.get(&asked.filter).is_some()
+            let is_known = || session.subscriptions.get(&asked.filter).is_some();
+            if split_shared(&asked.filter).is_some()
+                || asked.retain_handling == RetainHandling::SendIfNew && is_known()
             {
                 asked.retain_handling = RetainHandling::DoNotSend;
             }
         }
-        let interests = self.interests(&session.principal, session.peer, &request);
+        let interests = self.interests(&session, &request);
         let selects_stored = interests.iter().flatten().any(|interest| interest.stored().is_some());
         let refused: Vec<Option<Reason>> =
             interests.iter().map(|interest| interest.as_ref().err().copied()).collect();
@@ -204,7 +218,7 @@ impl SpaceActor {
             Some(reason) => Err(reason),
             None => match of_log.next() {
                 Some(SubackCode::Granted(qos)) => Ok(qos),
-                // The session has too many.
+                // The session has too many, or the group.
                 _ => Err(Reason::QuotaExceeded),
             },
         };

@@ -82,7 +82,7 @@ impl Catalog {
                     ..QueuedMessage::new(
                         stored.at,
                         topic,
-                        stored.qos,
+                        asked.iter().map(|asked| asked.qos.min(stored.qos)).max().unwrap_or_default(),
                         properties.clone(),
                         stored.payload.clone(),
                     )

@@ -26,6 +26,7 @@ use crate::domain::monitoring::MonitoringRecord;
 use crate::domain::placement::PlacementChange;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::queue::QueueId;
+use crate::domain::queue::once::PublishTag;
 use crate::domain::quota::CatalogLimits;
 use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rule::Rule;
@@ -439,6 +440,8 @@ pub struct SetPermanent {
     pub origin: Option<SessionId>,
     /// The device that publishes to a free topic, if it is one.
     pub publisher: Option<DeviceId>,
+    /// If a persistent session publishes it with QoS 2, and may repeat it.
+    pub tag: Option<PublishTag>,
 }
 
 /// What was last seen of one device. Each time replaces the stored one only if it is later.

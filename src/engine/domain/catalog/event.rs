@@ -141,7 +141,12 @@ pub enum Event {
         /// The persistent session.
         session: Arc<Session>,
     },
-    /// A persistent session ended, with the subscriptions that it had.
+    /// The members of a group have changed, or their options or connections. It may have ended.
+    GroupChanged {
+        /// The session of the group.
+        session: Arc<Session>,
+    },
+    /// A persistent session or a group ended, with the subscriptions that it had.
     PersistentSessionEnded {
         /// The session as it was.
         session: Arc<Session>,

@@ -131,12 +131,19 @@ impl Catalog {
         input: SetPermanent,
         events: &mut Vec<Event>,
     ) -> Result<(), Rejection> {
-        let item = self.has_persistent_sessions(&input.space).then(|| {
+        let tag = input.tag.filter(|tag| self.persistence(tag.publisher.session()).is_some());
+        if tag.is_some_and(|tag| self.seen.get(&tag.publisher.session()).is_some_and(|seen| seen.has(&tag))) {
+            return Ok(());
+        }
+        let item = self.has_queues(&input.space).then(|| {
             let origin = input.origin.and_then(|connection| self.persistent_session_of(connection));
             SpoolItem::message(&input, !input.topic.starts_with('$'), true, false, origin)
         });
         item.as_ref().map_or(Ok(()), |item| self.spool.check_room(item))?;
         let (topic, index) = (self.store_message(position, &input)?, position.index);
+        if let Some(tag) = tag {
+            Arc::make_mut(self.seen.entry(tag.publisher.session()).or_default()).insert(&tag);
+        }
         let SetPermanent { space, payload, properties, qos, at, origin, .. } = input;
         events.push(Event::PermanentSet { space, topic, payload, properties, qos, index, at, origin });
         if let Some(item) = item {

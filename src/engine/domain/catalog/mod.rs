@@ -14,7 +14,7 @@
 //! * clients: [`admission`], [`sessions`] in their [`session_table`], [`monitoring`], and stored [`messages`], with
 //!   [`retained`] and [`backfill`] for new subscribers;
 //! * what outlives connections: [`persistent`] sessions in their [`persistent_table`], with [`session_settings`];
-//!   [`wills`]; the [`spool`] that leads to queues, and the [`placement`] of their partitions;
+//!   [`groups`]; [`wills`]; the [`spool`] that leads to queues, and the [`placement`] of their partitions;
 //! * questions: [`query`], [`listing`] by [`page`], [`device_search`], [`session_query`], [`stored_query`].
 
 pub mod command;
@@ -35,6 +35,7 @@ mod credentials;
 mod device_search;
 mod devices;
 mod entries;
+mod groups;
 mod history;
 mod listing;
 mod messages;
@@ -75,6 +76,7 @@ pub use entity::{
     StoredMessage, TopicAliases,
 };
 pub use event::{Event, Outcome};
+pub use groups::{GROUP_MEMBERS_MAX, Group};
 pub use messages::Selection;
 pub use operation::{IdempotencyKey, IdempotencyRecord, Operation, OperationMetadata, OperationResponse};
 pub use page::{Page, PageError, PageRequest, PageToken};

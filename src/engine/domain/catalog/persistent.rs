@@ -15,6 +15,7 @@ use super::state::{Catalog, not_found};
 use crate::domain::placement::home;
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueueAddress;
+use crate::domain::queue::once::Seen;
 use crate::domain::session::{CloseCause, Persistence, Session, SessionId};
 use crate::domain::stamp::Stamp;
 use crate::domain::subscription::SubscriptionOptions;
@@ -39,13 +40,15 @@ impl Catalog {
         self.persistent.of_client(principal, client_id)
     }
 
-    /// The subscriptions of a persistent session, each with the stamp at which it began.
+    /// The subscriptions of a persistent session or of a group with queues, each with the stamp at which it began.
     pub fn subscribed_since(
         &self,
         session: SessionId,
     ) -> impl Iterator<Item = (&str, SubscriptionOptions, Stamp)> {
         let found = self.persistent.sessions.get(session).zip(self.persistent.state(session));
-        let pairs = found.into_iter().flat_map(|(it, state)| it.subscriptions.iter().zip(&state.subscribed));
+        let found = found.map(|(it, state)| (it, &*state.subscribed));
+        let found = found.or_else(|| self.group(session).map(|it| (&it.session, it.queued_since.as_slice())));
+        let pairs = found.into_iter().flat_map(|(it, stamps)| it.subscriptions.iter().zip(stamps));
         pairs.map(|((filter, options), since)| (filter, options, *since))
     }
 
@@ -136,7 +139,7 @@ impl Catalog {
             let session = Arc::clone(&session);
             events.push(Event::SubscriptionsChanged { session, added: all.clone(), removed: all });
         }
-        events.push(Event::AttachmentChanged { session });
+        self.attachment_changed(session, events);
     }
 
     /// The connection of a persistent session has ended, at a time that may not be known.
@@ -145,7 +148,7 @@ impl Catalog {
         if self.persistence(id).is_some_and(|it| it.expiry_s == 0) {
             self.end_persistent(id, CloseCause::Closed, events);
         } else if let Some(session) = self.persistent.sessions.get(id).cloned() {
-            events.push(Event::AttachmentChanged { session });
+            self.attachment_changed(session, events);
         }
     }
 
@@ -155,6 +158,8 @@ impl Catalog {
         if let Some(connection) = state.connection {
             self.end_session(connection, cause, None, events);
         }
+        self.seen.remove(&id);
+        self.leave_groups(&session, events);
         self.hasten_wills(&session);
         events.push(Event::PersistentSessionEnded { session });
     }
@@ -170,6 +175,7 @@ impl Catalog {
         &mut self,
         session: Arc<Session>,
         state: Arc<Persistence>,
+        seen: Option<Arc<Seen>>,
     ) -> Result<(), Rejection> {
         let (id, principal) = (session.id, &session.principal);
         if self.principal(principal.id()).as_ref() != Some(principal) {
@@ -184,6 +190,7 @@ impl Catalog {
         if !is_new {
             return Err(Rejection::IdTaken { resource: Resource::Session, id: id.to_string().into() });
         }
+        self.seen.extend(seen.map(|seen| (id, seen)));
         self.persistent.insert(session, state);
         Ok(())
     }

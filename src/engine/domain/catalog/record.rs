@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource, StoredMessage};
+use super::groups::Group;
 use super::operation::{IdempotencyRecord, Operation};
 use super::parts::CommandPart;
 use super::rejection::Rejection;
@@ -14,6 +15,7 @@ use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::monitoring::MonitoringRecord;
 use crate::domain::placement::Placement;
 use crate::domain::principal::SpaceId;
+use crate::domain::queue::once::Seen;
 use crate::domain::quota::CatalogLimits;
 use crate::domain::session::{Persistence, Session};
 use crate::domain::stamp::Stamp;
@@ -107,7 +109,11 @@ pub enum Record {
         session: Arc<Session>,
         /// The rest.
         state: Arc<Persistence>,
+        /// Which of its messages with QoS 2 the catalog has stored.
+        seen: Option<Arc<Seen>>,
     },
+    /// A group.
+    Group(Arc<Group>),
     /// A will.
     Will(Arc<PendingWill>),
     /// The index of the entry that last published a will.
@@ -186,12 +192,14 @@ impl Catalog {
         let sessions = self.persistent.iter().map(|(session, state)| Record::PersistentSession {
             session: Arc::clone(session),
             state: Arc::clone(state),
+            seen: self.seen.get(&session.id).cloned(),
         });
         let spooled = self.spool.entries.iter();
         partitions
             .into_iter()
             .chain(self.evacuations().map(|(node, until)| Record::Evacuation { node, until }))
             .chain(sessions)
+            .chain(self.groups().cloned().map(Record::Group))
             .chain(self.wills.iter().cloned().map(Record::Will))
             .chain(Some(self.wills.last_index).filter(|index| *index > 0).map(Record::LastWill))
             .chain(spooled.map(|(stamp, entry)| Record::Spooled { stamp: *stamp, entry: entry.clone() }))
@@ -272,7 +280,10 @@ impl Catalog {
                 (self.spool.taken, self.placements) = (taken, placements)
             }
             Record::Evacuation { node, until } => drop(self.evacuations.insert(node, until)),
-            Record::PersistentSession { session, state } => self.insert_persistent(session, state)?,
+            Record::PersistentSession { session, state, seen } => {
+                self.insert_persistent(session, state, seen)?
+            }
+            Record::Group(group) => self.insert_group(group)?,
             Record::LastWill(index) => self.wills.last_index = index,
             Record::Will(will) => self.wills.insert(will),
             Record::Spooled { stamp, entry } => self.spool.insert(stamp, entry),

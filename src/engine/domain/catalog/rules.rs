@@ -77,7 +77,7 @@ impl Catalog {
             .is_some_and(|it| free_rights(&it.principal, self).allow(Action::Subscribe, topic))
     }
 
-    /// The sessions of one device of a registry, or of all its devices: connections, then persistent sessions.
+    /// The sessions of one device of a registry, or of all its devices: connections, persistent sessions, and groups.
     pub fn device_sessions(
         &self,
         registry: &RegistryId,
@@ -90,7 +90,10 @@ impl Catalog {
             }
             None => table.of_space(&SpaceId::Registry(registry.clone())),
         };
-        let ids = of(&self.sessions).into_iter().chain(of(&self.persistent.sessions));
+        let ids = of(&self.sessions)
+            .into_iter()
+            .chain(of(&self.persistent.sessions))
+            .chain(of(&self.groups.sessions));
         let sessions = ids.filter_map(|id| self.session(id));
         sessions.filter(|session| session.principal.device().is_some())
     }

@@ -32,7 +32,8 @@ pub struct SessionFilter {
 }
 
 impl SessionFilter {
-    fn selects(&self, session: &Session, catalog: &Catalog) -> bool {
+    /// Whether it selects a session, or the group that has it.
+    pub fn selects(&self, session: &Session, catalog: &Catalog) -> bool {
         let is_readable = |token: &Arc<ApiToken>| {
             let folder = catalog.folder_of(&session.principal);
             token.allows(ApiAction::Read)
@@ -48,9 +49,13 @@ impl SessionFilter {
 }
 
 impl Catalog {
-    /// The session with this identifier, while it lasts: that of a connection, or a persistent one.
+    /// The session with this identifier, while it lasts: that of a connection, a persistent one, or a group's.
     pub fn session(&self, id: SessionId) -> Option<&Arc<Session>> {
-        if id.node == 0 { self.persistent.sessions.get(id) } else { self.sessions.get(id) }
+        match id.node {
+            0 if id.is_group() => self.groups.sessions.get(id),
+            0 => self.persistent.sessions.get(id),
+            _ => self.sessions.get(id),
+        }
     }
 
     /// The session that holds the subscriptions of a connection: its persistent one, or else its own.
@@ -76,11 +81,6 @@ impl Catalog {
     /// How many persistent sessions a registry with its devices has, or a broker.
     pub fn persistent_sessions_of_space_count(&self, space: &SpaceId) -> u64 {
         self.persistent.sessions.count_of_space(space)
-    }
-
-    /// Whether a space has queues.
-    pub fn has_persistent_sessions(&self, space: &SpaceId) -> bool {
-        self.persistent_sessions_of_space_count(space) > 0
     }
 
     /// The session that a new one of this identity with this client identifier would end (U-M6).

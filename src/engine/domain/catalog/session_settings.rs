@@ -13,7 +13,7 @@ pub struct SessionSettings {
     pub expiry_s: u32,
     /// The queue of a device, or of a client of a broker.
     pub device_queue: QueueLimits,
-    /// The queue of a client that logs in as the registry.
+    /// The queue of a client that logs in as the registry, and those of a group of the registry or broker.
     pub backend_queue: QueueLimits,
 }
 
@@ -77,12 +77,13 @@ impl Catalog {
         }
     }
 
-    /// What the queue of a persistent session may hold; `None` if the session has ended.
+    /// What the queue of a persistent session may hold, or those of a group together; `None` if it has ended.
     pub fn queue_limits(&self, session: SessionId) -> Option<QueueLimits> {
-        let principal = &self.persistent.sessions.get(session)?.principal;
+        let principal = &self.session(session).filter(|_| session.node == 0)?.principal;
         let settings = self.session_settings(&principal.space())?;
         Some(match principal {
             Principal::Registry(_) => settings.backend_queue,
+            Principal::Broker(_) if session.is_group() => settings.backend_queue,
             Principal::Device { .. } | Principal::Broker(_) => settings.device_queue,
         })
     }

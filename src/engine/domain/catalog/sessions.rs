@@ -17,7 +17,7 @@ use crate::domain::id::TokenId;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::{ClientName, CloseCause, Session, SessionId};
 use crate::domain::stamp::Stamp;
-use crate::domain::subscription::{SubscriptionOptions, Subscriptions};
+use crate::domain::subscription::{SubscriptionOptions, Subscriptions, split_shared};
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::packet::subscribe::SubackCode;
 use crate::mqtt::qos::QoS;
@@ -179,11 +179,17 @@ impl Catalog {
             edit.remove(filter);
         }
         let max = usize::try_from(input.subscriptions_max).unwrap_or(usize::MAX);
-        let qos_max = if is_persistent { QoS::AtLeastOnce } else { QoS::ExactlyOnce };
-        let granted =
-            |options: &SubscriptionOptions| SubscriptionOptions { qos: options.qos.min(qos_max), ..*options };
-        let codes: Vec<_> =
-            input.added.iter().map(|(filter, options)| edit.add(filter, granted(options), max)).collect();
+        let mut add = |filter, options: SubscriptionOptions| match split_shared(SmolStr::as_str(filter)) {
+            None => edit.add(filter, options, max),
+            Some(_) if !self.admits_member(&before, filter) => SubackCode::Failure,
+            // A message that one member has begun with QoS 2 could never go to another (MQTT5-4.8.2-5).
+            Some(_) => edit.add(
+                filter,
+                SubscriptionOptions { qos: options.qos.min(QoS::AtLeastOnce), ..options },
+                max,
+            ),
+        };
+        let codes: Vec<_> = input.added.iter().map(|(filter, options)| add(filter, *options)).collect();
         let item = is_persistent.then(|| self.wanted_stored(&before, input, &codes, position)).flatten();
         item.as_ref().map_or(Ok(()), |item| self.spool.check_room(item))?;
 
@@ -198,6 +204,12 @@ impl Catalog {
             } else {
                 self.sessions.update(Arc::clone(&session));
             }
+            for (filter, _) in removed.iter().filter(|(it, _)| split_shared(it).is_some()) {
+                if session.subscriptions.get(filter).is_none() {
+                    self.leave_group(&session, filter, events);
+                }
+            }
+            added.iter().for_each(|(filter, _)| self.join_group(&session, filter, events));
             events.push(Event::SubscriptionsChanged { session, added, removed });
         }
         let spooled = item.map(|item| self.add_to_spool(item, None, events));
@@ -213,8 +225,9 @@ impl Catalog {
         position: LogPosition,
     ) -> Option<SpoolItem> {
         let added = input.added.iter().zip(codes).zip(&input.wants_stored);
-        let queued =
-            added.filter(|((_, code), wants)| **wants && **code == SubackCode::Granted(QoS::AtLeastOnce));
+        let queued = added.filter(|((_, code), wants)| {
+            **wants && matches!(code, SubackCode::Granted(QoS::AtLeastOnce | QoS::ExactlyOnce))
+        });
         let filters: Vec<SmolStr> = queued.map(|(((filter, _), _), _)| filter.clone()).collect();
         let is_needed = !filters.is_empty() && self.has_stored_messages(&session.principal.space());
         is_needed.then_some(SpoolItem::Subscribed { session: session.id, filters, position })
@@ -312,6 +325,7 @@ impl Catalog {
         if cause == CloseCause::Revoked {
             self.withdraw_will((id, session.epoch), events);
         }
+        self.leave_groups(&session, events);
         events.push(Event::SessionClosed { session, cause });
         if let Some(persistent) = self.persistent_session_of(id) {
             self.detach(persistent, at, events);

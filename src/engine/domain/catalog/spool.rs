@@ -54,7 +54,7 @@ pub enum SpoolItem {
         /// The persistent session of its publisher, which may have asked not to get its own messages.
         origin: Option<SessionId>,
     },
-    /// A persistent session has new subscriptions with QoS 1, and wants what is stored for them.
+    /// A persistent session has new subscriptions with QoS 1 or 2, and wants what is stored for them.
     Subscribed {
         /// The session.
         session: SessionId,

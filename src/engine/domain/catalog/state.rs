@@ -9,6 +9,7 @@ use imbl::{OrdMap, OrdSet};
 use smol_str::SmolStr;
 
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource};
+use super::groups::GroupTable;
 use super::listing::Listing;
 use super::messages::Messages;
 use super::operation::{IdempotencyKey, IdempotencyRecord, Operation};
@@ -23,7 +24,9 @@ use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, OperationId, Reg
 use crate::domain::monitoring::MonitoringRecord;
 use crate::domain::placement::Placement;
 use crate::domain::principal::Principal;
+use crate::domain::queue::once::Seen;
 use crate::domain::quota::CatalogLimits;
+use crate::domain::session::SessionId;
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::{ApiToken, TokenHash};
@@ -49,6 +52,9 @@ pub struct Catalog {
     /// Those of connections.
     pub(super) sessions: Sessions,
     pub(super) persistent: PersistentSessions,
+    /// Of the persistent sessions that have stored messages with QoS 2.
+    pub(super) seen: OrdMap<SessionId, Arc<Seen>>,
+    pub(super) groups: GroupTable,
     pub(super) wills: WillTable,
     pub(super) spool: Spool,
     pub(super) placements: Arc<Vec<Placement>>,
@@ -151,6 +157,8 @@ impl Catalog {
         Self {
             sessions: Sessions::default(),
             persistent: PersistentSessions::default(),
+            seen: OrdMap::new(),
+            groups: GroupTable::default(),
             wills: WillTable::default(),
             spool: Spool::default(),
             placements: Arc::default(),

@@ -286,12 +286,13 @@ impl Catalog {
             qos: will.qos,
             at,
             origin: None,
+            tag: None,
             publisher: pending.principal.device().filter(|_| topic.is_free()).cloned(),
         };
         // What a quota keeps from being stored is still delivered.
         let is_stored = (retain || topic.is_permanent()) && self.store_message(position, &message).is_ok();
         let mut misses_queues = false;
-        if self.has_persistent_sessions(&message.space) && (is_stored || will.qos != QoS::AtMostOnce) {
+        if self.has_queues(&message.space) && (is_stored || will.qos != QoS::AtMostOnce) {
             let item = SpoolItem::message(&message, retain && is_stored, is_stored, true, pending.session);
             misses_queues = !self.spool.has_room(&item, 2 * SPOOL_BYTES_MAX);
             if !misses_queues {

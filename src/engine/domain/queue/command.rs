@@ -1,10 +1,12 @@
 //! The commands of a partition. None can fail, and none has a result.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use smol_str::SmolStr;
 
 use super::message::QueuedMessage;
+use super::once::PublishTag;
 use super::{QueueId, QueuePosition};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
@@ -23,6 +25,8 @@ pub struct QueueBatch {
 pub enum QueueCommand {
     /// Adds a message to these queues, and makes those that are not there.
     Append(Vec<QueueId>, Arc<QueuedMessage>),
+    /// So many of the next commands append one message with QoS 2. They are skipped if the partition has had it.
+    Once(PublishTag, u32),
     /// Changes one queue.
     Change(QueueId, QueueChange),
     /// The epochs of a node before this stamp are over: their connections have ended, and their messages come too late.
@@ -31,11 +35,15 @@ pub enum QueueCommand {
     Taken(Stamp),
 }
 
-impl QueueCommand {
-    /// About how large it is, if it carries a message.
-    pub fn bytes(&self) -> usize {
-        if let Self::Append(queues, message) = self { message.bytes() + 8 * queues.len() } else { 0 }
-    }
+/// About how large commands are that carry messages. The forms of one message follow each other, and share its bytes.
+pub fn appended_bytes(commands: &[QueueCommand]) -> usize {
+    let mut before: Option<&QueuedMessage> = None;
+    let bytes = commands.iter().map(|command| {
+        let QueueCommand::Append(queues, message) = command else { return 0 };
+        let is_same = before.replace(message).is_some_and(|before| message.is_form_of(before));
+        8 * queues.len() + if is_same { message.name.len() } else { message.bytes() }
+    });
+    bytes.sum()
 }
 
 /// A change of one queue.
@@ -55,8 +63,28 @@ pub enum QueueChange {
         /// The number of the first message that it was not sent.
         sent: u64,
     },
-    /// The client has acknowledged the messages before a place.
+    /// The client has completed the messages before a place.
     Progress(NewHead),
+    /// The client has answered these messages with PUBACK or PUBREC. They stay until [`Self::Progress`] passes them.
+    Receipt(Vec<Range<QueuePosition>>),
+    /// Members of a group have acknowledged these messages, none of which is older than this time.
+    Acknowledge(Vec<Range<QueuePosition>>, Timestamp),
+    /// The client is about to publish with QoS 2. Ignored if a newer connection may have read the serials.
+    Receive {
+        /// When its connection was opened.
+        connection: Stamp,
+        /// The serial of the first identifier; the others follow.
+        first_serial: u64,
+        /// The packet identifiers.
+        identifiers: Vec<u16>,
+    },
+    /// These packet identifiers are free again. Ignored likewise.
+    Release {
+        /// When the connection was opened.
+        connection: Stamp,
+        /// The packet identifiers.
+        identifiers: Vec<u16>,
+    },
     /// The messages before a place are dropped, at this time.
     Trim(NewHead, TrimReason, Timestamp),
     /// The session has ended.

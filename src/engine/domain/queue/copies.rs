@@ -9,7 +9,7 @@ use super::command::QueueCommand;
 use super::message::QueuedMessage;
 use super::{QueueAddress, QueueId};
 use crate::domain::index::Matches;
-use crate::domain::session::SessionId;
+use crate::domain::session::{EVERY_PARTITION, SessionId};
 use crate::domain::subscription::{Grant, SubscriptionOptions};
 use crate::mqtt::characters::is_sendable;
 use crate::mqtt::packet::publish::put_subscription_identifier;
@@ -18,14 +18,15 @@ use crate::mqtt::qos::QoS;
 /// The queues of one partition that get a message in the same form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueueCopy {
-    /// Their partition.
-    pub partition: u16,
+    /// Their partition, or [`EVERY_PARTITION`] for groups.
+    partition: u16,
     queues: Vec<QueueId>,
     form: CopyForm,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 struct CopyForm {
+    qos: QoS,
     name: Bytes,
     identifiers: Bytes,
     retain_as_published: bool,
@@ -68,7 +69,7 @@ pub fn copies(
             let Some(QueueAddress { partition, queue }) = QueueAddress::of(session) else { continue };
             let mut add = |form| sorted.entry((partition, form)).or_default().push(queue);
             let Some(mut asked) = asked(session, granted, &group.name) else {
-                add(CopyForm { name: name.clone(), ..CopyForm::default() });
+                add(CopyForm { qos: granted.qos(), name: name.clone(), ..CopyForm::default() });
                 continue;
             };
             let has_no_local = asked.iter().any(|asked| asked.no_local);
@@ -83,7 +84,8 @@ pub fn copies(
 }
 
 fn form(name: &Bytes, asked: &[SubscriptionOptions], is_own: Option<(SessionId, bool)>) -> Option<CopyForm> {
-    asked.iter().any(|asked| asked.qos != QoS::AtMostOnce).then(|| CopyForm {
+    asked.iter().map(|asked| asked.qos).max().filter(|qos| *qos != QoS::AtMostOnce).map(|qos| CopyForm {
+        qos,
         name: name.clone(),
         identifiers: encode_identifiers(asked.iter()),
         retain_as_published: asked.iter().any(|asked| asked.retain_as_published),
@@ -91,19 +93,55 @@ fn form(name: &Bytes, asked: &[SubscriptionOptions], is_own: Option<(SessionId, 
     })
 }
 
+/// The partitions that get a message, one bit each. Groups get it in the `home` of its publisher: that spreads a fleet
+/// over all partitions, and keeps the order of each device.
+pub fn partitions_of(copies: &[QueueCopy], home: u16) -> u64 {
+    copies.iter().fold(0, |all, copy| all | 1 << copy.partition(home))
+}
+
+/// The numbers of the bits that are set.
+pub fn each_partition(mut partitions: u64) -> impl Iterator<Item = u16> {
+    std::iter::from_fn(move || {
+        let first = (partitions != 0).then(|| partitions.trailing_zeros() as u16)?;
+        partitions &= partitions - 1;
+        Some(first)
+    })
+}
+
+/// The commands that add a message to its queues in one partition, as it was published by the client of `origin`.
+pub fn appends<'a>(
+    copies: &'a [QueueCopy],
+    (partition, home): (u16, u16),
+    published: &'a Arc<QueuedMessage>,
+    origin: Option<SessionId>,
+) -> impl Iterator<Item = QueueCommand> + 'a {
+    let of = |partition: u16| {
+        let rest = &copies[copies.partition_point(|copy| copy.partition < partition)..];
+        rest.iter().take_while(move |copy| copy.partition == partition)
+    };
+    let of_groups = of(EVERY_PARTITION).take_while(move |_| partition == home);
+    of(partition).chain(of_groups).filter_map(move |copy| copy.append(published, origin))
+}
+
 impl QueueCopy {
-    /// The command that adds a message as it was published, by the client of `origin`, if these queues get it.
-    pub fn append(&self, published: &Arc<QueuedMessage>, origin: Option<SessionId>) -> Option<QueueCommand> {
-        let CopyForm { name, identifiers, retain_as_published, is_own } = &self.form;
+    fn partition(&self, home: u16) -> u16 {
+        if self.partition == EVERY_PARTITION { home } else { self.partition }
+    }
+
+    fn append(&self, published: &Arc<QueuedMessage>, origin: Option<SessionId>) -> Option<QueueCommand> {
+        let CopyForm { qos, name, identifiers, retain_as_published, is_own } = &self.form;
         if is_own.is_some_and(|(session, is_own)| is_own != (Some(session) == origin)) {
             return None;
         }
-        let retain = published.retain && *retain_as_published;
-        let message = if name.is_empty() && identifiers.is_empty() && retain == published.retain {
+        let (qos, retain) = (published.qos.min(*qos), published.retain && *retain_as_published);
+        let message = if name.is_empty()
+            && identifiers.is_empty()
+            && (qos, retain) == (published.qos, published.retain)
+        {
             Arc::clone(published)
         } else {
             let (name, identifiers) = (name.clone(), identifiers.clone());
-            Arc::new(QueuedMessage { name, identifiers, retain, ..QueuedMessage::clone(published) })
+            Arc::new(QueuedMessage { name, identifiers, qos, retain, ..QueuedMessage::clone(published) })
         };
         Some(QueueCommand::Append(self.queues.clone(), message))
     }

@@ -15,7 +15,7 @@ pub struct QueuedMessage {
     pub topic: Bytes,
     /// The name under which it is sent; empty if that is the topic.
     pub name: Bytes,
-    /// 1, or 0 for a stored message that was published so.
+    /// The QoS with which it is sent; 0 only for a stored message that was published so.
     pub qos: QoS,
     /// Whether it is sent with RETAIN.
     pub retain: bool,
@@ -28,9 +28,9 @@ pub struct QueuedMessage {
 }
 
 impl QueuedMessage {
-    /// A message as it was published, without RETAIN. A queue sends at most QoS 1.
+    /// A message as it was published, without RETAIN.
     pub fn new(at: Timestamp, topic: Bytes, qos: QoS, properties: Bytes, payload: Bytes) -> Self {
-        let (name, identifiers, qos) = (Bytes::new(), Bytes::new(), qos.min(QoS::AtLeastOnce));
+        let (name, identifiers) = (Bytes::new(), Bytes::new());
         Self { at, topic, name, qos, retain: false, identifiers, properties, payload }
     }
 
@@ -51,8 +51,23 @@ impl QueuedMessage {
         let waited_s = now.nanoseconds.saturating_sub(self.at.nanoseconds) / 1_000_000_000;
         // An interval of 0 lets a message reach those who are connected, as it does without a queue.
         let left_s = u64::from(expiry_s.max(1)).checked_sub(waited_s).filter(|left_s| *left_s > 0)?;
+        Some(self.properties_with_expiry(expiry_s.min(left_s as u32)))
+    }
+
+    /// Its properties with another expiry interval.
+    pub fn properties_with_expiry(&self, expiry_s: u32) -> Bytes {
         let mut counted = Vec::with_capacity(self.properties.len());
-        properties.write_with_expiry(expiry_s.min(left_s as u32), &mut counted);
-        Some(counted.into())
+        Properties::from_checked(&self.properties).write_with_expiry(expiry_s, &mut counted);
+        counted.into()
+    }
+
+    /// Whether both are forms of one message, and share its memory.
+    pub fn is_form_of(&self, other: &Self) -> bool {
+        let is_shared = |one: &Bytes, other: &Bytes| {
+            one.len() == other.len() && (one.is_empty() || one.as_ptr() == other.as_ptr())
+        };
+        is_shared(&self.payload, &other.payload)
+            && is_shared(&self.topic, &other.topic)
+            && is_shared(&self.properties, &other.properties)
     }
 }

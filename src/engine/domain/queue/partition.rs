@@ -3,68 +3,17 @@
 //! It never reads the disk. New messages stay in memory until its owner saves them, so one that is acknowledged soon is
 //! never saved at all. Of the saved ones it knows only their places.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
-use super::command::{Backfill, NewHead, QueueBatch, QueueChange, QueueCommand, TrimReason};
-use super::message::QueuedMessage;
-use super::{QueueId, QueuePosition, SPAN};
+use super::command::{QueueBatch, QueueChange, QueueCommand, TrimReason};
+use super::once::PublishTag;
+use super::state::{Queue, QueueState, SavedMessages};
+use super::{QueueId, QueuePosition};
 use crate::domain::stamp::Stamp;
-use crate::domain::timestamp::Timestamp;
 
 /// What a message in memory costs beside its bytes, and each queue that has it.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
 const REFERENCE_BYTES: usize = 48;
-/// Most SUBSCRIBE packets of a session that are still to get stored messages; beyond it the oldest gets no more.
-const BACKFILLS_MAX: usize = 1024;
-
-/// What is on record of a queue, beside its messages.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct QueueState {
-    /// The first message that is not acknowledged.
-    pub head: QueuePosition,
-    /// The place of the next message.
-    pub end: QueuePosition,
-    /// The head was published at this time or later.
-    pub oldest_at: Timestamp,
-    /// A catalog that is as far has its owner, or the session has ended.
-    pub created: Stamp,
-    /// The newest connection.
-    pub connection: Stamp,
-    /// Its node, while it lasts.
-    pub node: Option<u32>,
-    /// Messages with lower numbers may have been sent to an earlier connection.
-    pub sent: u64,
-    /// Messages that were dropped at its limits.
-    pub dropped: u64,
-    /// When that last happened.
-    pub last_dropped_at: Option<Timestamp>,
-    /// Subscriptions that are still to get stored messages.
-    pub backfills: Vec<Backfill>,
-}
-
-/// A queue.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Queue {
-    /// Equal on all replicas.
-    pub state: QueueState,
-    /// Its last messages, which this replica has not saved.
-    pub unsaved: VecDeque<Arc<QueuedMessage>>,
-    /// What this replica has saved.
-    pub saved: SavedMessages,
-    is_changed: bool,
-}
-
-/// The messages of a queue that a replica has saved.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct SavedMessages {
-    /// The number of the first.
-    pub from: u64,
-    /// The number after the last.
-    pub to: u64,
-    /// Whether some are saved once for several queues.
-    pub has_shared: bool,
-}
 
 /// What a command has done, for the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,94 +55,6 @@ pub struct Partition {
     unsaved_bytes: usize,
 }
 
-impl QueueState {
-    /// Messages that are not acknowledged.
-    pub fn messages(&self) -> u64 {
-        self.end.number - self.head.number
-    }
-
-    /// Their bytes.
-    pub fn bytes(&self) -> u64 {
-        self.end.offset.saturating_sub(self.head.offset)
-    }
-
-    /// A connection is gone without saying how far it has come.
-    fn lose_connection(&mut self) {
-        if self.node.take().is_some() {
-            self.sent = self.sent.max(self.end.number.min(self.head.number + SPAN));
-        }
-    }
-
-    fn forget_backfills_of(&mut self, newer: &Backfill) {
-        self.backfills.retain_mut(|known| {
-            known.filters.retain(|filter| known.since > newer.since || !newer.filters.contains(filter));
-            !known.filters.is_empty()
-        });
-    }
-}
-
-impl Queue {
-    /// The number of the first message that is not saved.
-    pub fn first_unsaved(&self) -> u64 {
-        self.state.end.number - self.unsaved.len() as u64
-    }
-
-    /// Returns how many messages are gone.
-    fn move_head(&mut self, NewHead { position, oldest_at }: NewHead) -> u64 {
-        let before = self.state.head.number;
-        if position.number < before || position.number > self.state.end.number {
-            return 0;
-        }
-        self.unsaved.drain(..position.number.saturating_sub(self.first_unsaved()) as usize);
-        self.state.head = position;
-        self.state.oldest_at = self.state.oldest_at.max(oldest_at);
-        position.number - before
-    }
-
-    /// When the head was published, or a time before that.
-    pub fn oldest_at(&self) -> Option<Timestamp> {
-        match self.first_unsaved() == self.state.head.number {
-            true => self.unsaved.front().map(|head| head.at),
-            false => Some(self.state.oldest_at),
-        }
-    }
-
-    fn change(&mut self, change: QueueChange, mut dropped: impl FnMut(u64, TrimReason)) {
-        let state = &mut self.state;
-        match change {
-            QueueChange::Attach { connection, node } if connection > state.connection => {
-                state.lose_connection();
-                (state.connection, state.node) = (connection, Some(node));
-            }
-            QueueChange::Detach { connection, sent } if connection >= state.connection => {
-                if connection > state.connection {
-                    state.lose_connection();
-                }
-                (state.connection, state.node) = (connection, None);
-                state.sent = state.sent.max(sent.min(state.end.number));
-            }
-            QueueChange::Progress(head) => drop(self.move_head(head)),
-            QueueChange::Trim(head, reason, at) => {
-                let messages = self.move_head(head);
-                if messages > 0 && reason != TrimReason::Purged {
-                    (self.state.dropped, self.state.last_dropped_at) =
-                        (self.state.dropped + messages, Some(at));
-                }
-                dropped(messages, reason);
-            }
-            QueueChange::Backfill(backfill) => {
-                state.forget_backfills_of(&backfill);
-                if state.backfills.len() == BACKFILLS_MAX {
-                    state.backfills.remove(0);
-                }
-                state.backfills.push(backfill);
-            }
-            QueueChange::EndBackfill(backfill) => state.forget_backfills_of(&backfill),
-            QueueChange::Attach { .. } | QueueChange::Detach { .. } | QueueChange::Drop => {}
-        }
-    }
-}
-
 impl Partition {
     /// As it was saved: each queue with whether it shares messages.
     pub fn restored(
@@ -232,19 +93,20 @@ impl Partition {
     ) {
         let fence = |node| self.state.fences.get(&node).map_or(0, |fence| fence.entry());
         let is_late = origin.is_some_and(|(node, epoch)| epoch < fence(node));
-        for command in commands {
+        let mut commands = commands.into_iter();
+        while let Some(command) = commands.next() {
             match command {
-                QueueCommand::Append(..) if is_late => {}
+                QueueCommand::Append(..) | QueueCommand::Once(..) if is_late => {}
+                QueueCommand::Once(tag, appends) => {
+                    if !self.is_new(&tag, stamp, &mut effect) {
+                        commands.by_ref().take(appends as usize).for_each(drop);
+                    }
+                }
                 QueueCommand::Append(queues, message) => {
                     self.unsaved_bytes +=
                         message.bytes() + MESSAGE_OVERHEAD_BYTES + queues.len() * REFERENCE_BYTES;
                     for id in queues {
-                        let Queue { state, unsaved, .. } = self.changing(id, stamp);
-                        if state.messages() == 0 {
-                            state.oldest_at = message.at;
-                        }
-                        state.end = state.end.after(&message);
-                        unsaved.push_back(Arc::clone(&message));
+                        self.changing(id, stamp).append(&message);
                         effect(id, QueueEffect::Changed);
                     }
                 }
@@ -253,6 +115,22 @@ impl Partition {
                 QueueCommand::Taken(stamp) => self.state.taken = self.state.taken.max(stamp),
             }
         }
+    }
+
+    /// Notes a message with QoS 2 under the id of its publisher's queue, so that the note ends with that session.
+    fn is_new(
+        &mut self,
+        tag: &PublishTag,
+        stamp: Stamp,
+        effect: &mut impl FnMut(QueueId, QueueEffect),
+    ) -> bool {
+        let id = tag.publisher.queue;
+        let exchanges = self.changing(id, stamp).state.exchanges.get_or_insert_default();
+        let is_new = exchanges.seen.insert(tag);
+        if exchanges.home.replace(tag.publisher.partition).is_none() {
+            effect(id, QueueEffect::Changed);
+        }
+        is_new
     }
 
     fn changing(&mut self, id: QueueId, created: Stamp) -> &mut Queue {

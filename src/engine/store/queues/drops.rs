@@ -57,11 +57,11 @@ impl DropLog {
     pub(super) fn write(&mut self, catalog: &Catalog, now: Timestamp) {
         self.named.retain(|_, drops| drops.messages > 0 || drops.quiet_until > now);
         for (address, drops) in self.named.iter_mut().filter(|(_, drops)| drops.quiet_until <= now) {
-            let (messages, session) = (std::mem::take(&mut drops.messages), address.session());
+            let messages = std::mem::take(&mut drops.messages);
             drops.quiet_until = now.plus_seconds(PAUSE_S);
-            let Some(owner) = catalog.session(session) else { continue };
+            let Some(owner) = catalog.queue_owner(*address) else { continue };
             let limit = if drops.reason == TrimReason::Age { "age" } else { "size" };
-            let (login, client_id) = (owner.principal.id(), owner.client_id.as_str());
+            let (session, login, client_id) = (owner.id, owner.principal.id(), owner.client_id.as_str());
             tracing::warn!(target: LOG_TARGET, %session, login, client_id, messages, limit,
                 "a queue has dropped its oldest messages; see device_queue and backend_queue");
         }

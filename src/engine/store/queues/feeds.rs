@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use rookery_cluster::partitions::Asker;
 
-use super::turn::{LeaderTurn, READ_BYTES};
+use super::turn::LeaderTurn;
 use crate::domain::queue::command::{QueueChange, QueueCommand};
 use crate::domain::queue::feed::QueuePage;
-use crate::domain::queue::partition::Queue;
+use crate::domain::queue::state::Queue;
 use crate::domain::queue::{QueueId, SPAN};
 use crate::store::wire::queue_request::{Fetch, QueueAnswer};
 
@@ -102,22 +102,17 @@ impl Feeds {
     }
 }
 
-/// Sends the next page, if there is one.
+/// Sends the next page, if there is one. The first is sent even if it is empty: the connection needs its exchanges.
 fn answer(waiting: &Waiting, queue: &Queue, turn: &mut LeaderTurn<'_>) -> io::Result<bool> {
     let (state, fetch) = (&queue.state, waiting.fetch);
     let first = fetch.from.map_or(state.head, |from| from.max(state.head));
-    let count = state.end.number.min(state.head.number + SPAN).saturating_sub(first.number) as usize;
-    if count == 0 {
+    let count = state.end.number.min(state.head.number + SPAN).saturating_sub(first.number);
+    if count == 0 && fetch.from.is_some() {
         return Ok(false);
     }
-    let (mut messages, mut bytes) = (Vec::new(), 0);
-    turn.saved.read((fetch.queue, queue), first.number, |message| {
-        bytes += message.bytes();
-        messages.push(message);
-        messages.len() < count && bytes < fetch.bytes_max as usize
-    })?;
-    turn.spent_bytes += if first.number < queue.first_unsaved() { bytes.max(READ_BYTES) } else { bytes };
-    let page = QueuePage { first, messages, sent: state.sent };
+    let messages = turn.read((fetch.queue, queue), first.number, count, fetch.bytes_max)?;
+    let exchanges = state.exchanges.as_ref().filter(|_| fetch.from.is_none()).cloned();
+    let page = QueuePage { first, messages, sent: state.sent, exchanges };
     turn.actions.answer(waiting.asker, QueueAnswer { page, ..QueueAnswer::default() }.encode());
     Ok(true)
 }

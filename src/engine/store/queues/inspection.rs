@@ -6,7 +6,7 @@ use std::io;
 
 use rookery_cluster::partitions::Asker;
 
-use super::turn::{LeaderTurn, READ_BYTES};
+use super::turn::LeaderTurn;
 use crate::domain::queue::command::{NewHead, QueueChange, QueueCommand, TrimReason};
 use crate::domain::queue::feed::QueuePage;
 use crate::domain::queue::{QueueAddress, QueueId, QueueReport};
@@ -15,7 +15,7 @@ use crate::store::wire::queue_request::{QueueAnswer, QueueRequest};
 /// Requests that may wait; more get no answer.
 const WAITING_MAX: usize = 1024;
 /// A peek ends with the message that reaches this size.
-const PEEKED_BYTES: usize = 1 << 20;
+const PEEKED_BYTES: u32 = 1 << 20;
 
 #[derive(Default)]
 pub(super) struct Inspections {
@@ -49,7 +49,7 @@ impl Inspections {
                     sizes.sort_unstable();
                     answer.reports = reports(sizes.iter().take(count as usize).map(|(_, id)| *id), turn)?;
                 }
-                QueueRequest::Peek(id, count) => answer.page = peek(id, count as usize, turn)?,
+                QueueRequest::Peek(id, count) => answer.page = peek(id, count.into(), turn)?,
                 QueueRequest::Purge(id)
                     if let Some(queue) = machine.queue(id)
                         && queue.state.messages() > 0 =>
@@ -60,7 +60,7 @@ impl Inspections {
                     self.purging.push((asker, id, queue.state.end.number, queue.state.messages()));
                     continue;
                 }
-                QueueRequest::Purge(_) | QueueRequest::Fetch(_) => {}
+                QueueRequest::Purge(_) | QueueRequest::Fetch(_) | QueueRequest::Take(_) => {}
             }
             turn.actions.answer(asker, answer.encode());
         }
@@ -68,18 +68,15 @@ impl Inspections {
     }
 }
 
-fn peek(id: QueueId, count: usize, turn: &mut LeaderTurn<'_>) -> io::Result<QueuePage> {
-    let Some(queue) = turn.saved.machine.queue(id).filter(|_| count > 0) else {
-        return Ok(QueuePage::default());
-    };
-    let (first, mut messages, mut bytes) = (queue.state.head, Vec::new(), 0);
-    turn.saved.read((id, queue), first.number, |message| {
-        bytes += message.bytes();
-        messages.push(message);
-        messages.len() < count && bytes < PEEKED_BYTES
-    })?;
-    turn.spent_bytes += bytes.max(READ_BYTES);
-    Ok(QueuePage { first, messages, sent: queue.state.sent })
+fn peek(id: QueueId, count: u64, turn: &mut LeaderTurn<'_>) -> io::Result<QueuePage> {
+    let Some(queue) = turn.saved.machine.queue(id) else { return Ok(QueuePage::default()) };
+    let messages = turn.read((id, queue), queue.state.head.number, count, PEEKED_BYTES)?;
+    Ok(QueuePage {
+        first: queue.state.head,
+        messages,
+        sent: queue.state.sent,
+        exchanges: queue.state.exchanges.clone(),
+    })
 }
 
 fn reports(

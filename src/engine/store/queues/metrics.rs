@@ -1,8 +1,14 @@
 //! What is counted of queues.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use parking_lot::Mutex;
+
+use crate::domain::queue::QueueId;
+use crate::domain::queue::state::Queue;
+use crate::domain::timestamp::Timestamp;
 use crate::observe::histogram::Histogram;
 
 /// Of the partitions that this node leads, so that sums over all nodes count everything once.
@@ -14,6 +20,8 @@ pub struct QueueMetrics {
     pub queued_bytes: AtomicU64,
     /// The age of the oldest. Of a queue that is being read it may be that of the message before.
     pub oldest_seconds: AtomicU64,
+    /// The same for each group that has queues.
+    pub groups: Mutex<BTreeMap<QueueId, GroupBacklog>>,
     /// Messages dropped because their queue had too many, or too many bytes.
     pub dropped_full: AtomicU64,
     /// Messages dropped because they had waited for too long.
@@ -30,4 +38,24 @@ pub struct QueueMetrics {
     pub commit_times: Histogram,
     /// How long this node's log of the partitions waited for the disk.
     pub sync_times: Arc<Histogram>,
+}
+
+/// What waits in some queues.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct GroupBacklog {
+    /// Messages that are not acknowledged.
+    pub messages: u64,
+    /// Their bytes.
+    pub bytes: u64,
+    /// The age of the oldest.
+    pub oldest_seconds: u64,
+}
+
+impl GroupBacklog {
+    pub(super) fn add(&mut self, queue: &Queue, now: Timestamp) {
+        let age_s = queue.oldest_at().map_or(0, |at| now.seconds().saturating_sub(at.seconds()));
+        self.messages += queue.state.messages();
+        self.bytes += queue.state.bytes();
+        self.oldest_seconds = self.oldest_seconds.max(age_s);
+    }
 }

@@ -1,13 +1,14 @@
-//! The queues of persistent sessions, in their partitions.
+//! The queues of persistent sessions and groups, in their partitions.
 //!
 //! [`Queues`] is how the rest of the node adds to them and reads them, wherever their leaders are. On the nodes that
 //! hold replicas, [`owner`] is the machine: each partition with what is [`saved`] of it, and in each [`turn`] of a
-//! leader its [`feeds`], the [`spool`], its [`upkeep`] and the [`inspection`] by operators. The [`directory`] is its
-//! view of the catalog; [`metrics`] and [`drops`] count.
+//! leader its [`feeds`] and [`dealers`], the [`spool`], its [`upkeep`] and the [`inspection`] by operators. The
+//! [`directory`] is its view of the catalog; [`metrics`] and [`drops`] count.
 //!
 //! Invariants: applying a command reads no catalog, clock or disk; the catalog never waits for a partition; a message
 //! leaves a queue only by an acknowledgement, or for a reason that is counted.
 
+mod dealers;
 mod directory;
 mod drops;
 mod feeds;
@@ -29,13 +30,14 @@ use rookery_cluster::partitions::{PartitionOptions, PartitionOwner, Partitions};
 use tokio::sync::oneshot;
 
 pub use self::directory::{QueueDirectory, QueueSignals};
-pub use self::metrics::QueueMetrics;
+pub use self::metrics::{GroupBacklog, QueueMetrics};
 use self::owner::QueueOwner;
 use super::wire::queue::encode_batch;
 pub use super::wire::queue_request::Fetch;
 use super::wire::queue_request::{QueueAnswer, QueueRequest};
 use crate::clock;
 use crate::domain::queue::command::QueueBatch;
+use crate::domain::queue::dealer::Take;
 use crate::domain::queue::feed::QueuePage;
 use crate::domain::queue::{QueueAddress, QueueId, QueueReport, QueuedMessage};
 
@@ -125,7 +127,26 @@ impl Queues {
         fetch: Fetch,
         on_page: impl FnOnce(Option<QueuePage>) + Send + 'static,
     ) -> PendingRequest {
-        self.partitions.request(partition, QueueRequest::Fetch(fetch).encode(), move |answer| {
+        self.request_page(partition, &QueueRequest::Fetch(fetch), on_page)
+    }
+
+    /// As [`Self::fetch`], for members of a group.
+    pub fn take(
+        &self,
+        partition: u16,
+        take: Take,
+        on_page: impl FnOnce(Option<QueuePage>) + Send + 'static,
+    ) -> PendingRequest {
+        self.request_page(partition, &QueueRequest::Take(take), on_page)
+    }
+
+    fn request_page(
+        &self,
+        partition: u16,
+        request: &QueueRequest,
+        on_page: impl FnOnce(Option<QueuePage>) + Send + 'static,
+    ) -> PendingRequest {
+        self.partitions.request(partition, request.encode(), move |answer| {
             // A copy, or a small page of a slow client would keep the whole frame in which it came.
             let answer = bytes::Bytes::copy_from_slice(&answer);
             on_page(QueueAnswer::decode(answer, partition).ok().map(|answer| answer.page));
@@ -178,7 +199,13 @@ impl Queues {
     ) -> Result<Vec<(u64, QueuedMessage)>, QueueError> {
         let request = QueueRequest::Peek(address.queue, count.try_into().unwrap_or(u32::MAX));
         let page = self.ask(address.partition, request).await?.page;
-        Ok((page.first.number..).zip(page.messages.into_iter().map(Arc::unwrap_or_clone)).collect())
+        let (mut next, acknowledged) = (page.first, page.exchanges.unwrap_or_default().acknowledged);
+        let unacknowledged = page.messages.into_iter().filter_map(|message| {
+            let position = next;
+            next = position.after(&message);
+            (!acknowledged.contains(&position)).then(|| (position.number, Arc::unwrap_or_clone(message)))
+        });
+        Ok(unacknowledged.collect())
     }
 
     /// Drops all that waits in a queue, and returns how many messages that was.

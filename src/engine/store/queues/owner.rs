@@ -13,20 +13,23 @@ use rookery_cluster::partitions::{
     RecordChanges, ReplicaSet,
 };
 
+use super::dealers::Dealers;
 use super::directory::{QueueDirectory, QueueSignals};
 use super::drops::{DropLog, LOG_TARGET};
 use super::feeds::Feeds;
 use super::inspection::Inspections;
-use super::metrics::QueueMetrics;
+use super::metrics::{GroupBacklog, QueueMetrics};
 use super::saved::{SavedPartition, damaged};
 use super::spool::{SpoolReader, SpooledCopies};
 use super::turn::LeaderTurn;
 use super::upkeep::Upkeep;
 use crate::domain::catalog::Catalog;
 use crate::domain::placement::Placement;
-use crate::domain::queue::QueueAddress;
 use crate::domain::queue::partition::QueueEffect;
+use crate::domain::queue::state::Queue;
+use crate::domain::queue::{QueueAddress, QueueId, QueueLimits};
 use crate::domain::stamp::Stamp;
+use crate::domain::timestamp::Timestamp;
 use crate::store::wire::queue::decode_batch;
 use crate::store::wire::queue_request::QueueRequest;
 
@@ -39,6 +42,7 @@ const GAUGE_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Default)]
 struct Leader {
     feeds: Feeds,
+    dealers: Dealers,
     upkeep: Upkeep,
     spool: SpoolReader,
     inspections: Inspections,
@@ -66,6 +70,7 @@ pub(super) struct QueueOwner {
     metrics: Arc<QueueMetrics>,
     replicas: BTreeMap<u16, Replica>,
     drops: DropLog,
+    group_limits: BTreeMap<QueueId, QueueLimits>,
     served: Option<(u32, u64)>,
     epoch: Option<NodeEpoch>,
     placements: Vec<Placement>,
@@ -87,6 +92,7 @@ impl QueueOwner {
             drops: DropLog::new(Arc::clone(&metrics)),
             metrics,
             replicas: BTreeMap::new(),
+            group_limits: BTreeMap::new(),
             served: None,
             epoch: None,
             placements: Vec::new(),
@@ -99,13 +105,12 @@ impl QueueOwner {
     /// Returns whether the placement has changed.
     fn take_news(&mut self) -> bool {
         let Some(news) = self.signals.take() else { return false };
-        for address in news.ended.into_iter().filter_map(QueueAddress::of) {
-            let leader =
-                self.replicas.get_mut(&address.partition).and_then(|replica| replica.leader.as_mut());
-            leader.into_iter().for_each(|leader| leader.upkeep.look_at(address.queue));
-        }
         for replica in self.replicas.values_mut() {
-            replica.leader.iter_mut().for_each(|leader| leader.spool.has_more |= news.spool);
+            let Replica { saved, leader: Some(leader) } = replica else { continue };
+            // A group has a queue in every partition, and so may a session that has published with QoS 2.
+            let ended = news.ended.iter().map(|owner| QueueId::of(*owner));
+            ended.filter(|id| saved.machine.queue(*id).is_some()).for_each(|id| leader.upkeep.look_at(id));
+            leader.spool.has_more |= news.spool;
             if news.limits {
                 replica.look_at_all();
             }
@@ -158,21 +163,45 @@ impl QueueOwner {
 
     /// Sets the gauges, and has the reports repeated that the catalog lacks.
     fn check(&mut self, catalog: &Catalog) {
-        let (now, mut messages, mut bytes) = (self.directory.now(), 0, 0);
-        let mut oldest_at = now;
+        let (now, mut all) = (self.directory.now(), GroupBacklog::default());
         for (partition, Replica { saved, leader }) in &mut self.replicas {
             let Some(leader) = leader else { continue };
             leader.reported = catalog.spool_taken(*partition);
-            for (_, queue) in saved.machine.queues() {
-                (messages, bytes) = (messages + queue.state.messages(), bytes + queue.state.bytes());
-                oldest_at = oldest_at.min(queue.oldest_at().unwrap_or(now));
-            }
+            leader.dealers.tidy(saved, catalog);
+            saved.machine.queues().for_each(|(_, queue)| all.add(queue, now));
         }
         self.settled.values_mut().for_each(|(_, is_told)| *is_told = false);
-        self.metrics.queued_messages.store(messages, Ordering::Relaxed);
-        self.metrics.queued_bytes.store(bytes, Ordering::Relaxed);
-        self.metrics.oldest_seconds.store(now.seconds() - oldest_at.seconds(), Ordering::Relaxed);
+        self.metrics.queued_messages.store(all.messages, Ordering::Relaxed);
+        self.metrics.queued_bytes.store(all.bytes, Ordering::Relaxed);
+        self.metrics.oldest_seconds.store(all.oldest_seconds, Ordering::Relaxed);
+        self.check_groups(catalog, now);
         self.drops.write(catalog, now);
+    }
+
+    /// Adds up the queues of each group. Partitions never talk to each other, so for its limits those count together
+    /// that this node holds. That bounds every disk, and drops nothing while the whole group is within its limits.
+    fn check_groups(&mut self, catalog: &Catalog, now: Timestamp) {
+        let mut backlogs = BTreeMap::new();
+        self.group_limits.clear();
+        for group in catalog.groups().filter(|group| group.queued_since.is_some()) {
+            let (id, mut backlog, mut sizes) =
+                (QueueId::of(group.session.id), GroupBacklog::default(), Vec::new());
+            for replica in self.replicas.values() {
+                let Some(queue @ Queue { state, .. }) = replica.saved.machine.queue(id) else { continue };
+                sizes.push((
+                    state.end.number - state.head.number,
+                    state.end.offset.saturating_sub(state.head.offset),
+                ));
+                replica.leader.iter().for_each(|_| backlog.add(queue, now));
+            }
+            backlogs.insert(id, backlog);
+            let all = catalog.queue_limits(group.session.id);
+            if let Some(each) = all.map(|all| all.shared_by(&sizes)).filter(|each| Some(*each) != all) {
+                self.group_limits.insert(id, each);
+                self.replicas.values_mut().flat_map(|it| &mut it.leader).for_each(|it| it.upkeep.look_at(id));
+            }
+        }
+        *self.metrics.groups.lock() = backlogs;
     }
 }
 
@@ -234,6 +263,7 @@ impl PartitionOwner for QueueOwner {
             let Some(leader) = leader else { return };
             leader.upkeep.look_at(queue);
             leader.feeds.look_at(queue);
+            leader.dealers.look_at(queue);
             if let QueueEffect::Dropped(messages, reason) = effect {
                 self.drops.note(QueueAddress { partition, queue }, messages, reason);
                 if reason.is_none() {
@@ -265,6 +295,7 @@ impl PartitionOwner for QueueOwner {
         };
         match QueueRequest::decode(request) {
             Ok(QueueRequest::Fetch(fetch)) => leader.feeds.ask(asker, fetch),
+            Ok(QueueRequest::Take(take)) => leader.dealers.ask(asker, take),
             Ok(request) => leader.inspections.ask(asker, request),
             Err(error) => {
                 tracing::warn!(target: LOG_TARGET, partition, node_id = asker.node_id, %error, "a request is not understood")
@@ -276,7 +307,7 @@ impl PartitionOwner for QueueOwner {
         let (catalog, mut copies, mut is_busy) = (OnceCell::new(), SpooledCopies::new(), false);
         let (directory, now) = (&*self.directory, self.directory.now());
         for (&partition, Replica { saved, leader }) in &mut self.replicas {
-            let Some(Leader { feeds, upkeep, spool, inspections, .. }) = leader else { continue };
+            let Some(Leader { feeds, dealers, upkeep, spool, inspections, .. }) = leader else { continue };
             let (actions, catalog) = (&mut *actions, &catalog);
             let turn = &mut LeaderTurn {
                 partition,
@@ -284,12 +315,15 @@ impl PartitionOwner for QueueOwner {
                 directory,
                 actions,
                 catalog,
+                group_limits: &self.group_limits,
                 elapsed,
                 now,
                 spent_bytes: 0,
             };
             // Each has the whole budget, so that none starves another.
             is_busy |= feeds.serve(turn)?;
+            turn.spent_bytes = 0;
+            is_busy |= dealers.serve(turn)?;
             turn.spent_bytes = 0;
             is_busy |= spool.read(turn, &mut copies);
             turn.spent_bytes = 0;

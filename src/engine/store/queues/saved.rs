@@ -19,7 +19,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_cluster::partitions::{MachineRecords, RecordChanges};
 
-use crate::domain::queue::partition::{Partition, Queue, SavedMessages, UnsavedChanges};
+use crate::domain::queue::partition::{Partition, UnsavedChanges};
+use crate::domain::queue::state::{Queue, SavedMessages};
 use crate::domain::queue::{QueueId, QueuedMessage};
 use crate::store::wire::queue::{self as wire, PageItem};
 

@@ -13,8 +13,9 @@ use super::turn::LeaderTurn;
 use super::upkeep::next_page;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::SpoolItem;
+use crate::domain::placement::home_of_topic;
 use crate::domain::principal::SpaceId;
-use crate::domain::queue::command::{Backfill, QueueCommand};
+use crate::domain::queue::command::{Backfill, QueueCommand, appended_bytes};
 use crate::domain::queue::copies::{self, QueueCopy};
 use crate::domain::queue::{QueueAddress, QueuedMessage};
 use crate::domain::stamp::Stamp;
@@ -85,27 +86,24 @@ fn take(
             if let Some(address) = QueueAddress::of(*session).filter(|it| it.partition == turn.partition) {
                 let (filters, since) = (filters.clone(), (position.index, position.offset));
                 let page = next_page(address, Backfill { filters, since, after: "".into() }, turn);
-                turn.spent_bytes += page.iter().map(QueueCommand::bytes).sum::<usize>();
+                turn.spent_bytes += appended_bytes(&page);
                 commands.extend(page);
             }
         }
         SpoolItem::Message { space, topic, payload, properties, qos, retain, at, origin, .. } => {
             let copies =
                 Rc::clone(known.entry(stamp).or_insert_with(|| Rc::new(find(stamp, space, topic, turn))));
-            let partition = turn.partition;
-            let mut published = None;
-            for copy in copies.iter().filter(|copy| copy.partition == partition) {
-                let published = published.get_or_insert_with(|| {
-                    let fewer = Properties::from_checked(properties).without_unsendable();
-                    let properties = fewer.map_or_else(|| properties.clone(), Bytes::from);
-                    let topic = Bytes::copy_from_slice(topic.as_bytes());
-                    let message = QueuedMessage::new(*at, topic, *qos, properties, payload.clone());
-                    Arc::new(QueuedMessage { retain: *retain, ..message })
-                });
-                let append = copy.append(published, *origin);
-                turn.spent_bytes += append.as_ref().map_or(0, QueueCommand::bytes);
-                commands.extend(append);
+            let home = home_of_topic(topic.as_bytes(), turn.catalog().partition_count());
+            if copies::partitions_of(&copies, home) >> turn.partition & 1 == 0 {
+                return;
             }
+            let fewer = Properties::from_checked(properties).without_unsendable();
+            let properties = fewer.map_or_else(|| properties.clone(), Bytes::from);
+            let topic = Bytes::copy_from_slice(topic.as_bytes());
+            let message = QueuedMessage::new(*at, topic, *qos, properties, payload.clone());
+            let (published, first) = (Arc::new(QueuedMessage { retain: *retain, ..message }), commands.len());
+            commands.extend(copies::appends(&copies, (turn.partition, home), &published, *origin));
+            turn.spent_bytes += appended_bytes(&commands[first..]);
         }
     }
 }

@@ -1,6 +1,9 @@
 //! One turn of the leaders on a node: what they work with, and how much they may do.
 
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_cluster::partitions::PartitionActions;
@@ -8,7 +11,9 @@ use rookery_cluster::partitions::PartitionActions;
 use super::directory::QueueDirectory;
 use super::saved::SavedPartition;
 use crate::domain::catalog::Catalog;
-use crate::domain::queue::command::{QueueBatch, QueueCommand};
+use crate::domain::queue::command::{QueueBatch, QueueCommand, appended_bytes};
+use crate::domain::queue::state::Queue;
+use crate::domain::queue::{QueueId, QueueLimits, QueuedMessage};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::store::wire::queue::encode_batch;
@@ -20,9 +25,6 @@ pub(super) const STEP_BYTES: usize = 512;
 /// What a step counts for that reads the tree.
 pub(super) const READ_BYTES: usize = 32 * 1024;
 
-/// A batch ends with the message that reaches this size.
-const BATCH_BYTES_MAX: usize = 2 * BUDGET_BYTES;
-
 pub(super) struct LeaderTurn<'a> {
     pub(super) partition: u16,
     pub(super) saved: &'a SavedPartition,
@@ -30,6 +32,8 @@ pub(super) struct LeaderTurn<'a> {
     pub(super) actions: &'a mut dyn PartitionActions,
     /// Shared by all leaders, and taken when the first needs it.
     pub(super) catalog: &'a OnceCell<Catalog>,
+    /// What each queue of a group may hold, where its queues on this node are above their limits together.
+    pub(super) group_limits: &'a BTreeMap<QueueId, QueueLimits>,
     pub(super) elapsed: Duration,
     pub(super) now: Timestamp,
     pub(super) spent_bytes: usize,
@@ -50,18 +54,29 @@ impl<'a> LeaderTurn<'a> {
         self.spent_bytes > BUDGET_BYTES
     }
 
-    /// Proposes commands that take effect together, unless they are too large for one entry. A new leader may then
-    /// repeat the first of them, which QoS 1 permits. That needs a large message for queues that get it in many forms.
-    pub(super) fn propose(&mut self, stamp: Stamp, commands: Vec<QueueCommand>) {
-        let mut commands = commands.into_iter().peekable();
-        while commands.peek().is_some() {
-            let (mut batch, mut bytes) = (QueueBatch { stamp, commands: Vec::new() }, 0);
-            while let Some(command) = commands.next_if(|next| bytes < BATCH_BYTES_MAX || next.bytes() == 0) {
-                bytes += command.bytes();
-                batch.commands.push(command);
-            }
-            self.spent_bytes += bytes;
-            self.actions.propose(self.partition, encode_batch(&batch));
+    /// Reads up to `count` messages from number `from` on. The last is the one that reaches `bytes_max`.
+    pub(super) fn read(
+        &mut self,
+        (id, queue): (QueueId, &Queue),
+        from: u64,
+        count: u64,
+        bytes_max: u32,
+    ) -> io::Result<Vec<Arc<QueuedMessage>>> {
+        let (mut messages, mut bytes) = (Vec::new(), 0);
+        if count > 0 {
+            self.saved.read((id, queue), from, |message| {
+                bytes += message.bytes();
+                messages.push(message);
+                (messages.len() as u64) < count && bytes < bytes_max as usize
+            })?;
+            self.spent_bytes += if from < queue.first_unsaved() { bytes.max(READ_BYTES) } else { bytes };
         }
+        Ok(messages)
+    }
+
+    /// Proposes commands that take effect together. The budget of a turn bounds their size.
+    pub(super) fn propose(&mut self, stamp: Stamp, commands: Vec<QueueCommand>) {
+        self.spent_bytes += appended_bytes(&commands);
+        self.actions.propose(self.partition, encode_batch(&QueueBatch { stamp, commands }));
     }
 }

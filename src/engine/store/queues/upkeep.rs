@@ -1,4 +1,4 @@
-//! The leader keeps its queues within their limits, drops those whose session has ended, and adds stored messages for
+//! The leader keeps its queues within their limits, drops those whose owner has ended, and adds stored messages for
 //! new subscriptions as they make room.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::turn::{LeaderTurn, READ_BYTES};
 use crate::domain::queue::command::{Backfill, NewHead, QueueChange, QueueCommand, TrimReason};
-use crate::domain::queue::partition::Queue;
+use crate::domain::queue::state::Queue;
 use crate::domain::queue::{QueueAddress, QueueId, QueueLimits, QueuePosition};
 use crate::domain::timestamp::Timestamp;
 
@@ -65,8 +65,12 @@ impl Upkeep {
                 self.filling.remove(&id);
                 continue;
             };
-            let (catalog, address) = (turn.catalog(), QueueAddress { partition: turn.partition, queue: id });
-            match catalog.queue_limits(address.session()) {
+            let home = queue.state.exchanges.as_ref().and_then(|it| it.home).unwrap_or(turn.partition);
+            let (catalog, address) = (turn.catalog(), QueueAddress { partition: home, queue: id });
+            let limits = catalog.queue_limits(address.session()).or_else(|| {
+                catalog.queue_limits(id.group()).map(|all| turn.group_limits.get(&id).copied().unwrap_or(all))
+            });
+            match limits {
                 Some(limits) => {
                     self.trim(id, queue, limits, turn)?;
                     self.fill(address, queue, limits, turn);

@@ -84,6 +84,7 @@ fn whatever_qos_a_message_has_its_command_reads_back() {
         at: crate::domain::timestamp::Timestamp::default(),
         origin: None,
         publisher: None,
+        tag: None,
     };
     let command = Command::SetPermanent(message);
     assert_eq!(wire::decode_command(wire::encode_command(&command, 2), 2), Ok(command.clone()));

@@ -250,6 +250,7 @@ pub(super) fn permanent(topic: &str, payload: &'static [u8]) -> SetPermanent {
         at: at(77),
         origin: Some(SessionId { node: 3, shard: u16::MAX, index: u32::MAX, generation: 1 }),
         publisher: None,
+        tag: None,
     }
 }
 

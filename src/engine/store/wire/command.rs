@@ -5,6 +5,7 @@ use prost::Message as _;
 use rookery_proto::rookery::storage::v1 as pb;
 
 use super::change::{change_from_wire, change_to_wire};
+use super::exchanges::{tag_from_wire, tag_to_wire};
 use super::partitions::{changes_from_wire, changes_to_wire, stamps_from_wire, stamps_to_wire};
 use super::put::{put_from_wire, put_to_wire};
 use super::resource::{
@@ -141,6 +142,7 @@ fn permanent_to_wire(message: &SetPermanent, format: u32) -> pb::SetPermanent {
         origin_number,
         publisher: publisher_to_wire(message.publisher.as_ref()),
         properties: if format < MQTT_5_FORMAT { Bytes::new() } else { message.properties.clone() },
+        tag: message.tag.map(tag_to_wire),
     }
 }
 
@@ -162,6 +164,7 @@ fn permanent_from_wire(message: pb::SetPermanent) -> Result<SetPermanent, WireEr
         at: time(message.at),
         origin: origin_from_wire(message.origin_node, message.origin_number),
         publisher: publisher_from_wire(message.publisher),
+        tag: message.tag.map(tag_from_wire).transpose()?,
     })
 }
 

@@ -11,6 +11,7 @@
 
 mod change;
 mod command;
+mod exchanges;
 mod operation;
 mod partitions;
 mod persistent;

@@ -1,15 +1,18 @@
-//! Persistent sessions, their settings, and wills.
+//! Persistent sessions, their settings, groups, and wills.
 
 use std::sync::Arc;
 
 use rookery_proto::rookery::storage::v1 as pb;
 
+use super::exchanges::{seen_from_wire, seen_to_wire};
 use super::resource::{own, qos_from_wire, time};
 use super::session::{id_from_wire, id_to_wire, session_from_wire, session_to_wire};
 use super::{WireError, required};
 use crate::domain::catalog::{
-    PendingWill, QueueLimitsPatch, Record, SessionRequest, SessionSettings, SessionSettingsPatch, WillStage,
+    Group, PendingWill, QueueLimitsPatch, Record, SessionRequest, SessionSettings, SessionSettingsPatch,
+    WillStage,
 };
+use crate::domain::queue::once::Seen;
 use crate::domain::queue::{QueueId, QueueLimits};
 use crate::domain::session::{Persistence, Session, SessionId, Will};
 use crate::domain::stamp::Stamp;
@@ -107,7 +110,11 @@ pub(super) fn will_from_wire(will: pb::Will) -> Result<Will, WireError> {
     Ok(Will { topic: topic.into(), payload, properties, qos: qos_from_wire(qos)?, retain, delay_s })
 }
 
-pub(super) fn persistent_to_wire(session: &Session, state: &Persistence) -> pb::PersistentSession {
+pub(super) fn persistent_to_wire(
+    session: &Session,
+    state: &Persistence,
+    seen: Option<&Seen>,
+) -> pb::PersistentSession {
     pb::PersistentSession {
         session: Some(session_to_wire(session)),
         expiry_s: state.expiry_s,
@@ -115,6 +122,7 @@ pub(super) fn persistent_to_wire(session: &Session, state: &Persistence) -> pb::
         attached: Some(stamp_to_wire(state.attached)),
         left_at: state.left_at.map(|at| at.nanoseconds),
         subscribed: state.subscribed.iter().copied().map(stamp_to_wire).collect(),
+        seen: seen.map(seen_to_wire),
     }
 }
 
@@ -130,7 +138,24 @@ pub(super) fn persistent_from_wire(stored: pb::PersistentSession) -> Result<Reco
         left_at: stored.left_at.map(time),
         subscribed: stored.subscribed.into_iter().map(Some).map(stamp_from_wire).collect::<Result<_, _>>()?,
     };
-    Ok(Record::PersistentSession { session: Arc::new(session), state: Arc::new(state) })
+    let seen = stored.seen.map(seen_from_wire).transpose()?.map(Arc::new);
+    Ok(Record::PersistentSession { session: Arc::new(session), state: Arc::new(state), seen })
+}
+
+pub(super) fn group_to_wire(group: &Group) -> pb::Group {
+    pb::Group {
+        session: Some(session_to_wire(&group.session)),
+        members: group.members.iter().copied().map(id_to_wire).collect(),
+        queued_since: group.queued_since.map(stamp_to_wire),
+    }
+}
+
+pub(super) fn group_from_wire(stored: pb::Group) -> Result<Group, WireError> {
+    Ok(Group {
+        session: Arc::new(session_from_wire(required(stored.session, "session")?)?),
+        members: stored.members.into_iter().map(Some).map(id_from_wire).collect::<Result<_, _>>()?,
+        queued_since: stored.queued_since.map(Some).map(stamp_from_wire).transpose()?,
+    })
 }
 
 pub(super) fn pending_will_to_wire(pending: &PendingWill) -> pb::PendingWill {

@@ -6,12 +6,17 @@ use bytes::Bytes;
 use prost::Message as _;
 use rookery_proto::rookery::storage::v1 as pb;
 
+use super::exchanges::{
+    exchanges_from_wire, exchanges_to_wire, identifiers_from_wire, position_from_wire, position_to_wire,
+    range_to_wire, ranges_from_wire, tag_from_wire, tag_to_wire,
+};
 use super::persistent::{stamp_from_wire, stamp_to_wire};
 use super::resource::{qos_from_wire, time};
 use super::{WireError, required};
 use crate::domain::queue::command::{Backfill, NewHead, QueueBatch, QueueChange, QueueCommand, TrimReason};
-use crate::domain::queue::partition::{PartitionState, QueueState};
-use crate::domain::queue::{QueueId, QueuePosition, QueuedMessage};
+use crate::domain::queue::partition::PartitionState;
+use crate::domain::queue::state::QueueState;
+use crate::domain::queue::{QueueId, QueuedMessage};
 use crate::domain::stamp::Stamp;
 use pb::queue_command::trim::Reason;
 use pb::queue_command::{self as command, Body};
@@ -26,14 +31,6 @@ pub(super) fn message_from_wire(message: pb::QueuedMessage) -> Result<Arc<Queued
     let pb::QueuedMessage { at, topic, name, qos, retain, identifiers, properties, payload } = message;
     let (at, qos) = (time(at), qos_from_wire(qos)?);
     Ok(Arc::new(QueuedMessage { at, topic, name, qos, retain, identifiers, properties, payload }))
-}
-
-pub(super) fn position_to_wire(QueuePosition { number, offset }: QueuePosition) -> pb::QueuePosition {
-    pb::QueuePosition { number, offset }
-}
-
-pub(super) fn position_from_wire(pb::QueuePosition { number, offset }: pb::QueuePosition) -> QueuePosition {
-    QueuePosition { number, offset }
 }
 
 fn head_from_wire(head: Option<pb::QueuePosition>, oldest_at: u64) -> Result<NewHead, WireError> {
@@ -80,17 +77,46 @@ fn change_to_wire(change: &QueueChange) -> Body {
             }),
             at: at.nanoseconds,
         }),
+        QueueChange::Receipt(ranges) => Body::Acknowledge(command::Acknowledge {
+            ranges: ranges.iter().map(range_to_wire).collect(),
+            oldest_at: None,
+        }),
+        QueueChange::Acknowledge(ranges, oldest_at) => Body::Acknowledge(command::Acknowledge {
+            ranges: ranges.iter().map(range_to_wire).collect(),
+            oldest_at: Some(oldest_at.nanoseconds),
+        }),
+        QueueChange::Receive { connection, first_serial, identifiers } => Body::Receive(command::Receive {
+            connection: Some(stamp_to_wire(*connection)),
+            first_serial: *first_serial,
+            identifiers: identifiers.iter().copied().map(u32::from).collect(),
+        }),
+        QueueChange::Release { connection, identifiers } => Body::Release(command::Release {
+            connection: Some(stamp_to_wire(*connection)),
+            identifiers: identifiers.iter().copied().map(u32::from).collect(),
+        }),
         QueueChange::Drop => Body::Drop(true),
         QueueChange::Backfill(backfill) => Body::Backfill(backfill_to_wire(backfill)),
         QueueChange::EndBackfill(backfill) => Body::EndBackfill(backfill_to_wire(backfill)),
     }
 }
 
-fn command_to_wire(command: &QueueCommand) -> pb::QueueCommand {
+/// The message of a command that appends one.
+fn appended(command: Option<&QueueCommand>) -> Option<&QueuedMessage> {
+    if let QueueCommand::Append(_, message) = command? { Some(message) } else { None }
+}
+
+fn command_to_wire(command: &QueueCommand, before: Option<&QueueCommand>) -> pb::QueueCommand {
     let (queue, body) = match command {
         QueueCommand::Append(queues, message) => {
-            let (queues, message) = (queues.iter().map(|id| id.0).collect(), Some(message_to_wire(message)));
-            (0, Body::Append(command::Append { queues, message }))
+            let is_same = appended(before).is_some_and(|before| message.is_form_of(before));
+            let (queues, mut message) = (queues.iter().map(|id| id.0).collect(), message_to_wire(message));
+            if is_same {
+                (message.topic, message.properties, message.payload) = Default::default();
+            }
+            (0, Body::Append(command::Append { queues, message: Some(message), is_same }))
+        }
+        QueueCommand::Once(tag, appends) => {
+            (0, Body::Once(command::Once { tag: Some(tag_to_wire(*tag)), appends: *appends }))
         }
         QueueCommand::Change(id, change) => (id.0, change_to_wire(change)),
         QueueCommand::Fence(node, stamp) => (0, Body::Fence(fence_to_wire(*node, *stamp))),
@@ -99,11 +125,26 @@ fn command_to_wire(command: &QueueCommand) -> pb::QueueCommand {
     pb::QueueCommand { queue, body: Some(body) }
 }
 
-fn command_from_wire(command: pb::QueueCommand) -> Result<QueueCommand, WireError> {
+fn append_from_wire(
+    append: command::Append,
+    before: Option<&QueueCommand>,
+) -> Result<QueueCommand, WireError> {
+    let mut message = required(append.message, "message")?;
+    if append.is_same {
+        let QueuedMessage { topic, properties, payload, .. } = required(appended(before), "message")?.clone();
+        (message.topic, message.properties, message.payload) = (topic, properties, payload);
+    }
+    Ok(QueueCommand::Append(append.queues.into_iter().map(QueueId).collect(), message_from_wire(message)?))
+}
+
+fn command_from_wire(
+    command: pb::QueueCommand,
+    before: Option<&QueueCommand>,
+) -> Result<QueueCommand, WireError> {
     let change = match required(command.body, "queue command")? {
-        Body::Append(append) => {
-            let message = message_from_wire(required(append.message, "message")?)?;
-            return Ok(QueueCommand::Append(append.queues.into_iter().map(QueueId).collect(), message));
+        Body::Append(append) => return append_from_wire(append, before),
+        Body::Once(it) => {
+            return Ok(QueueCommand::Once(tag_from_wire(required(it.tag, "tag")?)?, it.appends));
         }
         Body::Fence(fence) => return Ok(QueueCommand::Fence(fence.node, stamp_from_wire(fence.stamp)?)),
         Body::Taken(stamp) => return Ok(QueueCommand::Taken(stamp_from_wire(Some(stamp))?)),
@@ -123,6 +164,22 @@ fn command_from_wire(command: pb::QueueCommand) -> Result<QueueCommand, WireErro
             };
             QueueChange::Trim(head_from_wire(trim.head, trim.oldest_at)?, reason, time(trim.at))
         }
+        Body::Acknowledge(it) => match it.oldest_at {
+            Some(oldest_at) => QueueChange::Acknowledge(ranges_from_wire(it.ranges)?, time(oldest_at)),
+            None => QueueChange::Receipt(ranges_from_wire(it.ranges)?),
+        },
+        Body::Receive(it) if it.first_serial > u64::MAX / 2 => {
+            return Err(WireError::Malformed { field: "serial" });
+        }
+        Body::Receive(it) => QueueChange::Receive {
+            connection: stamp_from_wire(it.connection)?,
+            first_serial: it.first_serial,
+            identifiers: identifiers_from_wire(it.identifiers)?,
+        },
+        Body::Release(it) => QueueChange::Release {
+            connection: stamp_from_wire(it.connection)?,
+            identifiers: identifiers_from_wire(it.identifiers)?,
+        },
         Body::Drop(_) => QueueChange::Drop,
         Body::Backfill(backfill) => QueueChange::Backfill(backfill_from_wire(backfill)),
         Body::EndBackfill(backfill) => QueueChange::EndBackfill(backfill_from_wire(backfill)),
@@ -133,9 +190,9 @@ fn command_from_wire(command: pb::QueueCommand) -> Result<QueueCommand, WireErro
 /// The bytes of commands for a partition. Without commands there are none.
 pub fn encode_batch(batch: &QueueBatch) -> Bytes {
     let stamp = (!batch.commands.is_empty()).then(|| stamp_to_wire(batch.stamp));
-    pb::QueueBatch { stamp, commands: batch.commands.iter().map(command_to_wire).collect() }
-        .encode_to_vec()
-        .into()
+    let mut before = None;
+    let commands = batch.commands.iter().map(|command| command_to_wire(command, before.replace(command)));
+    pb::QueueBatch { stamp, commands: commands.collect() }.encode_to_vec().into()
 }
 
 /// Reads what [`encode_batch`] wrote.
@@ -144,7 +201,10 @@ pub fn encode_batch(batch: &QueueBatch) -> Bytes {
 /// [`WireError`] for anything else.
 pub fn decode_batch(bytes: Bytes) -> Result<QueueBatch, WireError> {
     let batch = pb::QueueBatch::decode(bytes)?;
-    let commands = batch.commands.into_iter().map(command_from_wire).collect::<Result<_, _>>()?;
+    let mut commands = Vec::with_capacity(batch.commands.len());
+    for command in batch.commands {
+        commands.push(command_from_wire(command, commands.last())?);
+    }
     Ok(QueueBatch { stamp: stamp_from_wire(batch.stamp)?, commands })
 }
 
@@ -175,6 +235,7 @@ pub(in crate::store) fn encode_queue(state: &QueueState, has_shared: bool) -> By
         last_dropped_at: state.last_dropped_at.map(|at| at.nanoseconds),
         backfills: state.backfills.iter().map(backfill_to_wire).collect(),
         has_shared,
+        exchanges: state.exchanges.as_deref().map(exchanges_to_wire),
     };
     record.encode_to_vec().into()
 }
@@ -192,6 +253,7 @@ pub(in crate::store) fn decode_queue(bytes: Bytes) -> Result<(QueueState, bool),
         dropped: record.dropped,
         last_dropped_at: record.last_dropped_at.map(time),
         backfills: record.backfills.into_iter().map(backfill_from_wire).collect(),
+        exchanges: record.exchanges.map(exchanges_from_wire).transpose()?,
     };
     if state.head.number > state.end.number {
         return Err(WireError::Malformed { field: "head" });

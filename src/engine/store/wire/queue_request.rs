@@ -4,16 +4,21 @@ use bytes::Bytes;
 use prost::Message as _;
 use rookery_proto::rookery::storage::v1 as pb;
 
+use super::exchanges::{
+    exchanges_from_wire, exchanges_to_wire, position_from_wire, position_to_wire, range_from_wire,
+    range_to_wire, ranges_from_wire,
+};
 use super::persistent::{stamp_from_wire, stamp_to_wire};
-use super::queue::{message_from_wire, message_to_wire, position_from_wire, position_to_wire};
+use super::queue::{message_from_wire, message_to_wire};
 use super::resource::time;
 use super::{WireError, required};
+use crate::domain::queue::dealer::Take;
 use crate::domain::queue::feed::QueuePage;
 use crate::domain::queue::{QueueAddress, QueueId, QueuePosition, QueueReport};
 use crate::domain::stamp::Stamp;
 use pb::queue_request::{self as request, Body};
 
-/// Asks for the next messages of a queue, as soon as there are any.
+/// Asks for the next messages of a queue, as soon as there are any. A connection's first is answered without any.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fetch {
     /// The queue.
@@ -30,6 +35,7 @@ pub struct Fetch {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::store) enum QueueRequest {
     Fetch(Fetch),
+    Take(Take),
     Describe(Vec<QueueId>),
     Largest(u32),
     Peek(QueueId, u32),
@@ -53,6 +59,17 @@ impl QueueRequest {
                 from: from.map(position_to_wire),
                 bytes_max: *bytes_max,
             }),
+            Self::Take(take) => Body::Take(request::Take {
+                queue: take.queue.0,
+                consumer: take.consumer,
+                epoch: take.epoch,
+                sequence: take.sequence,
+                answered: take.received.0,
+                received: Some(range_to_wire(&take.received.1)),
+                returned: take.returned.iter().map(range_to_wire).collect(),
+                messages_max: take.messages_max,
+                bytes_max: take.bytes_max,
+            }),
             Self::Describe(queues) => {
                 Body::Describe(request::Describe { queues: queues.iter().map(|id| id.0).collect() })
             }
@@ -70,6 +87,16 @@ impl QueueRequest {
                 connection: stamp_from_wire(fetch.connection)?,
                 from: fetch.from.map(position_from_wire),
                 bytes_max: fetch.bytes_max,
+            }),
+            Body::Take(take) => Self::Take(Take {
+                queue: QueueId(take.queue),
+                consumer: take.consumer,
+                epoch: take.epoch,
+                sequence: take.sequence,
+                received: (take.answered, range_from_wire(required(take.received, "received")?)?),
+                returned: ranges_from_wire(take.returned)?,
+                messages_max: take.messages_max,
+                bytes_max: take.bytes_max,
             }),
             Body::Describe(describe) => Self::Describe(describe.queues.into_iter().map(QueueId).collect()),
             Body::Largest(count) => Self::Largest(count),
@@ -95,12 +122,14 @@ impl QueueAnswer {
             sent: self.page.sent,
             reports: self.reports.iter().map(report).collect(),
             purged: self.purged,
+            exchanges: self.page.exchanges.as_deref().map(exchanges_to_wire),
         };
         answer.encode_to_vec().into()
     }
 
     pub fn decode(bytes: Bytes, partition: u16) -> Result<Self, WireError> {
-        let pb::QueueAnswer { first, messages, sent, reports, purged } = pb::QueueAnswer::decode(bytes)?;
+        let pb::QueueAnswer { first, messages, sent, reports, purged, exchanges } =
+            pb::QueueAnswer::decode(bytes)?;
         let report = |report: pb::queue_answer::Report| QueueReport {
             address: QueueAddress { partition, queue: QueueId(report.queue) },
             messages: report.messages,
@@ -110,7 +139,9 @@ impl QueueAnswer {
             last_dropped_at: report.last_dropped_at.map(time),
         };
         let messages = messages.into_iter().map(message_from_wire).collect::<Result<_, _>>()?;
-        let page = QueuePage { first: position_from_wire(required(first, "first")?), messages, sent };
+        let exchanges = exchanges.map(exchanges_from_wire).transpose()?;
+        let page =
+            QueuePage { first: position_from_wire(required(first, "first")?), messages, sent, exchanges };
         Ok(Self { page, reports: reports.into_iter().map(report).collect(), purged })
     }
 }

@@ -11,7 +11,8 @@ use super::command::{part_from_wire, part_to_wire};
 use super::operation::{operation_from_wire, operation_to_wire};
 use super::partitions::{partitions_from_wire, partitions_to_wire, spooled_from_wire, spooled_to_wire};
 use super::persistent::{
-    pending_will_from_wire, pending_will_to_wire, persistent_from_wire, persistent_to_wire,
+    group_from_wire, group_to_wire, pending_will_from_wire, pending_will_to_wire, persistent_from_wire,
+    persistent_to_wire,
 };
 use super::resource::{
     broker_from_wire, broker_to_wire, certificate_from_wire, certificate_to_wire, device_from_wire,
@@ -246,9 +247,10 @@ fn record_to_wire(record: &Record) -> Item {
         Record::Evacuation { node, until } => {
             Item::Evacuation(pb::Evacuation { node: *node, until: Some(until.nanoseconds) })
         }
-        Record::PersistentSession { session, state } => {
-            Item::PersistentSession(persistent_to_wire(session, state))
+        Record::PersistentSession { session, state, seen } => {
+            Item::PersistentSession(persistent_to_wire(session, state, seen.as_deref()))
         }
+        Record::Group(group) => Item::Group(group_to_wire(group)),
         Record::LastWill(index) => Item::LastWill(*index),
         Record::Will(will) => Item::Will(pending_will_to_wire(will)),
         Record::Spooled { stamp, entry } => Item::Spooled(spooled_to_wire(*stamp, entry)),
@@ -298,6 +300,7 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
             Record::Evacuation { node: it.node, until: time(required(it.until, "until")?) }
         }
         Item::PersistentSession(session) => persistent_from_wire(session)?,
+        Item::Group(group) => Record::Group(Arc::new(group_from_wire(group)?)),
         Item::LastWill(index) => Record::LastWill(index),
         Item::Will(will) => Record::Will(Arc::new(pending_will_from_wire(will)?)),
         Item::Spooled(entry) => spooled_from_wire(entry)?,

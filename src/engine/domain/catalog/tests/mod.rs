@@ -109,6 +109,7 @@ impl Fixture {
             at: self.now(),
             origin: None,
             publisher: None,
+            tag: None,
         };
         self.apply(Command::SetPermanent(message))
     }

@@ -37,6 +37,7 @@ impl Fixture {
             at: at(0),
             origin: Some(id(1, 1)),
             publisher: None,
+            tag: None,
         }))
     }
 

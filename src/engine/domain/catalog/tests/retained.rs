@@ -53,6 +53,7 @@ impl Fixture {
             at: self.now(),
             origin: None,
             publisher: publisher.device().cloned(),
+            tag: None,
         };
         Command::SetPermanent(message)
     }
@@ -277,6 +278,7 @@ fn a_message_that_expires_counts_down_and_then_makes_room() {
             at: at(seconds),
             origin: None,
             publisher: None,
+            tag: None,
         })
     };
     let mut ten_seconds = Vec::new();

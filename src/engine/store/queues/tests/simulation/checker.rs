@@ -2,17 +2,33 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+
 /// A message: its author, and its number among those of the author.
 pub(super) type Name = (u32, u32);
 
 /// The number of an author's will.
 pub(super) const WILL: u32 = u32::MAX;
 
+/// The author of the messages that are retained before anybody subscribes.
+pub(super) const RETAINER: u32 = 0;
+
+pub(super) fn payload((author, number): Name, padding: usize) -> Bytes {
+    [&author.to_be_bytes()[..], &number.to_be_bytes(), &vec![0; padding]].concat().into()
+}
+
+pub(super) fn name(payload: &[u8]) -> Name {
+    let numbers = payload.as_chunks().0;
+    (u32::from_be_bytes(numbers[0]), u32::from_be_bytes(numbers[1]))
+}
+
+/// A client has handed a message to its program.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Receipt {
     pub(super) number: u64,
     pub(super) name: Name,
     pub(super) is_repeated: bool,
+    pub(super) is_exactly_once: bool,
 }
 
 #[derive(Default)]
@@ -21,13 +37,25 @@ pub(super) struct History {
     pub(super) acknowledged: BTreeSet<Name>,
     /// By consumer, in their order.
     pub(super) receipts: Vec<Vec<Receipt>>,
+    /// What some member of the group has acknowledged.
+    pub(super) worked: BTreeSet<Name>,
+}
+
+impl History {
+    /// What the group lacks. It gets no message that was retained before it.
+    pub(super) fn unworked(&self) -> impl Iterator<Item = Name> {
+        self.acknowledged.difference(&self.worked).copied().filter(|(author, _)| *author != RETAINER)
+    }
 }
 
 /// With the consumer and the message, or with the state of the world.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Violation {
     Lost(usize, Name),
+    LostToGroup(Name),
     QueuedTwice(usize, Name),
+    /// One place of the queue has come twice with QoS 2.
+    DeliveredTwice(usize, Name),
     /// A place of the queue has had another message before.
     Replaced(usize, Name),
     OutOfOrder(usize, Name),
@@ -38,13 +66,14 @@ pub(super) enum Violation {
 }
 
 pub(super) fn check(history: &History) -> Vec<Violation> {
-    let mut violations = Vec::new();
+    let mut violations: Vec<Violation> = history.unworked().map(Violation::LostToGroup).collect();
     for (consumer, receipts) in history.receipts.iter().enumerate() {
         let (mut places, mut names, mut last) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
-        for &Receipt { number, name, is_repeated } in receipts {
+        for &Receipt { number, name, is_repeated, is_exactly_once } in receipts {
             let known = places.insert(number, name);
             let violation: fn(usize, Name) -> Violation = match known {
                 Some(known) if known != name => Violation::Replaced,
+                Some(_) if is_exactly_once => Violation::DeliveredTwice,
                 Some(_) if !is_repeated => Violation::RepeatedWithoutDup,
                 Some(_) => continue,
                 None if !names.insert(name) => Violation::QueuedTwice,

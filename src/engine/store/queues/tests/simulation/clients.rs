@@ -1,75 +1,82 @@
-//! Publishers with wills, a writer of a retained topic, and consumers that sleep and return on other nodes.
+//! All clients: publishers with wills, a writer of a retained topic, a meter, consumers, and the workers of a group.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rand::RngExt as _;
 
-use super::checker::{History, Name, Receipt, WILL};
+use super::checker::{History, Name, RETAINER, Receipt, WILL, payload};
+use super::connection::{Applied, Connection};
+use super::consumer::Consumer;
+use super::meter::Meter;
+use super::worker::Worker;
 use super::world::{NODES, World};
 use crate::domain::catalog::{
-    Change, ChangeSubscriptions, CloseSession, Command, CreateBroker, Mutation, NewCredentials, NewPassword,
-    OpenSession, SessionRequest, SetPermanent,
+    Change, ChangeSubscriptions, Command, CreateBroker, Mutation, NewCredentials, NewPassword, OpenSession,
+    SessionRequest, SetPermanent,
 };
 use crate::domain::credential::CredentialReference;
 use crate::domain::id::{BrokerId, FolderId, OperationId, PasswordId};
 use crate::domain::principal::{Principal, SpaceId};
-use crate::domain::queue::command::{NewHead, QueueBatch, QueueChange, QueueCommand};
-use crate::domain::queue::feed::{Feed, QueuePage};
+use crate::domain::queue::command::{QueueBatch, QueueCommand};
 use crate::domain::queue::{QueueAddress, QueueId, QueuedMessage};
 use crate::domain::session::{SessionId, Will};
-use crate::domain::stamp::Stamp;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
-use crate::store::queues::{Fetch, PartitionLoad, PendingRequest, Queues};
+use crate::store::queues::PartitionLoad;
 
-const PARTITIONS: u16 = 3;
+pub(super) const PARTITIONS: u16 = 3;
 const CONSUMERS: usize = 7;
+const WORKERS_MAX: usize = 3;
 /// Retained before anybody subscribes: more than one page.
 const RETAINED: u32 = 270;
-/// The authors of those, and of the topic that keeps changing. Publishers follow.
-const RETAINER: u32 = 0;
+/// The authors of the topic that keeps changing, and of the messages with QoS 2. Publishers follow.
 const WRITER: u32 = 1;
+const METER: u32 = 2;
 const UNANSWERED_MAX: usize = 20;
 
 struct Publisher {
     author: u32,
     epoch: u64,
     published: u32,
-    /// With how many partitions lack each.
-    unanswered: Vec<(Name, Arc<AtomicUsize>)>,
+    unanswered: Vec<(Name, Vec<Applied>)>,
 }
 
-struct Connection {
-    id: SessionId,
-    epoch: u64,
-    attached: Stamp,
-    feed: Feed,
-    request: Option<PendingRequest>,
-    page: Arc<Mutex<Option<QueuePage>>>,
-    unacknowledged: Vec<u16>,
-    progress: Option<NewHead>,
+/// The queues that get every message.
+pub(super) struct Receivers {
+    consumers: Vec<QueueAddress>,
+    group: QueueId,
 }
 
 pub(super) struct Clients {
     history: History,
+    receivers: Receivers,
     /// By node.
     publishers: Vec<Option<Publisher>>,
-    consumers: Vec<(QueueAddress, Option<Connection>)>,
+    meter: Meter,
+    consumers: Vec<Consumer>,
+    workers: Vec<Worker>,
     /// Numbers connections and authors.
     serial: u32,
     written: u32,
 }
 
-fn payload((author, number): Name, padding: usize) -> Bytes {
-    [&author.to_be_bytes()[..], &number.to_be_bytes(), &vec![0; padding]].concat().into()
-}
-
-fn name(payload: &[u8]) -> Name {
-    let numbers = payload.as_chunks().0;
-    (u32::from_be_bytes(numbers[0]), u32::from_be_bytes(numbers[1]))
+impl Receivers {
+    /// What a partition is given of a message: for the consumers, and for the group if it is the author's home.
+    pub(super) fn appends(
+        &self,
+        partition: u16,
+        author: u32,
+        message: &Arc<QueuedMessage>,
+    ) -> [QueueCommand; 2] {
+        let queues =
+            self.consumers.iter().filter(|it| it.partition == partition).map(|it| it.queue).collect();
+        let group = (author as u16 % PARTITIONS == partition).then_some(self.group).into_iter().collect();
+        let for_group = Arc::new(QueuedMessage { qos: QoS::AtLeastOnce, ..QueuedMessage::clone(message) });
+        [QueueCommand::Append(queues, Arc::clone(message)), QueueCommand::Append(group, for_group)]
+    }
 }
 
 fn create_broker(world: &mut World) {
@@ -101,26 +108,35 @@ impl Clients {
     pub(super) fn new(world: &mut World) -> Self {
         let history = History { receipts: vec![Vec::new(); CONSUMERS], ..History::default() };
         let publishers = (0..NODES).map(|_| None).collect();
-        let mut clients = Self { history, publishers, consumers: Vec::new(), serial: WRITER, written: 0 };
+        let mut clients = Self {
+            history,
+            receivers: Receivers { consumers: Vec::new(), group: QueueId(0) },
+            publishers,
+            meter: Meter::new(METER),
+            consumers: (0..CONSUMERS).map(|_| Consumer::default()).collect(),
+            workers: Vec::new(),
+            serial: METER,
+            written: 0,
+        };
         create_broker(world);
         (0..RETAINED)
             .for_each(|number| clients.retain(world, &format!("old/{number:04}"), (RETAINER, number)));
         for consumer in 0..CONSUMERS {
-            let (id, epoch) = clients.open(world, 1, Some(consumer));
-            let (added, wants_stored) = (vec![("#".into(), QoS::AtLeastOnce.into())], vec![true]);
-            let change = ChangeSubscriptions {
-                id,
-                epoch,
-                added,
-                wants_stored,
-                removed: Vec::new(),
-                subscriptions_max: 1,
-            };
-            world.apply(Command::ChangeSubscriptions(change)).unwrap();
-            let session = world.catalog.persistent_session_of(id).unwrap();
-            clients.consumers.push((QueueAddress::of(session).unwrap(), None));
+            let address = clients.subscribe(world, &format!("consumer-{consumer}"), "#");
+            clients.receivers.consumers.push(address);
         }
+        clients.subscribe(world, "member", "$share/workers/#");
+        clients.receivers.group = QueueId::of(world.catalog.groups().next().unwrap().session.id);
         clients
+    }
+
+    fn subscribe(&mut self, world: &mut World, client_id: &str, filter: &str) -> QueueAddress {
+        let (id, epoch) = self.open(world, 1, Some(client_id));
+        let (added, wants_stored) = (vec![(filter.into(), QoS::ExactlyOnce.into())], vec![filter == "#"]);
+        let change =
+            ChangeSubscriptions { id, epoch, added, wants_stored, removed: Vec::new(), subscriptions_max: 1 };
+        world.apply(Command::ChangeSubscriptions(change)).unwrap();
+        QueueAddress::of(world.catalog.persistent_session_of(id).unwrap()).unwrap()
     }
 
     pub(super) fn history(&self) -> &History {
@@ -137,13 +153,14 @@ impl Clients {
             at: world.now(),
             origin: None,
             publisher: None,
+            tag: None,
         };
         world.apply(Command::SetPermanent(message)).unwrap();
         self.history.acknowledged.insert(name);
     }
 
-    /// Opens the session of a consumer, or else that of a publisher whose author is the new serial.
-    fn open(&mut self, world: &mut World, node: u32, consumer: Option<usize>) -> (SessionId, u64) {
+    /// Opens a persistent session, or else that of a publisher whose author is the new serial.
+    fn open(&mut self, world: &mut World, node: u32, persistent: Option<&str>) -> (SessionId, u64) {
         self.serial += 1;
         let id = SessionId { node, shard: 0, index: self.serial, generation: 0 };
         let (epoch, queue) = (world.catalog.epoch_of_node(node).unwrap(), QueueId(world.chance.random()));
@@ -154,20 +171,18 @@ impl Clients {
             id,
             epoch,
             principal: Principal::Broker(BrokerId::new("b")),
-            client_id: consumer
-                .map_or(format!("publisher-{}", self.serial), |it| format!("consumer-{it}"))
-                .into(),
+            client_id: persistent.map_or(format!("publisher-{}", self.serial).into(), Into::into),
             credential: CredentialReference::Password(PasswordId::new("p")),
             peer: None,
             at: world.now(),
             version: Version::V5,
-            request: consumer.map(|_| SessionRequest {
+            request: persistent.map(|_| SessionRequest {
                 clean_start: false,
                 expiry_s: 3600,
                 queue,
                 partitions: PARTITIONS,
             }),
-            will: consumer.is_none().then_some(will),
+            will: persistent.is_none().then_some(will),
         };
         world.apply(Command::OpenSession(open)).unwrap();
         (id, epoch)
@@ -180,7 +195,33 @@ impl Clients {
             self.retain(world, "config", (WRITER, self.written));
         }
         (1..=NODES).for_each(|node| self.publish(world, node, is_busy));
-        (0..CONSUMERS).for_each(|consumer| self.consume(world, consumer, is_busy));
+        for consumer in 0..CONSUMERS {
+            self.consumers[consumer].step(world, &mut self.history.receipts[consumer], is_busy);
+            if self.consumers[consumer].connection.is_none()
+                && world.chance.random_ratio(1, if is_busy { 600 } else { 10 })
+            {
+                let connection = self.connect(world, &format!("consumer-{consumer}"));
+                self.consumers[consumer].resume(connection);
+            }
+        }
+        self.meter.step(world, &self.receivers, &mut self.history, is_busy);
+        if self.meter.connection.is_none() && world.chance.random_ratio(1, 5) {
+            let connection = self.connect(world, "meter");
+            self.meter.resume(connection);
+        }
+        self.workers.retain_mut(|worker| worker.step(world, &mut self.history, is_busy));
+        if self.workers.len() < WORKERS_MAX && world.chance.random_ratio(1, 200) {
+            let node = world.chance.random_range(1..=NODES);
+            self.workers.extend(Worker::new(world, node, self.receivers.group));
+        }
+    }
+
+    /// Resumes a session on any node, if that serves.
+    fn connect(&mut self, world: &mut World, client_id: &str) -> Option<Connection> {
+        let node = world.chance.random_range(1..=NODES);
+        world.serving(node)?;
+        let opened = self.open(world, node, Some(client_id));
+        Some(Connection::new(world, opened))
     }
 
     fn publish(&mut self, world: &mut World, node: u32, is_busy: bool) {
@@ -197,8 +238,7 @@ impl Clients {
         }
         let new = Publisher { author: self.serial, epoch, published: 0, unanswered: Vec::new() };
         let publisher = self.publishers[at].get_or_insert(new);
-        let answered =
-            publisher.unanswered.extract_if(.., |(_, missing)| missing.load(Ordering::Relaxed) == 0);
+        let answered = publisher.unanswered.extract_if(.., |(_, given)| given.iter().all(Applied::is_done));
         self.history.acknowledged.extend(answered.map(|(name, _)| name));
         let is_free = (0..PARTITIONS).all(|partition| queues.load(partition) == PartitionLoad::Free);
         if !is_busy
@@ -220,68 +260,12 @@ impl Clients {
             Bytes::new(),
             payload(name, padding),
         );
-        let (message, missing) = (Arc::new(message), Arc::new(AtomicUsize::new(PARTITIONS.into())));
-        for partition in 0..PARTITIONS {
-            let ids =
-                self.consumers.iter().filter(|(it, _)| it.partition == partition).map(|(it, _)| it.queue);
-            let commands = vec![QueueCommand::Append(ids.collect(), Arc::clone(&message))];
-            let (batch, missing) =
-                (QueueBatch { stamp: world.catalog.stamp(), commands }, Arc::clone(&missing));
-            queues.submit_awaited(partition, epoch, &batch, move || {
-                missing.fetch_sub(1, Ordering::Relaxed);
-            });
-        }
-        publisher.unanswered.push((name, missing));
-    }
-
-    fn consume(&mut self, world: &mut World, consumer: usize, is_busy: bool) {
-        let (address, node) = (self.consumers[consumer].0, world.chance.random_range(1..=NODES));
-        let Some(connection) = &mut self.consumers[consumer].1 else {
-            if world.serving(node).is_some() && world.chance.random_ratio(1, if is_busy { 600 } else { 10 }) {
-                let (id, epoch) = self.open(world, node, Some(consumer));
-                let attached = world.catalog.persistence(address.session()).unwrap().attached;
-                let (feed, request, page, unacknowledged, progress) = Default::default();
-                let connection =
-                    Connection { id, epoch, attached, feed, request, page, unacknowledged, progress };
-                self.consumers[consumer].1 = Some(connection);
-            }
-            return;
+        let message = Arc::new(message);
+        let give = |partition| {
+            let commands = self.receivers.appends(partition, name.0, &message).into();
+            Applied::submit(&queues, partition, epoch, &QueueBatch { stamp: world.catalog.stamp(), commands })
         };
-        let serving = world.serving(connection.id.node).filter(|(_, epoch)| *epoch == connection.epoch);
-        let Some(queues) = serving.map(|(process, _)| process.queues.clone()) else {
-            self.consumers[consumer].1 = None;
-            return;
-        };
-        connection.receive(&queues, address, &mut self.history.receipts[consumer]);
-        let count = world.chance.random_range(0..=connection.unacknowledged.len());
-        for identifier in connection.unacknowledged.drain(..count) {
-            connection.progress =
-                connection.feed.acknowledge(identifier).map(|it| it.head).or(connection.progress);
-        }
-        let leaves = is_busy && world.chance.random_ratio(1, 400);
-        let progress = connection.progress.take_if(|_| leaves || world.chance.random_ratio(1, 25));
-        let detach =
-            QueueChange::Detach { connection: connection.attached, sent: connection.feed.sent_below() };
-        for change in progress.map(QueueChange::Progress).into_iter().chain(leaves.then_some(detach)) {
-            let batch = QueueBatch {
-                stamp: Stamp::default(),
-                commands: vec![QueueCommand::Change(address.queue, change)],
-            };
-            queues.submit(address.partition, connection.epoch, &batch);
-        }
-        if leaves {
-            let (id, epoch, at) = (connection.id, connection.epoch, world.now());
-            world
-                .apply(Command::CloseSession(CloseSession {
-                    id,
-                    epoch,
-                    at,
-                    publishes_will: false,
-                    expiry_s: None,
-                }))
-                .unwrap();
-            self.consumers[consumer].1 = None;
-        }
+        publisher.unanswered.push((name, (0..PARTITIONS).map(give).collect()));
     }
 
     /// Whether everything is answered, taken, settled and consumed.
@@ -290,44 +274,16 @@ impl Clients {
             world.serving(node).map(|(it, _)| it.queues.metrics().queued_messages.load(Ordering::Relaxed))
         };
         let has_all = |receipts: &Vec<Receipt>| {
-            let names: std::collections::BTreeSet<Name> =
-                receipts.iter().map(|receipt| receipt.name).collect();
+            let names: BTreeSet<Name> = receipts.iter().map(|receipt| receipt.name).collect();
             names.is_superset(&self.history.acknowledged)
         };
         self.publishers.iter().all(|publisher| publisher.as_ref().is_some_and(|it| it.unanswered.is_empty()))
             && world.catalog.spool_bytes() == 0
             && world.catalog.placements().iter().all(|placement| placement.is_settled)
             && (1..=NODES).all(|node| queued(node) == Some(0))
-            && self
-                .consumers
-                .iter()
-                .all(|(_, connection)| connection.as_ref().is_some_and(Connection::is_idle))
+            && self.meter.is_idle()
+            && self.consumers.iter().all(Consumer::is_idle)
             && self.history.receipts.iter().all(has_all)
-    }
-}
-
-impl Connection {
-    fn is_idle(&self) -> bool {
-        self.unacknowledged.is_empty() && self.progress.is_none()
-    }
-
-    fn receive(&mut self, queues: &Queues, address: QueueAddress, receipts: &mut Vec<Receipt>) {
-        if let Some(page) = self.page.lock().take() {
-            self.feed.take(page);
-            self.request = None;
-        }
-        while let Some(next) = self.feed.peek(50) {
-            self.feed.advance(true);
-            let (number, name) = (self.feed.sent_below() - 1, name(&next.message.payload));
-            receipts.push(Receipt { number, name, is_repeated: next.is_repeated });
-            self.unacknowledged.push(next.packet_identifier);
-        }
-        if let Some((from, bytes_max)) = self.feed.wanted(false).filter(|_| self.request.is_none()) {
-            let (fetch, page) = (
-                Fetch { queue: address.queue, connection: self.attached, from, bytes_max },
-                Arc::clone(&self.page),
-            );
-            self.request = Some(queues.fetch(address.partition, fetch, move |found| *page.lock() = found));
-        }
+            && self.history.unworked().next().is_none()
     }
 }

@@ -2,15 +2,19 @@
 //!
 //! Real are the partitions with their Raft cores, the queues' machine and leaders, feeds, and the catalog as a value.
 //! The [`world`] around them is a model: the catalog has one history that reaches each [`node`] late, frames are
-//! delayed and lost, and disks forget what was not synced. [`faults`] overlap, while [`clients`] publish and consume;
-//! the [`checker`] reads what they saw.
+//! delayed and lost, and disks forget what was not synced. [`faults`] overlap, while [`clients`] publish and consume:
+//! a [`meter`] and each [`consumer`] over a [`connection`], and each [`worker`] of a group. The [`checker`] reads what they saw.
 //!
 //! `ROOKERY_SIMULATION_SEEDS=FIRST..END` runs other seeds.
 
 mod checker;
 mod clients;
+mod connection;
+mod consumer;
 mod faults;
+mod meter;
 mod node;
+mod worker;
 mod world;
 
 use std::time::Duration;
@@ -95,4 +99,14 @@ fn a_missing_fence_is_noticed() {
 #[test]
 fn missing_deduplication_is_noticed() {
     assert!(is_noticed(Safeguard::Deduplication, |it| matches!(it, Violation::QueuedTwice(..))));
+}
+
+#[test]
+fn missing_serials_are_noticed() {
+    assert!(is_noticed(Safeguard::Serials, |it| matches!(it, Violation::QueuedTwice(..))));
+}
+
+#[test]
+fn a_pubrel_before_the_record_is_noticed() {
+    assert!(is_noticed(Safeguard::Receipt, |it| matches!(it, Violation::DeliveredTwice(..))));
 }

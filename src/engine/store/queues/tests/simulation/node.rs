@@ -135,10 +135,10 @@ impl QueueDirectory for Seam {
         self.port.lock().catalog.clone()
     }
 
-    /// Every persistent session subscribes to everything.
+    /// Every persistent session and every group may subscribe to everything.
     fn matches(&self, _space: &SpaceId, topic: &CanonicalTopic, catalog: &Catalog) -> Matches<SessionId> {
-        let targets =
-            catalog.all_persistent_sessions().map(|session| (session.id, QoS::AtLeastOnce.into())).collect();
+        let sessions = catalog.all_persistent_sessions().chain(catalog.groups().map(|group| &group.session));
+        let targets = sessions.map(|session| (session.id, QoS::AtLeastOnce.into())).collect();
         let mut found = Matches::new();
         found.groups.push(NameGroup { name: topic.shared(), targets });
         found

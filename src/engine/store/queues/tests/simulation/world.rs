@@ -28,6 +28,10 @@ pub(super) enum Safeguard {
     Sync,
     Fence,
     Deduplication,
+    /// Partitions look at the serial of a message with QoS 2.
+    Serials,
+    /// PUBREL waits until the PUBREC is on record.
+    Receipt,
 }
 
 /// What happens to the frames of a node, and to its share in the catalog.
@@ -103,6 +107,10 @@ impl World {
 
     pub(super) fn now(&self) -> Timestamp {
         time_of_day(self.origin)
+    }
+
+    pub(super) fn lacks(&self, safeguard: Safeguard) -> bool {
+        self.without == Some(safeguard)
     }
 
     pub(super) fn digest(&self) -> u64 {

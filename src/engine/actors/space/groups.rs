@@ -1,0 +1,115 @@
+//! The groups of the cluster, as the message path needs them: with the connections of their members.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::RwLock;
+
+use crate::actors::address::slot::OutboxSlot;
+use crate::domain::catalog::{Catalog, Group};
+use crate::domain::principal::Principal;
+use crate::domain::queue::QueueId;
+use crate::domain::session::SessionId;
+use crate::domain::subscription::SubscriptionOptions;
+use crate::mqtt::version::Version;
+
+/// A member that is connected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Member {
+    /// Its node, unless that is this one.
+    pub node_id: Option<u64>,
+    /// Its connection there.
+    pub slot: OutboxSlot,
+    /// The epoch of that node.
+    pub epoch: u64,
+    /// The version of MQTT that it speaks.
+    pub version: Version,
+    /// What it was granted.
+    pub options: SubscriptionOptions,
+}
+
+/// A group at one moment.
+#[derive(Debug)]
+pub struct LiveGroup {
+    /// Names the group, and its queues.
+    pub id: QueueId,
+    /// Its login.
+    pub principal: Principal,
+    /// How many queues it has.
+    pub partitions: u16,
+    /// In the order in which they have joined, which all nodes agree on.
+    pub members: Vec<Member>,
+    /// Whose turn it is. Shared by all publishers of the node, or each would begin with the first member.
+    turn: AtomicUsize,
+}
+
+impl LiveGroup {
+    fn new(group: &Group, catalog: &Catalog, own_node: Option<u32>, turn: usize) -> Self {
+        let member = |id: &SessionId| {
+            let options = catalog.session(*id)?.subscriptions.get(group.filter())?;
+            let connection =
+                catalog.session(catalog.persistence(*id).map_or(Some(*id), |it| it.connection)?)?;
+            let node_id = (Some(connection.id.node) != own_node).then_some(connection.id.node.into());
+            Some(Member {
+                node_id,
+                slot: connection.id.into(),
+                epoch: connection.epoch,
+                version: connection.version,
+                options,
+            })
+        };
+        Self {
+            id: QueueId::of(group.session.id),
+            principal: group.session.principal.clone(),
+            partitions: group.queued_since.map_or(0, |_| catalog.partition_count()),
+            members: group.members.iter().filter_map(member).collect(),
+            turn: AtomicUsize::new(turn),
+        }
+    }
+
+    /// The position of the member whose turn it is.
+    #[inline]
+    pub fn turn(&self) -> usize {
+        Some(self.turn.load(Ordering::Relaxed)).filter(|turn| *turn < self.members.len()).unwrap_or(0)
+    }
+
+    /// The member at this position has had its turn. If two threads race, one member has two.
+    #[inline]
+    pub fn end_turn(&self, position: usize) {
+        self.turn.store(position + 1, Ordering::Relaxed);
+    }
+
+    /// All members with their positions, beginning at `first`.
+    #[inline]
+    pub fn from(&self, first: usize) -> impl Iterator<Item = (usize, &Member)> {
+        (first..self.members.len()).chain(0..first).map(|position| (position, &self.members[position]))
+    }
+}
+
+/// All groups. The observer of the catalog writes it; its lock is taken last.
+#[derive(Debug, Default)]
+pub struct LiveGroups(RwLock<HashMap<QueueId, Arc<LiveGroup>>>);
+
+impl LiveGroups {
+    /// The group, unless it has ended.
+    pub fn get(&self, id: QueueId) -> Option<Arc<LiveGroup>> {
+        self.0.read().get(&id).cloned()
+    }
+
+    /// The ids of all.
+    pub fn ids(&self) -> Vec<QueueId> {
+        self.0.read().keys().copied().collect()
+    }
+
+    /// Brings one group up to the catalog.
+    pub fn update(&self, id: QueueId, catalog: &Catalog, own_node: Option<u32>) {
+        let turn = self.get(id).map_or(0, |before| before.turn.load(Ordering::Relaxed));
+        let after =
+            catalog.group(id.group()).map(|group| Arc::new(LiveGroup::new(group, catalog, own_node, turn)));
+        match after {
+            Some(after) => self.0.write().insert(id, after),
+            None => self.0.write().remove(&id),
+        };
+    }
+}

@@ -1,0 +1,218 @@
+//! Groups: shared subscriptions, whose members take turns.
+//!
+//! A group is named by its login and its whole filter, so all its members have the same rights. It subscribes in their
+//! place, as a session of its own that has the filter without `$share/NAME/`. So it is narrowed to those rights, and
+//! found in the index, like any other subscriber. It has QoS 1 there if it has queues, and else QoS 0.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use smol_str::SmolStr;
+
+use super::entity::Resource;
+use super::event::Event;
+use super::rejection::Rejection;
+use super::session_table::{Sessions, count_down};
+use super::state::{Catalog, not_found};
+use crate::domain::principal::{Principal, SpaceId};
+use crate::domain::queue::{QueueAddress, QueueId};
+use crate::domain::session::{Session, SessionId};
+use crate::domain::stamp::Stamp;
+use crate::domain::subscription::{SubscriptionOptions, Subscriptions, split_shared};
+use crate::mqtt::qos::QoS;
+
+/// Most members of a group. Each change of one takes a number of steps in the order of this, on every node.
+pub const GROUP_MEMBERS_MAX: usize = 1000;
+
+/// A shared subscription. It lasts as long as it has members.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Group {
+    /// Its identifier, its login, and its whole filter in place of a client identifier.
+    pub session: Arc<Session>,
+    /// Clean and persistent sessions, in the order in which they have joined.
+    pub members: Vec<SessionId>,
+    /// When its first persistent member joined. From then on it has a queue in every partition.
+    pub queued_since: Option<Stamp>,
+}
+
+impl Group {
+    /// `$share/NAME/FILTER`.
+    pub fn filter(&self) -> &str {
+        &self.session.client_id
+    }
+
+    /// What follows `$share/`.
+    pub fn name(&self) -> &str {
+        split_shared(self.filter()).map_or("", |(name, _)| name)
+    }
+
+    /// What follows the name.
+    pub fn topic_filter(&self) -> &str {
+        split_shared(self.filter()).map_or("", |(_, filter)| filter)
+    }
+}
+
+/// All groups of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct GroupTable {
+    pub(super) sessions: Sessions,
+    by_id: OrdMap<SessionId, Arc<Group>>,
+    /// How many have queues.
+    queued_by_space: OrdMap<SpaceId, u64>,
+}
+
+impl GroupTable {
+    fn find(&self, principal: &Principal, filter: &str) -> Option<&Arc<Group>> {
+        self.by_id.get(&self.sessions.with_client_id(principal, filter).next()?)
+    }
+
+    fn insert(&mut self, group: Arc<Group>) {
+        self.remove(group.session.id);
+        if group.queued_since.is_some() {
+            *self.queued_by_space.entry(group.session.principal.space()).or_insert(0) += 1;
+        }
+        self.sessions.insert(Arc::clone(&group.session));
+        self.by_id.insert(group.session.id, group);
+    }
+
+    fn remove(&mut self, id: SessionId) {
+        let Some(group) = self.by_id.remove(&id) else { return };
+        self.sessions.remove(id);
+        if group.queued_since.is_some() {
+            count_down(&mut self.queued_by_space, group.session.principal.space());
+        }
+    }
+}
+
+/// No two stamps are equal, so this is as good as a random number, and the same on every node. The mixing is SplitMix64.
+fn drawn_id(Stamp { term, index, serial }: Stamp) -> QueueId {
+    let mix = |number: u64| {
+        let number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let number = (number ^ number >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+        number ^ number >> 31
+    };
+    QueueId(mix(mix(mix(term) ^ index) ^ u64::from(serial)))
+}
+
+impl Catalog {
+    /// The group with this identifier.
+    pub fn group(&self, id: SessionId) -> Option<&Arc<Group>> {
+        self.groups.by_id.get(&id)
+    }
+
+    /// All groups, in order of their identifiers.
+    pub fn groups(&self) -> impl Iterator<Item = &Arc<Group>> {
+        self.groups.by_id.values()
+    }
+
+    /// How many groups there are.
+    pub fn group_count(&self) -> usize {
+        self.groups.by_id.len()
+    }
+
+    /// The queues of a group: none, or one in every partition.
+    pub fn group_queues(&self, id: SessionId) -> Vec<QueueAddress> {
+        let count = self.group(id).and_then(|group| group.queued_since).map_or(0, |_| self.partition_count());
+        (0..count).map(|partition| QueueAddress { partition, queue: QueueId::of(id) }).collect()
+    }
+
+    /// The persistent session or the group that has a queue.
+    pub fn queue_owner(&self, address: QueueAddress) -> Option<&Arc<Session>> {
+        self.session(address.session()).or_else(|| self.session(address.queue.group()))
+    }
+
+    /// Whether a space has persistent sessions, or groups with queues.
+    pub fn has_queues(&self, space: &SpaceId) -> bool {
+        self.persistent_sessions_of_space_count(space) > 0 || self.groups.queued_by_space.contains_key(space)
+    }
+
+    /// Whether a filter is no shared one, or its group takes this session.
+    pub(super) fn admits_member(&self, session: &Session, filter: &str) -> bool {
+        let group = split_shared(filter).and_then(|_| self.groups.find(&session.principal, filter));
+        group.is_none_or(|it| it.members.len() < GROUP_MEMBERS_MAX || it.members.contains(&session.id))
+    }
+
+    /// A session has subscribed with a filter, perhaps once more.
+    pub(super) fn join_group(&mut self, member: &Session, filter: &str, events: &mut Vec<Event>) {
+        let Some((_, topic_filter)) = split_shared(filter) else { return };
+        let known = self.groups.find(&member.principal, filter).map(|group| Group::clone(group));
+        let mut group = known.unwrap_or_else(|| {
+            let (id, subscriptions) = (drawn_id(self.draw_stamp()).group(), Subscriptions::default());
+            let session = Session {
+                id,
+                epoch: 0,
+                client_id: filter.into(),
+                peer: None,
+                subscriptions,
+                ..member.clone()
+            };
+            Group { session: Arc::new(session), members: Vec::new(), queued_since: None }
+        });
+        if !group.members.contains(&member.id) {
+            group.members.push(member.id);
+        }
+        if member.id.node == 0 && group.queued_since.is_none() {
+            group.queued_since = Some(self.draw_stamp());
+        }
+        // Each member decides on RETAIN for itself, so the queues keep it.
+        let qos = if group.queued_since.is_some() { QoS::AtLeastOnce } else { QoS::AtMostOnce };
+        let options = SubscriptionOptions { retain_as_published: true, ..qos.into() };
+        let before = group.session.subscriptions.get(topic_filter);
+        if before != Some(options) {
+            let subscriptions = Subscriptions::new([(topic_filter, options)]).unwrap_or_default();
+            group.session = Arc::new(Session { subscriptions, ..Session::clone(&group.session) });
+            let with = |options| (SmolStr::new(topic_filter), options);
+            let (added, removed) = (vec![with(options)], before.map(with).into_iter().collect());
+            events.push(Event::SubscriptionsChanged { session: Arc::clone(&group.session), added, removed });
+        }
+        events.push(Event::GroupChanged { session: Arc::clone(&group.session) });
+        self.groups.insert(Arc::new(group));
+    }
+
+    /// A session has a filter no more.
+    pub(super) fn leave_group(&mut self, member: &Session, filter: &str, events: &mut Vec<Event>) {
+        let found = split_shared(filter).and_then(|_| self.groups.find(&member.principal, filter));
+        let Some(mut group) = found.map(|group| Group::clone(group)) else { return };
+        group.members.retain(|id| *id != member.id);
+        events.push(Event::GroupChanged { session: Arc::clone(&group.session) });
+        if group.members.is_empty() {
+            self.groups.remove(group.session.id);
+            events.push(Event::PersistentSessionEnded { session: group.session });
+        } else {
+            self.groups.insert(Arc::new(group));
+        }
+    }
+
+    /// A session has ended.
+    pub(super) fn leave_groups(&mut self, member: &Session, events: &mut Vec<Event>) {
+        if !self.groups.by_id.is_empty() {
+            member.subscriptions.iter().for_each(|(filter, _)| self.leave_group(member, filter, events));
+        }
+    }
+
+    /// A persistent session has got a connection, or lost it.
+    pub(super) fn attachment_changed(&self, session: Arc<Session>, events: &mut Vec<Event>) {
+        let shared = session.subscriptions.iter().filter(|(filter, _)| split_shared(filter).is_some());
+        let groups = shared.filter_map(|(filter, _)| self.groups.find(&session.principal, filter));
+        events.extend(groups.map(|group| Event::GroupChanged { session: Arc::clone(&group.session) }));
+        events.push(Event::AttachmentChanged { session });
+    }
+
+    /// Puts back a group of a snapshot, after its members.
+    pub(super) fn insert_group(&mut self, group: Arc<Group>) -> Result<(), Rejection> {
+        let (id, principal) = (group.session.id, &group.session.principal);
+        let is_member = |member: &SessionId| {
+            let session = self.session(*member).filter(|it| it.principal == *principal);
+            session.is_some_and(|it| it.subscriptions.get(group.filter()).is_some())
+        };
+        if group.members.is_empty() || !group.members.iter().all(is_member) {
+            return Err(not_found(Resource::Session, &id.to_string()));
+        }
+        if !id.is_group() || self.group(id).is_some() || self.groups.find(principal, group.filter()).is_some()
+        {
+            return Err(Rejection::IdTaken { resource: Resource::Session, id: id.to_string().into() });
+        }
+        self.groups.insert(group);
+        Ok(())
+    }
+}

@@ -1,0 +1,226 @@
+//! One queue of a partition, and how commands change it.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::command::{Backfill, NewHead, QueueChange, TrimReason};
+use super::exchanges::Exchanges;
+use super::message::QueuedMessage;
+use super::{QueuePosition, SPAN};
+use crate::domain::stamp::Stamp;
+use crate::domain::timestamp::Timestamp;
+use crate::mqtt::qos::QoS;
+
+/// Most SUBSCRIBE packets of a session that are still to get stored messages; beyond it the oldest gets no more.
+const BACKFILLS_MAX: usize = 1024;
+
+/// What is on record of a queue, beside its messages.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct QueueState {
+    /// The first message that is not acknowledged.
+    pub head: QueuePosition,
+    /// The place of the next message.
+    pub end: QueuePosition,
+    /// The head was published at this time or later.
+    pub oldest_at: Timestamp,
+    /// A catalog that is as far has its owner, or the session has ended.
+    pub created: Stamp,
+    /// The newest connection.
+    pub connection: Stamp,
+    /// Its node, while it lasts.
+    pub node: Option<u32>,
+    /// Messages with lower numbers may have been sent to an earlier connection.
+    pub sent: u64,
+    /// Messages that were dropped at its limits.
+    pub dropped: u64,
+    /// When that last happened.
+    pub last_dropped_at: Option<Timestamp>,
+    /// Subscriptions that are still to get stored messages.
+    pub backfills: Vec<Backfill>,
+    /// The rest, from the time when there first is any.
+    pub exchanges: Option<Box<Exchanges>>,
+}
+
+/// A queue.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Queue {
+    /// Equal on all replicas.
+    pub state: QueueState,
+    /// Its last messages, which this replica has not saved.
+    pub unsaved: VecDeque<Arc<QueuedMessage>>,
+    /// What this replica has saved.
+    pub saved: SavedMessages,
+    pub(super) is_changed: bool,
+}
+
+/// The messages of a queue that a replica has saved.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct SavedMessages {
+    /// The number of the first.
+    pub from: u64,
+    /// The number after the last.
+    pub to: u64,
+    /// Whether some are saved once for several queues.
+    pub has_shared: bool,
+}
+
+impl QueueState {
+    /// Messages that are not acknowledged.
+    pub fn messages(&self) -> u64 {
+        self.end.number - self.head.number - self.acknowledged_size().0
+    }
+
+    /// Their bytes.
+    pub fn bytes(&self) -> u64 {
+        self.end.offset.saturating_sub(self.head.offset + self.acknowledged_size().1)
+    }
+
+    fn acknowledged_size(&self) -> (u64, u64) {
+        self.exchanges.as_deref().map_or((0, 0), Exchanges::acknowledged_size)
+    }
+
+    /// Messages with lower numbers may have been sent, to the present connection or an earlier one.
+    fn sent_below(&self) -> u64 {
+        let ahead = if self.node.is_some() { self.end.number.min(self.head.number + SPAN) } else { 0 };
+        self.sent.max(ahead)
+    }
+
+    fn note_acknowledged(&mut self, ranges: Vec<Range<QueuePosition>>) {
+        let within = ranges.into_iter().map(|range| range.start.max(self.head)..range.end.min(self.end));
+        for range in within.filter(|range| range.start.number < range.end.number) {
+            self.exchanges.get_or_insert_default().acknowledged.insert(range);
+        }
+    }
+
+    /// A connection is gone without saying how far it has come.
+    pub(super) fn lose_connection(&mut self) {
+        (self.sent, self.node) = (self.sent_below(), None);
+    }
+
+    fn forget_backfills_of(&mut self, newer: &Backfill) {
+        self.backfills.retain_mut(|known| {
+            known.filters.retain(|filter| known.since > newer.since || !newer.filters.contains(filter));
+            !known.filters.is_empty()
+        });
+    }
+}
+
+impl Queue {
+    /// The number of the first message that is not saved.
+    pub fn first_unsaved(&self) -> u64 {
+        self.state.end.number - self.unsaved.len() as u64
+    }
+
+    pub(super) fn append(&mut self, message: &Arc<QueuedMessage>) {
+        let state = &mut self.state;
+        if state.head.number == state.end.number {
+            state.oldest_at = message.at;
+        }
+        if message.qos == QoS::ExactlyOnce {
+            state.exchanges.get_or_insert_default().has_exactly_once = true;
+        }
+        state.end = state.end.after(message);
+        self.unsaved.push_back(Arc::clone(message));
+    }
+
+    fn move_head(&mut self, NewHead { position, oldest_at }: NewHead) {
+        if position.number <= self.state.head.number || position.number > self.state.end.number {
+            return;
+        }
+        self.unsaved.drain(..position.number.saturating_sub(self.first_unsaved()) as usize);
+        if let Some(exchanges) = &mut self.state.exchanges {
+            exchanges.acknowledged.remove(QueuePosition::default()..position);
+        }
+        self.state.head = position;
+        self.state.oldest_at = self.state.oldest_at.max(oldest_at);
+    }
+
+    /// Moves the head past what the members of a group have acknowledged.
+    fn skip_acknowledged(&mut self, oldest_at: Timestamp) {
+        let first = self.state.exchanges.as_ref().and_then(|it| it.acknowledged.get(&self.state.head));
+        if let Some(position) = first.map(|range| range.end) {
+            self.move_head(NewHead { position, oldest_at });
+        }
+    }
+
+    /// Returns how many messages are gone that were not acknowledged.
+    fn trim(&mut self, head: NewHead) -> u64 {
+        let (before, first, sent) = (self.state.messages(), self.state.head.number, self.state.sent_below());
+        self.move_head(head);
+        if let Some(exchanges) = &mut self.state.exchanges {
+            exchanges.abandon(first..sent.min(self.state.head.number));
+        }
+        // No connection has ever been attached to the queue of a group.
+        if self.state.connection == Stamp::default() {
+            self.skip_acknowledged(head.oldest_at);
+        }
+        before - self.state.messages()
+    }
+
+    /// When the head was published, or a time before that.
+    pub fn oldest_at(&self) -> Option<Timestamp> {
+        match self.first_unsaved() == self.state.head.number {
+            true => self.unsaved.front().map(|head| head.at),
+            false => Some(self.state.oldest_at),
+        }
+    }
+
+    pub(super) fn change(&mut self, change: QueueChange, mut dropped: impl FnMut(u64, TrimReason)) {
+        let state = &mut self.state;
+        match change {
+            QueueChange::Attach { connection, node } if connection > state.connection => {
+                state.lose_connection();
+                (state.connection, state.node) = (connection, Some(node));
+            }
+            QueueChange::Detach { connection, sent } if connection >= state.connection => {
+                if connection > state.connection {
+                    state.lose_connection();
+                }
+                (state.connection, state.node) = (connection, None);
+                state.sent = state.sent.max(sent.min(state.end.number));
+            }
+            QueueChange::Progress(head) => {
+                state.exchanges.iter_mut().for_each(|it| it.complete(head.position.number));
+                self.move_head(head);
+            }
+            QueueChange::Receipt(ranges) => state.note_acknowledged(ranges),
+            QueueChange::Acknowledge(ranges, oldest_at) => {
+                state.note_acknowledged(ranges);
+                self.skip_acknowledged(oldest_at);
+            }
+            QueueChange::Receive { connection, first_serial, identifiers }
+                if connection == state.connection =>
+            {
+                state.exchanges.get_or_insert_default().serials.receive(first_serial, &identifiers);
+            }
+            QueueChange::Release { connection, identifiers } if connection == state.connection => {
+                let unreleased = &mut state.exchanges.get_or_insert_default().serials.unreleased;
+                for identifier in identifiers {
+                    unreleased.remove(&identifier);
+                }
+            }
+            QueueChange::Trim(head, reason, at) => {
+                let messages = self.trim(head);
+                if messages > 0 && reason != TrimReason::Purged {
+                    (self.state.dropped, self.state.last_dropped_at) =
+                        (self.state.dropped + messages, Some(at));
+                }
+                dropped(messages, reason);
+            }
+            QueueChange::Backfill(backfill) => {
+                state.forget_backfills_of(&backfill);
+                if state.backfills.len() == BACKFILLS_MAX {
+                    state.backfills.remove(0);
+                }
+                state.backfills.push(backfill);
+            }
+            QueueChange::EndBackfill(backfill) => state.forget_backfills_of(&backfill),
+            QueueChange::Attach { .. }
+            | QueueChange::Detach { .. }
+            | QueueChange::Receive { .. }
+            | QueueChange::Release { .. }
+            | QueueChange::Drop => {}
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! The connection of a persistent session, as far as its queue is concerned.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+
+use super::world::World;
+use crate::domain::catalog::{CloseSession, Command};
+use crate::domain::queue::QueueAddress;
+use crate::domain::queue::command::{QueueBatch, QueueChange, QueueCommand};
+use crate::domain::queue::feed::{Feed, QueuePage};
+use crate::domain::session::SessionId;
+use crate::domain::stamp::Stamp;
+use crate::store::queues::{Fetch, PendingRequest, Queues};
+
+/// Whether a partition has applied something.
+#[derive(Clone, Default)]
+pub(super) struct Applied(Arc<AtomicBool>);
+
+impl Applied {
+    pub(super) fn submit(queues: &Queues, partition: u16, epoch: u64, batch: &QueueBatch) -> Self {
+        let applied = Self::default();
+        let flag = Arc::clone(&applied.0);
+        queues.submit_awaited(partition, epoch, batch, move || flag.store(true, Ordering::Relaxed));
+        applied
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+pub(super) struct Connection {
+    pub(super) id: SessionId,
+    pub(super) epoch: u64,
+    pub(super) attached: Stamp,
+    pub(super) feed: Feed,
+    address: QueueAddress,
+    queues: Queues,
+    request: Option<PendingRequest>,
+    page: Arc<Mutex<Option<QueuePage>>>,
+}
+
+impl Connection {
+    /// Of a session that was just opened on a node that serves.
+    pub(super) fn new(world: &World, (id, epoch): (SessionId, u64)) -> Self {
+        let session = world.catalog.persistent_session_of(id).unwrap();
+        let (address, attached) =
+            (QueueAddress::of(session).unwrap(), world.catalog.persistence(session).unwrap().attached);
+        let (queues, (feed, request, page)) =
+            (world.serving(id.node).unwrap().0.queues.clone(), Default::default());
+        Self { id, epoch, attached, feed, address, queues, request, page }
+    }
+
+    pub(super) fn is_lost(&self, world: &World) -> bool {
+        world.serving(self.id.node).is_none_or(|(_, epoch)| epoch != self.epoch)
+    }
+
+    /// The page that has come, if any; else the next is asked for.
+    pub(super) fn fetch(&mut self) -> Option<QueuePage> {
+        if let Some(page) = self.page.lock().take() {
+            self.request = None;
+            return Some(page);
+        }
+        let (from, bytes_max) = self.feed.wanted(false).filter(|_| self.request.is_none())?;
+        let fetch = Fetch { queue: self.address.queue, connection: self.attached, from, bytes_max };
+        let page = Arc::clone(&self.page);
+        self.request =
+            Some(self.queues.fetch(self.address.partition, fetch, move |found| *page.lock() = found));
+        None
+    }
+
+    pub(super) fn change(&self, changes: Vec<QueueChange>) -> Applied {
+        let commands =
+            changes.into_iter().map(|change| QueueCommand::Change(self.address.queue, change)).collect();
+        self.submit(self.address.partition, commands)
+    }
+
+    pub(super) fn submit(&self, partition: u16, commands: Vec<QueueCommand>) -> Applied {
+        Applied::submit(&self.queues, partition, self.epoch, &QueueBatch { stamp: self.attached, commands })
+    }
+
+    pub(super) fn close(mut self, world: &mut World) {
+        let mut changes = self.feed.report().changes;
+        changes.push(QueueChange::Detach { connection: self.attached, sent: self.feed.sent_below() });
+        self.change(changes);
+        let (id, epoch, at) = (self.id, self.epoch, world.now());
+        let close = CloseSession { id, epoch, at, publishes_will: false, expiry_s: None };
+        world.apply(Command::CloseSession(close)).unwrap();
+    }
+}

@@ -1,0 +1,144 @@
+//! A persistent session that publishes with QoS 2, with few packet identifiers. Its connection may end at any step of
+//! an exchange, also between the partitions of one message, and it repeats on another node what is open.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rand::RngExt as _;
+
+use super::checker::{History, Name, payload};
+use super::clients::{PARTITIONS, Receivers};
+use super::connection::{Applied, Connection};
+use super::world::{Safeguard, World};
+use crate::domain::queue::command::{QueueChange, QueueCommand};
+use crate::domain::queue::once::{Numbered, Numbering, PublishTag};
+use crate::domain::queue::{QueueAddress, QueuedMessage};
+use crate::mqtt::qos::QoS;
+
+const IDENTIFIERS: u16 = 3;
+
+/// What the node does next for a message.
+enum Stage {
+    /// It has not seen the PUBLISH or the PUBREL yet.
+    Sent,
+    Numbering(u64, Applied),
+    /// One entry for each partition that was given the message.
+    Appending(Vec<Applied>),
+    Releasing(Applied),
+}
+
+struct Exchange {
+    identifier: u16,
+    name: Name,
+    /// Whether the client has the PUBREC.
+    is_received: bool,
+    stage: Stage,
+}
+
+pub(super) struct Meter {
+    pub(super) connection: Option<Connection>,
+    author: u32,
+    published: u32,
+    exchanges: Vec<Exchange>,
+    numbering: Option<Numbering>,
+}
+
+impl Meter {
+    pub(super) fn new(author: u32) -> Self {
+        Self { connection: None, author, published: 0, exchanges: Vec::new(), numbering: None }
+    }
+
+    pub(super) fn resume(&mut self, connection: Option<Connection>) {
+        self.exchanges.iter_mut().for_each(|exchange| exchange.stage = Stage::Sent);
+        (self.connection, self.numbering) = (connection, None);
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.exchanges.is_empty()
+    }
+
+    pub(super) fn step(
+        &mut self,
+        world: &mut World,
+        receivers: &Receivers,
+        history: &mut History,
+        is_busy: bool,
+    ) {
+        let Some(mut connection) = self.connection.take().filter(|it| !it.is_lost(world)) else { return };
+        if self.numbering.is_none() {
+            // With a clock that stands still, so that only the record keeps serials apart.
+            self.numbering =
+                connection.fetch().map(|page| Numbering::new(page.exchanges.unwrap_or_default().serials, 0));
+        }
+        let free = (1..=IDENTIFIERS).find(|free| self.exchanges.iter().all(|it| it.identifier != *free));
+        if let Some(identifier) = free.filter(|_| is_busy && world.chance.random_ratio(1, 10)) {
+            self.published += 1;
+            let name = (self.author, self.published);
+            self.exchanges.push(Exchange { identifier, name, is_received: false, stage: Stage::Sent });
+        }
+        if let Some(numbering) = &mut self.numbering {
+            // Packets are handled in their order.
+            let mut is_next = true;
+            self.exchanges.retain_mut(|exchange| {
+                let is_open = !is_next || exchange.advance(world, &connection, numbering, receivers);
+                history.acknowledged.extend(exchange.is_received.then_some(exchange.name));
+                is_next &= exchange.is_received
+                    || matches!(&exchange.stage, Stage::Appending(it) if it.len() == usize::from(PARTITIONS));
+                is_open
+            });
+        }
+        match is_busy && world.chance.random_ratio(1, 60) {
+            true => connection.close(world),
+            false => self.connection = Some(connection),
+        }
+    }
+}
+
+impl Exchange {
+    /// Takes one step. Returns whether the exchange is still open.
+    fn advance(
+        &mut self,
+        world: &World,
+        connection: &Connection,
+        numbering: &mut Numbering,
+        receivers: &Receivers,
+    ) -> bool {
+        let (identifier, attached) = (self.identifier, connection.attached);
+        match (&mut self.stage, numbering.find(identifier)) {
+            (Stage::Sent, _) if self.is_received => {
+                let release = QueueChange::Release { connection: attached, identifiers: vec![identifier] };
+                let changes = numbering.release(identifier).then_some(release).into_iter().collect();
+                self.stage = Stage::Releasing(connection.change(changes));
+            }
+            (Stage::Sent, Numbered::No) => {
+                let (first_serial, identifiers) = numbering.number([identifier].into_iter());
+                let receive = QueueChange::Receive { connection: attached, first_serial, identifiers };
+                self.stage = Stage::Numbering(first_serial + 1, connection.change(vec![receive]));
+            }
+            (Stage::Numbering(end, applied), _) if applied.is_done() => {
+                numbering.recorded(*end);
+                self.stage = Stage::Sent;
+            }
+            (Stage::Sent, _) => self.stage = Stage::Appending(Vec::new()),
+            (Stage::Appending(given), Numbered::As(serial, lowest))
+                if given.len() < usize::from(PARTITIONS) =>
+            {
+                let session = world.catalog.persistent_session_of(connection.id).unwrap();
+                let tag = PublishTag { publisher: QueueAddress::of(session).unwrap(), serial, lowest };
+                let (partition, payload) = (given.len() as u16, payload(self.name, 0));
+                let message =
+                    QueuedMessage::new(world.now(), "live".into(), QoS::ExactlyOnce, Bytes::new(), payload);
+                let once = (!world.lacks(Safeguard::Serials)).then_some(QueueCommand::Once(tag, 2));
+                let commands =
+                    once.into_iter().chain(receivers.appends(partition, self.name.0, &Arc::new(message)));
+                given.push(connection.submit(partition, commands.collect()));
+            }
+            (Stage::Appending(given), _) if given.iter().all(Applied::is_done) => {
+                (self.is_received, self.stage) = (true, Stage::Sent);
+            }
+            (Stage::Releasing(applied), _) => return !applied.is_done(),
+            (Stage::Numbering(..) | Stage::Appending(_), _) => {}
+        }
+        true
+    }
+}
