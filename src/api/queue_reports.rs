@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use futures::future::join_all;
+use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::queue::{QueueAddress, QueueReport};
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::store::queues::{QueueError, Queues};
@@ -14,42 +15,68 @@ const QUEUES_AT_ONCE: usize = 1000;
 /// The answers of some partitions.
 #[derive(Debug, Default)]
 pub struct QueueReports {
-    /// By their persistent sessions.
+    /// By their persistent sessions and groups. The queues of a group are summed up, under the address of the first.
     pub found: HashMap<SessionId, QueueReport>,
     /// Those that did not answer, by number.
     pub silent_partitions: Vec<u32>,
 }
 
+/// The queue of a persistent session, or those of a group; none of a connection.
+pub fn addresses_of(catalog: &Catalog, owner: SessionId) -> Vec<QueueAddress> {
+    if owner.is_group() { catalog.group_queues(owner) } else { QueueAddress::of(owner).into_iter().collect() }
+}
+
 impl QueueReports {
-    /// Of the queues of these persistent sessions.
-    pub async fn of(queues: &Queues, sessions: impl Iterator<Item = SessionId>) -> Self {
+    /// Of the queues of these persistent sessions and groups.
+    pub async fn of(queues: &Queues, catalog: &Catalog, owners: impl Iterator<Item = SessionId>) -> Self {
         let mut partitions = BTreeMap::<u16, Vec<QueueAddress>>::new();
-        for address in sessions.filter_map(QueueAddress::of) {
+        for address in owners.flat_map(|owner| addresses_of(catalog, owner)) {
             partitions.entry(address.partition).or_default().push(address);
         }
         let asked = partitions
             .into_iter()
             .map(|(partition, addresses)| async move { (partition, describe(queues, &addresses).await) });
-        Self::gather(join_all(asked).await)
+        Self::gather(catalog, join_all(asked).await)
     }
 
-    /// Of the `count` largest queues of each partition.
-    pub async fn largest(queues: &Queues, partitions: usize, count: usize) -> Self {
-        let asked = (0..=u16::MAX).take(partitions);
+    /// Of at least the `count` owners with the most bytes. All groups are asked about: one may be the largest of all
+    /// owners although its part is among the largest in no partition.
+    pub async fn largest(queues: &Queues, catalog: &Catalog, count: usize) -> Self {
+        let asked = (0..=u16::MAX).take(catalog.placements().len());
         let asked = asked.map(|partition| async move { (partition, queues.largest(partition, count).await) });
-        Self::gather(join_all(asked).await)
+        let groups: Vec<_> = catalog.groups().map(|group| group.session.id).collect();
+        let (answers, groups) = tokio::join!(join_all(asked), Self::of(queues, catalog, groups.into_iter()));
+        let mut all = Self::gather(catalog, answers);
+        all.found.extend(groups.found);
+        all.silent_partitions.extend(groups.silent_partitions);
+        all.silent_partitions.sort_unstable();
+        all.silent_partitions.dedup();
+        all
     }
 
-    fn gather(answers: Vec<(u16, Result<Vec<QueueReport>, QueueError>)>) -> Self {
+    fn gather(catalog: &Catalog, answers: Vec<(u16, Result<Vec<QueueReport>, QueueError>)>) -> Self {
         let mut all = Self::default();
         for (partition, answer) in answers {
-            match answer {
-                Ok(reports) => all.found.extend(reports.into_iter().map(|it| (it.address.session(), it))),
-                Err(_) => all.silent_partitions.push(partition.into()),
+            let Ok(reports) = answer else {
+                all.silent_partitions.push(partition.into());
+                continue;
+            };
+            for report in reports {
+                // The queue of a session or group that has just ended has no owner any more.
+                let Some(owner) = catalog.queue_owner(report.address) else { continue };
+                all.found.entry(owner.id).and_modify(|sum| add(sum, &report)).or_insert(report);
             }
         }
         all
     }
+}
+
+fn add(sum: &mut QueueReport, part: &QueueReport) {
+    sum.messages += part.messages;
+    sum.bytes += part.bytes;
+    sum.oldest_at = sum.oldest_at.into_iter().chain(part.oldest_at).min();
+    sum.dropped += part.dropped;
+    sum.last_dropped_at = sum.last_dropped_at.max(part.last_dropped_at);
 }
 
 async fn describe(queues: &Queues, addresses: &[QueueAddress]) -> Result<Vec<QueueReport>, QueueError> {

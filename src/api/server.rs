@@ -11,6 +11,7 @@ use rookery_proto::rookery::admin::v1::audit_service_server::AuditServiceServer;
 use rookery_proto::rookery::admin::v1::backup_service_server::BackupServiceServer;
 use rookery_proto::rookery::admin::v1::cluster_service_server::ClusterServiceServer;
 use rookery_proto::rookery::admin::v1::connection_log_service_server::ConnectionLogServiceServer;
+use rookery_proto::rookery::admin::v1::group_service_server::GroupServiceServer;
 use rookery_proto::rookery::admin::v1::node_service_server::NodeServiceServer;
 use rookery_proto::rookery::admin::v1::partition_service_server::PartitionServiceServer;
 use rookery_proto::rookery::admin::v1::queue_service_server::QueueServiceServer;
@@ -52,6 +53,7 @@ use super::grpc::device::DeviceApi;
 use super::grpc::device_data::DeviceDataApi;
 use super::grpc::endpoint::EndpointApi;
 use super::grpc::fleet::FleetApi;
+use super::grpc::group::GroupApi;
 use super::grpc::health::HealthApi;
 use super::grpc::iam_token::IamTokenApi;
 use super::grpc::message::MessageApi;
@@ -219,6 +221,7 @@ fn services(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Resu
         .with(limited!(ClusterServiceServer, ClusterApi::new(backend.clone())))
         .with(limited!(NodeServiceServer, NodeApi::new(backend.clone())))
         .with(limited!(SessionServiceServer, SessionApi::new(backend.clone())))
+        .with(limited!(GroupServiceServer, GroupApi::new(backend.clone())))
         .with(limited!(QueueServiceServer, QueueApi::new(backend.clone())))
         .with(limited!(PartitionServiceServer, PartitionApi::new(backend.clone())))
         .with(limited!(SpaceServiceServer, SpaceApi::new(backend.clone())))

@@ -126,12 +126,12 @@ fn busy() -> Status {
 }
 
 fn queues(inspection: Inspection) -> SessionQueues {
-    let Inspection { in_flight_messages, queued_messages, bytes, .. } = inspection;
+    let Inspection { in_flight_messages, queued_messages, bytes, oldest_in_flight_s } = inspection;
     SessionQueues {
         in_flight_messages: in_flight_messages as u64,
         queued_messages: queued_messages as u64,
         bytes: bytes as u64,
-        ..SessionQueues::default()
+        oldest_in_flight_s,
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod access;
 mod descriptors;
+mod groups;
 mod management;
 mod messages;
 mod queues;

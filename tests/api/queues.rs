@@ -45,7 +45,7 @@ async fn sleeper(plants: &Plants, folder: usize, client_id: &str) -> String {
 }
 
 /// The outcomes of peek, purge and delete.
-async fn attempts(api: &Api, id: &str) -> [Code; 3] {
+pub async fn attempts(api: &Api, id: &str) -> [Code; 3] {
     let ((channel, bearer), session_id) = (api.parts(), id.to_owned());
     let mut queues = QueueServiceClient::with_interceptor(channel.clone(), bearer.clone());
     let mut sessions = SessionServiceClient::with_interceptor(channel, bearer);

@@ -2,13 +2,14 @@
 //!
 //! Reading order: [`attributes`] and [`credential`] are what the resources share; [`registry`], [`device`], [`broker`],
 //! [`settings`], [`rule`] and [`token`] convert one resource each; [`operation`] wraps results; [`message`],
-//! [`session`] and [`fleet`] convert messages, sessions and the objects of fleet files.
+//! [`session`], [`group`] and [`fleet`] convert messages, sessions, groups and the objects of fleet files.
 
 pub mod attributes;
 pub mod broker;
 pub mod credential;
 pub mod device;
 pub mod fleet;
+pub mod group;
 pub mod message;
 pub mod operation;
 pub mod registry;

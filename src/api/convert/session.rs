@@ -25,9 +25,9 @@ pub struct SessionParts<'a> {
 }
 
 impl<'a> SessionParts<'a> {
-    /// By the identifier of either.
+    /// By the identifier of either. The catalog keeps a group as a session too, but it is no client's.
     pub fn find(catalog: &'a Catalog, id: SessionId) -> Option<Self> {
-        let named = catalog.session(id)?;
+        let named = catalog.session(id).filter(|_| !id.is_group())?;
         let (connection, persistent) = match catalog.persistence(id) {
             Some(persistence) => (persistence.connection.and_then(|id| catalog.session(id)), Some(named)),
             None => (Some(named), catalog.persistent_session_of(id).and_then(|id| catalog.session(id))),
@@ -73,14 +73,19 @@ impl<'a> SessionParts<'a> {
             offline_since: left_at(persistence).map(timestamp),
             expires_at: expires_at(persistence).map(timestamp),
             partition: QueueAddress::of(id)?.partition.into(),
-            queue: queue.map(|report| pb::QueueState {
-                messages: report.messages,
-                bytes: report.bytes,
-                oldest_at: report.oldest_at.map(timestamp),
-                dropped: report.dropped,
-                last_dropped_at: report.last_dropped_at.map(timestamp),
-            }),
+            queue: queue.map(queue_state),
         })
+    }
+}
+
+/// What waits for a session or a group.
+pub fn queue_state(report: &QueueReport) -> pb::QueueState {
+    pb::QueueState {
+        messages: report.messages,
+        bytes: report.bytes,
+        oldest_at: report.oldest_at.map(timestamp),
+        dropped: report.dropped,
+        last_dropped_at: report.last_dropped_at.map(timestamp),
     }
 }
 

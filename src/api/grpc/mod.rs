@@ -6,8 +6,8 @@
 //!   [`device_data`] and [`broker_data`] publish; [`operation`] and [`operation_filter`]; [`endpoint`] and
 //!   [`iam_token`], which official clients call first;
 //! * our additions for fleets: [`rule`], [`settings`], [`retained`], [`fleet`], [`message`], [`status`];
-//! * for operators: [`cluster`], [`node`], [`session`], [`queue`], [`partition`], [`space`], [`connection_log`],
-//!   [`backup`], [`token`], [`access`], [`audit`], [`health`].
+//! * for operators: [`cluster`], [`node`], [`session`], [`group`], [`queue`], [`partition`], [`space`],
+//!   [`connection_log`], [`backup`], [`token`], [`access`], [`audit`], [`health`].
 
 pub mod access;
 pub mod audit;
@@ -21,6 +21,7 @@ pub mod device;
 pub mod device_data;
 pub mod endpoint;
 pub mod fleet;
+pub mod group;
 pub mod health;
 pub mod iam_token;
 pub mod message;

@@ -2,18 +2,25 @@
 
 use std::cmp::Reverse;
 
-use rookery_engine::domain::catalog::PageRequest;
-use rookery_engine::domain::queue::QueueAddress;
+use futures::future::join_all;
+use rookery_engine::domain::catalog::{Catalog, PageRequest, SessionFilter};
+use rookery_engine::domain::queue::{QueueAddress, QueuedMessage};
+use rookery_engine::domain::session::SessionId;
 use rookery_engine::domain::token::ApiAction;
 use rookery_engine::store::queues::QueueError;
 use rookery_proto::rookery::admin::v1::{self as pb, queue_service_server::QueueService};
+use rookery_proto::rookery::messages::v1::Message;
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept, limit};
 use super::session::{filter, queue_of};
+use crate::api::convert::group::summary;
 use crate::api::convert::message::queued;
 use crate::api::convert::session::SessionParts;
 use crate::api::queue_reports::QueueReports;
+
+/// An answer ends with the message that reaches this size, as that of each partition does.
+const PEEKED_BYTES: usize = 1 << 20;
 
 /// The service.
 pub struct QueueApi {
@@ -26,13 +33,45 @@ impl QueueApi {
         Self { backend }
     }
 
-    fn find(&self, session_id: &str) -> Result<QueueAddress, Status> {
-        queue_of(&self.backend.catalog.view(), session_id)
+    /// The queue of a session, or those of a group: at least one.
+    fn find(&self, id: &str) -> Result<Vec<QueueAddress>, Status> {
+        let catalog = self.backend.catalog.view();
+        let Some(group) = SessionId::parse(id).and_then(|id| catalog.group(id)) else {
+            return Ok(vec![queue_of(&catalog, id)?]);
+        };
+        Some(catalog.group_queues(group.session.id)).filter(|queues| !queues.is_empty()).ok_or_else(|| {
+            let text =
+                format!("session_id: the group {id:?} has no queue: none of its members is persistent");
+            Status::failed_precondition(text)
+        })
     }
 }
 
 fn unavailable(error: QueueError) -> Status {
     Status::unavailable(error.to_string())
+}
+
+/// The persistent sessions and the groups that are meant.
+fn owners(catalog: &Catalog, filter: &SessionFilter) -> Vec<SessionId> {
+    let sessions = catalog.persistent_sessions(filter, &PageRequest::first(usize::MAX - 1)).items;
+    let groups = catalog.groups().map(|group| &group.session).filter(|it| filter.selects(it, catalog));
+    sessions.iter().chain(groups).map(|session| session.id).collect()
+}
+
+/// The first messages of several queues by their times. Each queue keeps its own order, which is that of delivery,
+/// also where the clocks of the publishers' nodes differ.
+fn oldest(queues: Vec<Vec<(u64, QueuedMessage)>>, count: usize) -> Vec<Message> {
+    let mut queues: Vec<_> = queues.into_iter().map(Vec::into_iter).collect();
+    let (mut messages, mut bytes) = (Vec::new(), 0);
+    while messages.len() < count && bytes < PEEKED_BYTES {
+        let heads = queues.iter_mut().filter_map(|queue| Some((queue.as_slice().first()?.1.at, queue)));
+        let Some((_, message)) = heads.min_by_key(|(at, _)| *at).and_then(|(_, queue)| queue.next()) else {
+            break;
+        };
+        bytes += message.bytes();
+        messages.push(queued(message));
+    }
+    messages
 }
 
 impl QueueService for QueueApi {
@@ -44,26 +83,26 @@ impl QueueService for QueueApi {
         let (catalog, limit) = (self.backend.catalog.view(), limit(request.limit));
         let is_all = request.space_id.is_empty() && request.entity_id.is_empty();
         let reports = if is_all && call.caller.token.allows(ApiAction::Read) {
-            QueueReports::largest(&self.backend.queues, catalog.placements().len(), limit).await
+            QueueReports::largest(&self.backend.queues, &catalog, limit).await
         } else {
-            // Partitions know no owners, so they are asked about each of the sessions that are meant.
+            // Partitions know no owners, so they are asked about each of those that are meant.
             let (filter, view) =
                 (filter(&catalog, call, &request.space_id, &request.entity_id)?, catalog.clone());
-            let all = PageRequest::first(usize::MAX - 1);
-            let listing = tokio::task::spawn_blocking(move || view.persistent_sessions(&filter, &all).items);
-            let sessions = listing.await.map_err(|_| Status::internal("the listing failed"))?;
-            QueueReports::of(&self.backend.queues, sessions.iter().map(|session| session.id)).await
+            let listing = tokio::task::spawn_blocking(move || owners(&view, &filter));
+            let owners = listing.await.map_err(|_| Status::internal("the listing failed"))?;
+            QueueReports::of(&self.backend.queues, &catalog, owners.into_iter()).await
         };
-        let mut found: Vec<_> = reports.found.values().filter(|report| report.messages > 0).collect();
-        found.sort_unstable_by_key(|report| (Reverse(report.bytes), report.address));
-        let overview = self.backend.operators.overview();
-        // The queue of a session that has just ended has no owner any more.
-        let sessions = found.into_iter().filter_map(|report| {
-            Some(SessionParts::find(&catalog, report.address.session())?.to_pb(&overview, Some(report)))
-        });
-        let sessions = sessions.take(limit).collect();
-        let silent_partitions = reports.silent_partitions;
-        Ok(Response::new(pb::ListQueuesResponse { sessions, silent_partitions, groups: Vec::new() }))
+        let mut found: Vec<_> = reports.found.iter().filter(|(_, report)| report.messages > 0).collect();
+        found.sort_unstable_by_key(|(owner, report)| (Reverse(report.bytes), **owner));
+        let (overview, mut answer) = (self.backend.operators.overview(), pb::ListQueuesResponse::default());
+        for (owner, report) in found.into_iter().take(limit) {
+            if let Some(group) = catalog.group(*owner) {
+                answer.groups.push(summary(&catalog, group, Some(report), None));
+            } else if let Some(session) = SessionParts::find(&catalog, *owner) {
+                answer.sessions.push(session.to_pb(&overview, Some(report)));
+            }
+        }
+        Ok(Response::new(pb::ListQueuesResponse { silent_partitions: reports.silent_partitions, ..answer }))
     }
 
     async fn peek(
@@ -71,10 +110,19 @@ impl QueueService for QueueApi {
         request: Request<pb::PeekQueueRequest>,
     ) -> Result<Response<pb::PeekQueueResponse>, Status> {
         let (_, request) = accept(request)?;
-        let found = self.backend.queues.peek(self.find(&request.session_id)?, limit(request.limit)).await;
-        let found = found.map_err(unavailable)?;
-        let messages = found.into_iter().map(|(_, message)| queued(message)).collect();
-        Ok(Response::new(pb::PeekQueueResponse { messages, silent_partitions: Vec::new() }))
+        let (addresses, limit) = (self.find(&request.session_id)?, limit(request.limit));
+        let answers = join_all(addresses.iter().map(|it| self.backend.queues.peek(*it, limit))).await;
+        let (mut found, mut silent_partitions) = (Vec::new(), Vec::new());
+        for (address, answer) in addresses.iter().zip(answers) {
+            match answer {
+                Ok(messages) => found.push(messages),
+                Err(error) if silent_partitions.len() + 1 == addresses.len() => {
+                    return Err(unavailable(error));
+                }
+                Err(_) => silent_partitions.push(address.partition.into()),
+            }
+        }
+        Ok(Response::new(pb::PeekQueueResponse { messages: oldest(found, limit), silent_partitions }))
     }
 
     async fn purge(
@@ -82,7 +130,10 @@ impl QueueService for QueueApi {
         request: Request<pb::PurgeQueueRequest>,
     ) -> Result<Response<pb::PurgeQueueResponse>, Status> {
         let (_, request) = accept(request)?;
-        let purged = self.backend.queues.purge(self.find(&request.session_id)?).await;
-        Ok(Response::new(pb::PurgeQueueResponse { purged: purged.map_err(unavailable)? }))
+        let addresses = self.find(&request.session_id)?;
+        // All are waited for: a partition that fails must not keep the others from being purged.
+        let answers = join_all(addresses.iter().map(|it| self.backend.queues.purge(*it))).await;
+        let purged = answers.into_iter().sum::<Result<u64, _>>().map_err(unavailable)?;
+        Ok(Response::new(pb::PurgeQueueResponse { purged }))
     }
 }

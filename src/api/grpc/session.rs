@@ -39,8 +39,11 @@ impl SessionApi {
 }
 
 fn find<'a>(catalog: &'a Catalog, id: &str) -> Result<SessionParts<'a>, Status> {
-    let found = SessionId::parse(id).and_then(|id| SessionParts::find(catalog, id));
-    found.ok_or_else(|| Status::not_found(format!("session_id: there is no session {id:?}")))
+    let parsed = SessionId::parse(id);
+    parsed.and_then(|id| SessionParts::find(catalog, id)).ok_or_else(|| {
+        let hint = if parsed.and_then(|id| catalog.group(id)).is_some() { ": that is a group" } else { "" };
+        Status::not_found(format!("session_id: there is no session {id:?}{hint}"))
+    })
 }
 
 /// The queue of a persistent session, by its id or that of its connection.
@@ -52,7 +55,7 @@ pub(super) fn queue_of(catalog: &Catalog, id: &str) -> Result<QueueAddress, Stat
     })
 }
 
-/// Selects the sessions of a space and an entity, as far as they are given, that the caller may see.
+/// Selects the sessions or groups of a space and an entity, as far as they are given, that the caller may see.
 pub(super) fn filter(
     catalog: &Catalog,
     call: Call,
@@ -102,7 +105,8 @@ impl SessionService for SessionApi {
         });
         let found = listing.await.map_err(|_| Status::internal("the listing failed"))?;
         // Connections have no queues of their own, so a list of them waits for no partition.
-        let reports = QueueReports::of(&self.backend.queues, found.items.iter().map(|it| it.id)).await;
+        let reports =
+            QueueReports::of(&self.backend.queues, &catalog, found.items.iter().map(|it| it.id)).await;
         let sessions = found.items.iter().filter_map(|session| {
             Some(SessionParts::find(&catalog, session.id)?.to_pb(&overview, reports.found.get(&session.id)))
         });
@@ -119,7 +123,7 @@ impl SessionService for SessionApi {
         let session = find(&catalog, &request.session_id)?;
         let (queues, reports) = tokio::join!(
             self.outbox(session.connection.map(|it| it.id)),
-            QueueReports::of(&self.backend.queues, std::iter::once(session.subscriber.id))
+            QueueReports::of(&self.backend.queues, &catalog, std::iter::once(session.subscriber.id))
         );
         let subscriptions =
             session.subscriber.subscriptions.iter().map(|(filter, options)| pb::Subscription {

@@ -8,6 +8,7 @@ use rookery_proto::rookery::admin::v1::{self as pb, space_service_server::SpaceS
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
+use crate::api::convert::group::highest_qos;
 use crate::api::convert::session::SessionParts;
 use crate::api::error::{ApiError, topic_not_allowed};
 
@@ -112,15 +113,16 @@ impl SpaceService for SpaceApi {
         let overview = self.backend.operators.overview();
         let targets = matches.iter().take(TARGETS_MAX).map(|found| {
             let parts = SessionParts::find(&catalog, found.session);
-            let session = parts.as_ref().map(SessionParts::listed);
+            let group = catalog.group(found.session);
+            let session = parts.as_ref().map(SessionParts::listed).or(group.map(|group| &*group.session));
             pb::RouteTarget {
-                node: parts.map(|it| it.node(&overview)).unwrap_or_default(),
+                node: parts.as_ref().map(|it| it.node(&overview)).unwrap_or_default(),
                 session_id: session.map_or(found.session, |it| it.id).to_string(),
                 entity_id: session.map(|session| session.principal.id().to_owned()).unwrap_or_default(),
-                client_id: session.map(|session| session.client_id.to_string()).unwrap_or_default(),
+                client_id: parts.as_ref().map(|it| it.listed().client_id.to_string()).unwrap_or_default(),
                 topic: found.name.to_string(),
-                qos: u32::from(found.qos.bits()),
-                group: String::new(),
+                qos: group.and_then(|group| highest_qos(&catalog, group)).unwrap_or(found.qos).bits().into(),
+                group: group.map(|group| group.name().to_owned()).unwrap_or_default(),
             }
         });
         Ok(Response::new(pb::GetRoutesResponse {

@@ -72,7 +72,7 @@ async fn kept_sessions(backend: &Backend, catalog: &Catalog, device: &Device) ->
     }
     let filter = SessionFilter { entity: Some(device.id.as_str().into()), ..SessionFilter::default() };
     let sessions = catalog.persistent_sessions(&filter, &PageRequest::first(SESSIONS_MAX)).items;
-    let reports = QueueReports::of(&backend.queues, sessions.iter().map(|session| session.id)).await;
+    let reports = QueueReports::of(&backend.queues, catalog, sessions.iter().map(|session| session.id)).await;
     let kept = sessions.iter().filter_map(|session| {
         let persistence = catalog.persistence(session.id)?;
         Some(KeptSession {

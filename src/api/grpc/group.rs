@@ -1,0 +1,116 @@
+//! `rookery.admin.v1.GroupService`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use rookery_engine::domain::catalog::{Catalog, Group, PageRequest};
+use rookery_engine::domain::session::SessionId;
+use rookery_proto::rookery::admin::v1::{self as pb, group_service_server::GroupService};
+use tonic::{Request, Response, Status};
+
+use super::call::{Backend, accept};
+use super::session::filter;
+use crate::api::convert::group::{connections, members, summary};
+use crate::api::error::ApiError;
+use crate::api::member_reports::MemberReports;
+use crate::api::queue_reports::QueueReports;
+
+/// Most entries of one page of groups.
+const GROUPS_PAGE_SIZE_MAX: usize = 1000;
+
+/// The service.
+pub struct GroupApi {
+    backend: Backend,
+}
+
+impl GroupApi {
+    /// Serves the groups of the catalog.
+    pub fn new(backend: Backend) -> Self {
+        Self { backend }
+    }
+
+    /// Asks the partitions and the nodes at the same time, so that those that are silent are waited for once.
+    async fn reports(
+        &self,
+        catalog: &Catalog,
+        groups: &[Arc<Group>],
+        connections: &BTreeSet<SessionId>,
+    ) -> (QueueReports, MemberReports) {
+        let ids: Vec<_> = groups.iter().map(|group| group.session.id).collect();
+        tokio::join!(
+            QueueReports::of(&self.backend.queues, catalog, ids.into_iter()),
+            MemberReports::of(&*self.backend.operators, connections)
+        )
+    }
+}
+
+/// A page ends with the id of its last group, which need not exist any more.
+fn parse_page_token(text: &str) -> Result<Option<SessionId>, Status> {
+    match SessionId::parse(text).filter(|id| id.is_group()) {
+        None if !text.is_empty() => {
+            Err(Status::invalid_argument("page_token: is not a token of this listing"))
+        }
+        after => Ok(after),
+    }
+}
+
+/// For what may walk all groups of the cluster, or a thousand members of each on a page: the threads of this runtime
+/// also renew leases.
+async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| Status::internal("the listing failed"))
+}
+
+impl GroupService for GroupApi {
+    async fn list(
+        &self,
+        request: Request<pb::ListGroupsRequest>,
+    ) -> Result<Response<pb::ListGroupsResponse>, Status> {
+        let (call, request) = accept(request)?;
+        let size =
+            PageRequest::parse(request.page_size, GROUPS_PAGE_SIZE_MAX, "").map_err(ApiError::from)?.size;
+        let after = parse_page_token(&request.page_token)?;
+        let catalog = self.backend.catalog.view();
+        let (filter, view) =
+            (filter(&catalog, call, &request.space_id, &request.entity_id)?, catalog.clone());
+        let (page, has_more, connected) = aside(move || {
+            let mut meant = view.groups().filter(|group| {
+                after.is_none_or(|after| group.session.id > after)
+                    && group.name().starts_with(&request.name_prefix)
+                    && filter.selects(&group.session, &view)
+            });
+            let page: Vec<_> = meant.by_ref().take(size).cloned().collect();
+            let connected: BTreeSet<_> = page.iter().flat_map(|group| connections(&view, group)).collect();
+            (page, meant.next().is_some(), connected)
+        })
+        .await?;
+        let (queues, reports) = self.reports(&catalog, &page, &connected).await;
+        let answer = aside(move || {
+            let listed =
+                |it: &Arc<Group>| summary(&catalog, it, queues.found.get(&it.session.id), Some(&reports));
+            let last = page.last().filter(|_| has_more);
+            pb::ListGroupsResponse {
+                groups: page.iter().map(listed).collect(),
+                next_page_token: last.map(|group| group.session.id.to_string()).unwrap_or_default(),
+                silent_partitions: queues.silent_partitions,
+                silent_nodes: reports.silent_nodes,
+            }
+        });
+        Ok(Response::new(answer.await?))
+    }
+
+    async fn get(&self, request: Request<pb::GetGroupRequest>) -> Result<Response<pb::GroupDetails>, Status> {
+        let (_, pb::GetGroupRequest { group_id }) = accept(request)?;
+        let catalog = self.backend.catalog.view();
+        let group = SessionId::parse(&group_id).and_then(|id| catalog.group(id));
+        let group =
+            group.ok_or_else(|| Status::not_found(format!("group_id: there is no group {group_id:?}")))?;
+        let connected = connections(&catalog, group).collect();
+        let (queues, reports) = self.reports(&catalog, std::slice::from_ref(group), &connected).await;
+        Ok(Response::new(pb::GroupDetails {
+            group: Some(summary(&catalog, group, queues.found.get(&group.session.id), Some(&reports))),
+            members: members(&catalog, group, &self.backend.operators.overview(), &reports),
+            silent_partitions: queues.silent_partitions,
+            silent_nodes: reports.silent_nodes,
+        }))
+    }
+}

@@ -1,0 +1,56 @@
+//! What the connections of the members of groups hold, as far as their nodes answer.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use futures::future::join_all;
+use rookery_engine::domain::session::SessionId;
+use rookery_proto::rookery::admin::v1::SessionQueues;
+use rookery_proto::rookery::node::v1::{AskSessions, Backlog, answer, question};
+
+use super::operators::{Operators, ask, member_name};
+
+/// Connections that a node is asked about at once; it answers for no more.
+const CONNECTIONS_AT_ONCE: usize = 1000;
+
+/// The answers of some nodes.
+#[derive(Debug, Default)]
+pub struct MemberReports {
+    /// By the identifiers of the connections.
+    pub found: HashMap<SessionId, SessionQueues>,
+    /// Those that did not answer, by name.
+    pub silent_nodes: Vec<String>,
+}
+
+impl MemberReports {
+    /// Of these connections. One that is in several groups is asked about once.
+    pub async fn of(operators: &dyn Operators, connections: &BTreeSet<SessionId>) -> Self {
+        let mut nodes = BTreeMap::<u32, Vec<String>>::new();
+        for connection in connections {
+            nodes.entry(connection.node).or_default().push(connection.to_string());
+        }
+        let asked = nodes
+            .into_iter()
+            .map(|(node, ids)| async move { (node, inspect(operators, node.into(), &ids).await) });
+        let (answers, overview) = (join_all(asked).await, operators.overview());
+        let mut all = Self::default();
+        for (node, answer) in answers {
+            let entry = |it: Backlog| Some((SessionId::parse(&it.session_id)?, it.queues?));
+            match answer {
+                Some(backlogs) => all.found.extend(backlogs.into_iter().filter_map(entry)),
+                None => all.silent_nodes.push(member_name(&overview, node.into())),
+            }
+        }
+        all.silent_nodes.sort_unstable();
+        all
+    }
+}
+
+async fn inspect(operators: &dyn Operators, node: u64, ids: &[String]) -> Option<Vec<Backlog>> {
+    let mut backlogs = Vec::with_capacity(ids.len());
+    for some in ids.chunks(CONNECTIONS_AT_ONCE) {
+        let question = question::Question::Sessions(AskSessions { ids: some.to_vec() });
+        let Ok(answer::Answer::Backlogs(found)) = ask(operators, node, question).await else { return None };
+        backlogs.extend(found.sessions);
+    }
+    Some(backlogs)
+}
