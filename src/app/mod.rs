@@ -11,8 +11,8 @@
 //! * it serves the API: [`publisher`] and [`api_sessions`] lead into the message path, [`operators`] to the cluster;
 //!   [`answers`] replies to other nodes, from [`connection_log`], [`audit_log`] and [`device_history`];
 //! * it watches itself: [`serving`] (whether it serves, and why not), [`health`], [`balancers`] (closing ports
-//!   meanwhile), [`samples`] and [`queue_samples`] (metrics), [`disk`], [`astray`] (being in the wrong cluster),
-//!   [`certificates`] (renewed files), [`renewal`] (SIGHUP);
+//!   meanwhile), [`samples`], [`queue_samples`] and [`group_samples`] (metrics), [`disk`], [`astray`] (being in the
+//!   wrong cluster), [`certificates`] (renewed files), [`renewal`] (SIGHUP);
 //! * it ends: [`drain`], then [`stop`].
 
 mod answers;
@@ -27,6 +27,7 @@ mod device_history;
 mod disk;
 mod drain;
 mod first_start;
+mod group_samples;
 mod health;
 mod listeners;
 mod operators;

@@ -23,6 +23,7 @@ pub fn sources(store: &Store) -> (Source, FamilySource) {
                 "Persistent sessions of the whole cluster whose clients are away",
                 catalog.offline_session_count() as u64,
             ),
+            gauge("groups", "Groups of the whole cluster", catalog.group_count() as u64),
             gauge(
                 "partitions",
                 "Partitions of the cluster; 0 before the first persistent session",

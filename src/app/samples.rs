@@ -18,7 +18,7 @@ use rookery_engine::verify::password::PasswordVerifier;
 
 use super::certificates::CertificateState;
 use super::parts::ListenerParts;
-use super::{health, queue_samples, serving};
+use super::{group_samples, health, queue_samples, serving};
 use crate::logging;
 use crate::ops::Operations;
 
@@ -65,11 +65,8 @@ pub fn operations(
         queues,
         Arc::new(move || certificate.samples()),
     ];
-    Operations {
-        metrics: Metrics::new(sources, vec![drops, Arc::new(move || traffic(&for_traffic))]),
-        alive: health::liveness(parts),
-        ready,
-    }
+    let families = vec![drops, group_samples::source(parts.store), Arc::new(move || traffic(&for_traffic))];
+    Operations { metrics: Metrics::new(sources, families), alive: health::liveness(parts), ready }
 }
 
 fn password_samples(verifier: &PasswordVerifier) -> Vec<Sample> {

@@ -1,0 +1,85 @@
+//! The metrics of what waits for groups. Clients choose how many groups there are and what they are called, so only
+//! the largest have series of their own, and these are named by id.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use rookery_engine::domain::session::SessionId;
+use rookery_engine::observe::metrics::{Family, FamilySource, SampleValue};
+use rookery_engine::store::Store;
+use rookery_engine::store::queues::GroupBacklog;
+
+/// Groups with series of their own, on one node.
+const NAMED_GROUPS_MAX: usize = 100;
+
+/// The label of all other groups together. Their series is always there, so sums and alerts miss no group.
+const OTHERS: &str = "other";
+
+/// Of the partitions that this node leads.
+pub fn source(store: &Store) -> FamilySource {
+    let queues = store.queues();
+    Arc::new(move || {
+        let backlogs = queues.metrics().groups.lock().iter().map(|(id, it)| (id.group(), *it)).collect();
+        families(&series(backlogs))
+    })
+}
+
+fn series(mut backlogs: Vec<(SessionId, GroupBacklog)>) -> Vec<(String, GroupBacklog)> {
+    backlogs.sort_unstable_by_key(|(id, backlog)| (Reverse(backlog.bytes), *id));
+    let mut others = GroupBacklog::default();
+    for (_, backlog) in backlogs.drain(backlogs.len().min(NAMED_GROUPS_MAX)..) {
+        others.messages += backlog.messages;
+        others.bytes += backlog.bytes;
+        others.oldest_seconds = others.oldest_seconds.max(backlog.oldest_seconds);
+    }
+    let named = backlogs.into_iter().map(|(id, backlog)| (id.to_string(), backlog));
+    named.chain([(OTHERS.to_owned(), others)]).collect()
+}
+
+fn families(series: &[(String, GroupBacklog)]) -> Vec<Family> {
+    let family = |name, help, read: fn(&GroupBacklog) -> u64| {
+        let value = |(group, backlog): &(String, GroupBacklog)| {
+            (vec![("group", group.clone())], SampleValue::Gauge(read(backlog)))
+        };
+        Family { name, help, values: series.iter().map(value).collect() }
+    };
+    vec![
+        family(
+            "rookery_group_queued_messages",
+            "Messages of a `group` in the partitions that this node leads",
+            |it| it.messages,
+        ),
+        family(
+            "rookery_group_queued_bytes",
+            "Bytes of a `group` in the partitions that this node leads",
+            |it| it.bytes,
+        ),
+        family(
+            "rookery_group_oldest_seconds",
+            "Age of the oldest message of a `group` in the partitions that this node leads",
+            |it| it.oldest_seconds,
+        ),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_groups_share_one_series_that_keeps_their_sum_and_their_oldest_message() {
+        let group = |index: u32| {
+            let backlog =
+                GroupBacklog { messages: 1, bytes: index.into(), oldest_seconds: (500 - index).into() };
+            (SessionId { index, ..SessionId::first_of(0) }, backlog)
+        };
+        let found = series((1..=103).map(group).collect());
+        assert_eq!((found.len(), &found[0].0), (101, &group(103).0.to_string()));
+        let (label, others) = &found[100];
+        assert_eq!(
+            (label.as_str(), others.messages, others.bytes, others.oldest_seconds),
+            (OTHERS, 3, 6, 499)
+        );
+        assert_eq!(series(Vec::new()).len(), 1);
+    }
+}
