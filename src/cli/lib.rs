@@ -52,6 +52,7 @@ use self::arguments::broker::BrokerCommand;
 use self::arguments::cluster::{ClusterCommand, NodeCommand, SessionCommand, SpaceCommand, TopArguments};
 use self::arguments::device::DeviceCommand;
 use self::arguments::fleet::{ApplyArguments, ExportArguments};
+use self::arguments::group::GroupCommand;
 use self::arguments::import::ImportCommand;
 use self::arguments::message::MessageCommand;
 use self::arguments::mqtt::MqttCommand;
@@ -117,6 +118,8 @@ pub enum CliCommand {
     Refused(RefusedArguments),
     #[command(subcommand, visible_alias = "sessions")]
     Session(SessionCommand),
+    #[command(subcommand, visible_alias = "groups")]
+    Group(GroupCommand),
     #[command(subcommand, visible_alias = "queues")]
     Queue(QueuesCommand),
     #[command(subcommand, visible_alias = "partitions")]
@@ -257,6 +260,7 @@ async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
         CliCommand::Top(arguments) => session(cli, formats)?.top(arguments).await,
         CliCommand::Refused(arguments) => session(cli, formats)?.refused(arguments).await,
         CliCommand::Session(command) => session(cli, formats)?.session(command).await,
+        CliCommand::Group(command) => session(cli, formats)?.group(command).await,
         CliCommand::Queue(command) => session(cli, formats)?.queue(command).await,
         CliCommand::Partition(command) => session(cli, formats)?.partition(command).await,
         CliCommand::Space(command) => session(cli, formats)?.space(command).await,

@@ -187,7 +187,11 @@ pub struct Pages {
     request: Json,
     /// The next page; `None` after the last one.
     token: Option<String>,
+    inspect: Inspector,
 }
+
+/// Looks at a whole page, for what it says beside its entries.
+type Inspector = fn(&DynamicMessage) -> Result<(), CliError>;
 
 impl Pages {
     /// The pages of a method whose answers have their entries in `field`.
@@ -202,7 +206,13 @@ impl Pages {
         field: &'static str,
         request: Json,
     ) -> Self {
-        Self { service, method, field, request, token: Some(String::new()) }
+        Self { service, method, field, request, token: Some(String::new()), inspect: |_| Ok(()) }
+    }
+
+    /// Shows each page to `inspect` as it comes.
+    #[must_use]
+    pub fn inspecting(self, inspect: Inspector) -> Self {
+        Self { inspect, ..self }
     }
 
     /// The next page of at most `size` entries, or `None` after the last.
@@ -216,6 +226,7 @@ impl Pages {
         request["page_size"] = json!(size);
         request["page_token"] = json!(token);
         let answer = client.call(self.service, self.method, request).await?;
+        (self.inspect)(&answer)?;
         let next = text_of(&answer, "next_page_token")?;
         self.token = (!next.is_empty()).then_some(next);
         Ok(Some(entries(&answer, self.field)))

@@ -5,6 +5,7 @@ mod answers;
 mod backups;
 mod credentials;
 mod directories;
+mod groups;
 mod imports;
 mod kubernetes;
 mod messages;

@@ -5,8 +5,8 @@
 //!
 //! Reading order: [`server`] has `serve` and `demo`. [`target`] and [`credential`] are what [`registry`], [`device`]
 //! and [`broker`] share; [`rule`], [`logs`] and [`presence`] add commands to those, and [`text`] says how files are
-//! read. Then one file per group: [`fleet`], [`import`], [`message`], [`mqtt`], [`cluster`], [`queue`], [`backup`],
-//! [`admin`] (operations and tokens), [`audit`].
+//! read. Then one file per group: [`fleet`], [`import`], [`message`], [`mqtt`], [`cluster`], [`group`], [`queue`],
+//! [`backup`], [`admin`] (operations and tokens), [`audit`].
 
 pub mod admin;
 pub mod audit;
@@ -16,6 +16,7 @@ pub mod cluster;
 pub mod credential;
 pub mod device;
 pub mod fleet;
+pub mod group;
 pub mod import;
 pub mod logs;
 pub mod message;

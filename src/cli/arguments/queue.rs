@@ -4,7 +4,7 @@ use clap::Subcommand;
 
 use super::cluster::Confirmed;
 
-/// Messages that wait for persistent sessions
+/// Messages that wait for persistent sessions and groups
 #[derive(Subcommand, Clone, Debug)]
 pub enum QueuesCommand {
     /// List the queues that are not empty with their owners, the largest first
@@ -21,15 +21,15 @@ pub enum QueuesCommand {
     },
     /// Show the oldest messages of a queue; they stay in it
     Peek {
-        /// Id of its session, as `queue list` or `session list` shows it
+        /// Id of its session or group, as `queue list`, `session list` or `group list` shows it
         id: String,
         /// Most messages to show; fewer are shown if they exceed 1 MiB
         #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
         limit: u32,
     },
-    /// Drop all messages of a queue; the session and its subscriptions stay
+    /// Drop all messages of a queue; the session or group and its subscriptions stay
     Purge {
-        /// Id of its session, as `queue list` or `session list` shows it
+        /// Id of its session or group, as `queue list`, `session list` or `group list` shows it
         id: String,
         #[command(flatten)]
         confirmed: Confirmed,

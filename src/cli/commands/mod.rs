@@ -3,7 +3,7 @@
 //! Reading order: [`list`] and [`change`] are the two shapes of most commands. Then, by subject:
 //! * the fleet: [`registry`] and [`broker`], which share [`space`], [`device`], their [`credential`]s, [`rule`],
 //!   [`export`] (data streams), [`message`];
-//! * its clients: [`presence`] (who is online, and why not), [`logs`], [`session`], [`queue`];
+//! * its clients: [`presence`] (who is online, and why not), [`logs`], [`session`], [`group`], [`queue`];
 //! * the cluster: [`health`] judges it for [`status`], [`top`] and [`cluster`]; [`members`], [`leave`] and
 //!   [`rebalance`] change it;
 //! * administration: [`backup`] with its [`series`] of files, [`admin`] (operations and tokens), [`audit`].
@@ -17,6 +17,7 @@ pub mod cluster;
 pub mod credential;
 pub mod device;
 pub mod export;
+mod group;
 mod health;
 mod leave;
 mod list;

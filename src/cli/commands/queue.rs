@@ -1,5 +1,7 @@
 //! `rookery queue` and `rookery partition`.
 
+use std::cmp::Reverse;
+
 use prost_reflect::DynamicMessage;
 use rookery_engine::domain::plain_text;
 use rookery_proto::rookery::admin::v1 as pb;
@@ -21,11 +23,11 @@ const QUEUES: &str = "rookery.admin.v1.QueueService";
 const PARTITIONS: &str = "rookery.admin.v1.PartitionService";
 
 const SESSION: Column = Column::new("ID", "session_id").whole();
-const ENTITY: Column = Column::new("ENTITY", "entity_id").whole().place(6);
+pub(super) const ENTITY: Column = Column::new("ENTITY", "entity_id").whole().place(6);
 const ENTITY_NAME: Column = Column::new("NAME", "entity_name");
-const CLIENT_ID: Column = Column::new("CLIENT ID", "client_id").place(1);
-const WAITING: Column = Column::new("WAITING", "messages");
-const DROPPED: Column = Column::new("DROPPED", "dropped").place(2);
+pub(super) const CLIENT_ID: Column = Column::new("CLIENT ID", "client_id").place(1);
+pub(super) const WAITING: Column = Column::new("WAITING", "messages");
+pub(super) const DROPPED: Column = Column::new("DROPPED", "dropped").place(2);
 
 pub(super) const OFFLINE_COLUMNS: &[Column] = &[
     SESSION,
@@ -51,6 +53,7 @@ const QUEUE_COLUMNS: &[Column] = &[
     DROPPED,
     OFFLINE_SINCE,
     Column::new("PARTITION", "partition").place(7),
+    Column::new("GROUP", "name").place(1),
 ];
 
 const MESSAGE_COLUMNS: &[Column] = &[
@@ -79,12 +82,12 @@ impl CommandContext {
                     "limit": limit,
                 });
                 let answer = self.client.call(QUEUES, "List", request).await?;
-                note_silent_partitions(typed::<pb::ListQueuesResponse>(&answer)?.silent_partitions);
-                self.print_persistent(QUEUE_COLUMNS, &entries(&answer, "sessions"))
+                self.print_queues(&answer)
             }
             QueuesCommand::Peek { id, limit } => {
                 let answer =
                     self.client.call(QUEUES, "Peek", json!({ "session_id": id, "limit": limit })).await?;
+                note_silent_partitions(typed::<pb::PeekQueueResponse>(&answer)?.silent_partitions);
                 let rows = entries(&answer, "messages").into_iter().map(|message| match self.format {
                     Format::Text => row(&message),
                     _ => object(&message, self.format.spelling()),
@@ -113,21 +116,46 @@ impl CommandContext {
         self.print_rows(PARTITION_COLUMNS, rows.collect::<Result<_, _>>()?)
     }
 
-    /// Prints persistent sessions. In a table, one row has the fields of a session, its persistence and its queue.
-    pub(super) fn print_persistent(
+    /// Prints sessions and groups in one list, the largest queue first.
+    fn print_queues(&self, answer: &DynamicMessage) -> Result<(), CliError> {
+        let pb::ListQueuesResponse { sessions, groups, silent_partitions } = typed(answer)?;
+        note_silent_partitions(silent_partitions);
+        let of_sessions = sessions.into_iter().map(|session| session.persistence?.queue);
+        let queues = of_sessions.chain(groups.into_iter().map(|group| group.queue));
+        let mut owners: Vec<_> =
+            queues.zip([entries(answer, "sessions"), entries(answer, "groups")].concat()).collect();
+        owners.sort_by_key(|(queue, _)| Reverse(queue.map(|queue| queue.bytes)));
+        let rows = owners.iter().map(|(_, owner)| {
+            let mut row = self.flat_row(owner)?;
+            // The column has the id that lasts: that of the persistent session, or else that of the group.
+            if self.format == Format::Text && row.get(SESSION.field).is_none() {
+                row.push(SESSION.field, Value::Text(row.text("id").to_owned()));
+            }
+            Ok(row)
+        });
+        self.print_rows(QUEUE_COLUMNS, rows.collect::<Result<_, CliError>>()?)
+    }
+
+    /// Prints persistent sessions or groups.
+    pub(super) fn print_flattened(
         &self,
         columns: &[Column],
-        sessions: &[DynamicMessage],
+        owners: &[DynamicMessage],
     ) -> Result<(), CliError> {
-        let rows = sessions.iter().map(|session| match self.format {
-            Format::Text => Value::facts(session, Spelling::Snake).map(|it| Value::Object(flattened(it))),
-            _ => Value::facts(session, self.format.spelling()),
-        });
-        self.print_rows(columns, rows.collect::<Result<_, _>>()?)
+        self.print_rows(columns, owners.iter().map(|owner| self.flat_row(owner)).collect::<Result<_, _>>()?)
+    }
+
+    /// In a table, one row has the fields of a session or group and those of its parts, such as its queue.
+    fn flat_row(&self, owner: &DynamicMessage) -> Result<Value, CliError> {
+        match self.format {
+            Format::Text => Value::facts(owner, Spelling::Snake).map(|it| Value::Object(flattened(it))),
+            _ => Value::facts(owner, self.format.spelling()),
+        }
     }
 }
 
-fn flattened(object: Value) -> Vec<(String, Value)> {
+/// The fields of an object, with those of the objects in it in their place.
+pub(super) fn flattened(object: Value) -> Vec<(String, Value)> {
     let Value::Object(fields) = object else { return Vec::new() };
     let parts = fields.into_iter().map(|(name, value)| match value {
         Value::Object(_) => flattened(value),
@@ -142,7 +170,8 @@ pub(super) fn note_unknown_queues(sessions: impl IntoIterator<Item = pb::Session
     note_silent_partitions(unknown.map(|it| it.partition).collect());
 }
 
-fn note_silent_partitions(mut numbers: Vec<u32>) {
+/// Says that these partitions did not answer, if there are any.
+pub(super) fn note_silent_partitions(mut numbers: Vec<u32>) {
     numbers.sort_unstable();
     numbers.dedup();
     if !numbers.is_empty() {

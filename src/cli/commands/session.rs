@@ -19,8 +19,8 @@ use crate::resource::{Pages, ResourceKind, typed};
 const SESSIONS: &str = "rookery.admin.v1.SessionService";
 pub(super) const SPACES: &str = "rookery.admin.v1.SpaceService";
 
-/// Largest page of both lists.
-const PAGE_MAX: u32 = 1000;
+/// Largest page of sessions, groups and spaces.
+pub(super) const PAGE_MAX: u32 = 1000;
 
 const SESSION_COLUMNS: &[Column] = &[
     ID,
@@ -50,6 +50,7 @@ const TARGET_COLUMNS: &[Column] = &[
     Column::new("CLIENT ID", "client_id"),
     Column::new("QOS", "qos").place(4),
     Column::new("TOPIC", "topic").place(2),
+    Column::new("GROUP", "group"),
 ];
 
 impl CommandContext {
@@ -104,7 +105,7 @@ impl CommandContext {
             ));
         }
         note_unknown_queues(sessions);
-        self.print_persistent(OFFLINE_COLUMNS, &found)?;
+        self.print_flattened(OFFLINE_COLUMNS, &found)?;
         if more {
             note_more(limit);
         }
