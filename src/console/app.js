@@ -10,6 +10,8 @@ import { access } from './pages/access.js';
 import { cluster } from './pages/cluster.js';
 import { devicePage } from './pages/device.js';
 import { devices } from './pages/devices.js';
+import { groupPage } from './pages/group.js';
+import { groups } from './pages/groups.js';
 import { messages } from './pages/messages.js';
 import { overview } from './pages/overview.js';
 import { refused } from './pages/refused.js';
@@ -27,6 +29,7 @@ const PAGES = {
   brokers: (page) => (page.id ? spacePage('broker', page) : spaceList('broker', page)),
   messages,
   sessions,
+  groups: (page) => (page.id ? groupPage(page) : groups(page)),
   refused,
   cluster,
   access,

@@ -2,8 +2,10 @@
 `url` of the API, the administrator's `token`, `ca` and the port `mqtts` for devices."""
 
 import base64
+import contextlib
 import json
 import pathlib
+import signal
 import ssl
 import subprocess
 import sys
@@ -20,7 +22,7 @@ PLAN = json.load(sys.stdin)
 # A name that would run if it ever became a part of the page.
 HOSTILE = '<img src=x onerror="window.ran=1">'
 
-PAGES = ["", "devices", "registries", "brokers", "messages", "sessions", "refused", "cluster", "access"]
+PAGES = ["", "devices", "registries", "brokers", "messages", "sessions", "groups", "refused", "cluster", "access"]
 
 
 def call(verb, path, body=None, token=None):
@@ -460,6 +462,65 @@ def sleeping_device():
     assert not call("GET", offline)["sessions"]
 
 
+def group_of_workers():
+    """A group is found, its slow and offline members are named, and what waits is shown and purged. Names stay text."""
+    contrast = pathlib.Path(__file__).with_name("contrast.js").read_text(encoding="utf-8")
+    registry, device = fleet("shared")
+    password = "Passw0rdForDevice"
+    call("POST", f"/iot-devices/v1/registries/{registry['id']}/passwords", {"password": password})
+    login = ["-h", "localhost", "-p", str(PLAN["mqtts"]), "--cafile", PLAN["ca"], "-u", registry["id"], "-P", password]
+    member = ["mosquitto_sub", *login, "-q", "1", "-t", f"$share/{HOSTILE}/$devices/+/events/#"]
+    subprocess.run([*member, "-c", "-i", HOSTILE + "away", "-E"], check=True, timeout=60)
+    with subprocess.Popen([*member, "-i", "stuck"]) as stuck, contextlib.ExitStack() as later:
+        later.callback(stuck.kill)
+        browser = later.enter_context(Browser(PLAN["url"]))
+        listed = lambda: call("GET", "/rookery/v1/groups")["groups"][0]
+        browser.wait(lambda: (listed()["members"], listed()["connectedMembers"]) == (2, 1), "second member")
+        stuck.send_signal(signal.SIGSTOP)
+        message = {"topic": f"$devices/{device['id']}/events", "qos": 1, "payload": base64.b64encode(b"21.5").decode()}
+        call("POST", "/rookery/v1/messages:publish", {"entityId": device["id"], "message": message})
+
+        browser.sign_in(PLAN["token"])
+        browser.open("sessions?view=queues")
+        browser.says(HOSTILE)
+        assert "No message waits" not in browser.text()
+        browser.press("Groups")
+        browser.write("Name begins with …", "other")
+        browser.says("No name of a group begins like this")
+        browser.wait(lambda: listed()["slowMembers"] == 1, "slow member")
+        browser.write("Name begins with …", "<img")
+        browser.says("1 of 2 connected, 1 slow")
+        browser.press(HOSTILE)
+        browser.heading(HOSTILE)
+        rows = [[cell.text for cell in row.find_elements(By.TAG_NAME, "td")[:3]] for row in browser.visible("tbody tr")]
+        assert rows == [["stuck", "slow", "1"], [HOSTILE + "away", "offline", "–"]], rows
+
+        with Browser(PLAN["url"], "ru", 400) as narrow:
+            narrow.driver.get(narrow.url)
+            narrow.script("sessionStorage.setItem('rookery.token', arguments[0])", PLAN["token"])
+            for place in ("groups", f"groups/{listed()['id']}"):
+                narrow.driver.get("about:blank")
+                narrow.open(place)
+                narrow.says("на связи 1 из 2, медленных: 1")
+                assert narrow.script("return document.documentElement.scrollWidth <= innerWidth"), place
+                assert not (found := narrow.script(contrast) or narrow.complaints()), f"{place}: {found}"
+
+        browser.press("Show")
+        browser.says("21.5")
+        browser.press("Close")
+        for action, question in (("Purge", "Drop the waiting messages?"), ("Disconnect", "Disconnect this client?")):
+            browser.press(action)
+            browser.says(question)
+            browser.press(action)
+            browser.wait(lambda: not browser.visible("dialog"), "end of the dialog")
+        browser.wait(lambda: listed()["members"] == 1 and listed()["queue"]["messages"] == 0, "empty queue")
+        assert browser.script("return window.ran") is None and not browser.complaints()
+        browser.press("Delete the session")
+        browser.says("Delete this session?")
+        browser.press("Delete the session")
+        browser.says("This group has ended")
+
+
 CASES = [
     first_message,
     hostile_names,
@@ -475,5 +536,6 @@ CASES = [
     viewer,
     mqttjs,
     sleeping_device,
+    group_of_workers,
 ]
 {case.__name__: case for case in CASES}[sys.argv[1]]()

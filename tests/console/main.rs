@@ -90,6 +90,11 @@ fn what_waits_for_a_sleeping_device() {
 }
 
 #[test]
+fn a_group_with_its_members_and_what_waits() {
+    run("group_of_workers", &Node::start(BINARY));
+}
+
+#[test]
 fn a_role_in_one_folder() {
     run("contractor", node());
 }

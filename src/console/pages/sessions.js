@@ -7,6 +7,7 @@ import { bytes, number, when } from '../format.js';
 import { t } from '../i18n.js';
 import { pageOf } from '../kinds.js';
 import { segments } from '../parts/form.js';
+import { groupTable } from '../parts/groups.js';
 import { failure } from '../parts/notice.js';
 import { live } from '../parts/poll.js';
 import { findKept, keptTable } from '../parts/queues.js';
@@ -32,7 +33,7 @@ export async function sessions({ query, signal }) {
     const isLive = view === VIEWS[0];
     fill(lead, t(isLive ? 'sessions.lead' : `sessions.${view}.lead`));
     const read = () => (isLive ? found(prefix, both) : findKept(view, { prefix }, both));
-    const draw = (answer) => (isLive ? rows(answer, prefix, watch) : keptTable(view, answer, prefix !== '', watch));
+    const draw = (answer) => (isLive ? rows(answer, prefix, watch) : kept(view, answer, prefix, watch));
     await live(EVERY_S, both, read, (answer) => fill(place, draw(answer)));
   };
   const again = () => {
@@ -74,6 +75,11 @@ export async function sessions({ query, signal }) {
     place,
   );
 }
+
+const kept = (view, answer, prefix, refresh) => [
+  answer.groups.length > 0 && groupTable(answer.groups, refresh),
+  keptTable(view, answer, prefix !== '', refresh),
+];
 
 async function found(prefix, signal) {
   const [{ backlogs, silentNodes }, { sessions: all, nextPageToken }] = await Promise.all([

@@ -16,7 +16,8 @@ import { empty, table } from './table.js';
 /** @typedef {{sessionId: string, offlineSince?: string, expiresAt?: string, partition: number, queue?: Queue}} Kept */
 /** @typedef {{entityType: string, entityId: string, entityName: string}} Owner */
 /** @typedef {Owner & {clientId: string, persistence: Kept}} Session */
-/** @typedef {{sessions: Session[], hasMore: boolean, silent: number[], isStale: boolean}} Found */
+/** @typedef {import('./groups.js').Group} Group */
+/** @typedef {{sessions: Session[], groups: Group[], hasMore: boolean, silent: number[], isStale: boolean}} Found */
 /** @typedef {{topic: string, payload: string, at: string}} Message */
 /** @typedef {() => Promise<void>} Refresh */
 
@@ -36,13 +37,17 @@ export async function findKept(view, { entityId, prefix = '' }, signal) {
     view === 'offline'
       ? ['sessions', { offline: true, entityId, clientIdPrefix: prefix, pageSize: SHOWN }]
       : ['queues', { entityId, limit: prefix ? 1000 : SHOWN + 1 }];
-  /** @type {{sessions: Session[], nextPageToken?: string, silentPartitions?: number[]}} */
-  const { sessions, nextPageToken, silentPartitions = [] } = await get(`/rookery/v1/${path}`, query, signal);
+  /** @type {{sessions: Session[], groups?: Group[], nextPageToken?: string, silentPartitions?: number[]}} */
+  const answer = await get(`/rookery/v1/${path}`, query, signal);
+  const { sessions, nextPageToken, silentPartitions = [] } = answer;
+  // A group has no client identifier to search for.
+  const groups = prefix ? [] : (answer.groups ?? []);
   const meant = sessions.filter(({ clientId }) => clientId.startsWith(prefix));
   const unknown = meant.filter(({ persistence }) => !persistence.queue).map(({ persistence }) => persistence.partition);
   return {
     sessions: meant.slice(0, SHOWN),
-    hasMore: Boolean(nextPageToken) || meant.length > SHOWN,
+    groups,
+    hasMore: Boolean(nextPageToken) || meant.length + groups.length > SHOWN,
     silent: [...new Set([...silentPartitions, ...unknown])],
     isStale: Boolean(staleSince),
   };
@@ -54,7 +59,7 @@ export async function findKept(view, { entityId, prefix = '' }, signal) {
  * @param {boolean} isSearch
  * @param {Refresh} refresh
  */
-export function keptTable(view, { sessions, hasMore, silent, isStale }, isSearch, refresh) {
+export function keptTable(view, { sessions, groups, hasMore, silent, isStale }, isSearch, refresh) {
   /** @type {(read: (queue: Queue) => string | Node) => (session: Session) => string | Node} */
   const ofQueue = (read) => (session) => (session.persistence.queue ? read(session.persistence.queue) : '–');
   /** @type {{title: string, kind?: string, cell: (session: Session) => unknown}[]} */
@@ -75,16 +80,17 @@ export function keptTable(view, { sessions, hasMore, silent, isStale }, isSearch
   ];
   if (mayEdit()) columns.push({ title: t('action'), kind: 'act', cell: (session) => actions(session, refresh) });
   const nothing = t(isSearch ? 'sessions.none_found' : `sessions.${view}.none`);
+  const isEmpty = !silent.length && !groups.length;
   return [
     isStale && make('p.warning', t('sessions.stale')),
-    sessions.length > 0 ? table(t(`sessions.view.${view}`), columns, sessions) : !silent.length && empty(nothing, ''),
+    sessions.length > 0 ? table(t(`sessions.view.${view}`), columns, sessions) : isEmpty && empty(nothing, ''),
     hasMore && make('p.hint', t('sessions.more', { n: SHOWN })),
     silence(silent),
   ];
 }
 
 /** @param {number[]} partitions */
-const silence = (partitions) =>
+export const silence = (partitions) =>
   partitions.length > 0 && make('p.warning', t('queue.silent', { partitions: partitions.join(', ') }));
 
 /**
@@ -127,53 +133,75 @@ function keptRow(session, refresh) {
  * @param {Session} session
  * @param {Refresh} refresh
  */
-function actions({ clientId: client, persistence: { sessionId, queue } }, refresh) {
-  const id = encodeURIComponent(sessionId);
-  /** @type {(text: string, onclick: () => void) => HTMLElement} */
-  const button = (text, onclick) => make('button.button.small', { onclick, 'data-key': sessionId }, text);
-  /** @type {(path: string, action: string, title: string, text: string) => HTMLElement} */
-  const afterQuestion = (path, action, title, text) =>
-    button(action, () => ask({ title, text, action, act: () => change('POST', path, {}, {}).then(refresh) }));
-  const hasMessages = queue?.messages > 0;
+function actions(session, refresh) {
+  const { clientId: client, persistence } = session;
+  const texts = { peek: t('queue.peek_title', { client }), purge: t('queue.purge_text', { client }) };
   return make(
     'div.actions',
-    hasMessages && mayEdit() && button(t('queue.peek'), () => peek(id, client, queue.messages)),
-    hasMessages &&
-      mayEndSessions() &&
-      afterQuestion(
-        `/rookery/v1/queues/${id}:purge`,
-        t('queue.purge'),
-        t('queue.purge_title'),
-        t('queue.purge_text', { client }),
-      ),
-    mayEndSessions() &&
-      afterQuestion(
-        `/rookery/v1/sessions/${id}:delete`,
-        t('session.delete'),
-        t('session.delete_title'),
-        t('session.delete_text', { client }),
-      ),
+    queueButtons(persistence.sessionId, persistence.queue, texts, refresh),
+    mayEndSessions() && deleteButton(session, refresh),
   );
+}
+
+/** @type {(id: string, text: string, onclick: () => void) => HTMLElement} */
+const button = (id, text, onclick) => make('button.button.small', { onclick, 'data-key': id }, text);
+
+/**
+ * A button that makes a call after a question.
+ * @param {string} id
+ * @param {string} path
+ * @param {{title: string, text: string, action: string}} question
+ * @param {Refresh} refresh
+ */
+const afterQuestion = (id, path, question, refresh) =>
+  button(id, question.action, () => ask({ ...question, act: () => change('POST', path, {}, {}).then(refresh) }));
+
+/**
+ * The ways to look into the queue of a session or group and to empty it, as far as the role allows.
+ * @param {string} id
+ * @param {Queue | undefined} queue
+ * @param {{peek: string, purge: string}} texts the title of the look, and what the question says before the purge
+ * @param {Refresh} refresh
+ */
+export function queueButtons(id, queue, texts, refresh) {
+  if (!queue?.messages) return [];
+  const path = `/rookery/v1/queues/${encodeURIComponent(id)}`;
+  const question = { title: t('queue.purge_title'), text: texts.purge, action: t('queue.purge') };
+  return [
+    mayEdit() && button(id, t('queue.peek'), () => peek(path, texts.peek, queue.messages)),
+    mayEndSessions() && afterQuestion(id, `${path}:purge`, question, refresh),
+  ];
+}
+
+/**
+ * @param {Session} session
+ * @param {Refresh} refresh
+ */
+export function deleteButton({ clientId: client, persistence: { sessionId } }, refresh) {
+  const text = t('session.delete_text', { client });
+  const question = { title: t('session.delete_title'), text, action: t('session.delete') };
+  return afterQuestion(sessionId, `/rookery/v1/sessions/${encodeURIComponent(sessionId)}:delete`, question, refresh);
 }
 
 /**
  * Reads once, when somebody asks: each look is in the audit log.
- * @param {string} id
- * @param {string} client
+ * @param {string} path
+ * @param {string} title
  * @param {number} count
  */
-function peek(id, client, count) {
+function peek(path, title, count) {
   const place = make('div.stack');
-  openDialog(t('queue.peek_title', { client }), () => place, { wide: true });
-  /** @param {{messages: Message[]}} answer */
-  const draw = ({ messages }) =>
+  openDialog(title, () => place, { wide: true });
+  /** @param {{messages: Message[], silentPartitions: number[]}} answer */
+  const draw = ({ messages, silentPartitions }) =>
     fill(
       place,
       make('ol.feed.queued', messages.map(messageRow)),
       !messages.length && make('p.soft', t('sessions.queues.none')),
       messages.length > 0 && messages.length < count && make('p.hint', t('sessions.more', { n: messages.length })),
+      silence(silentPartitions),
     );
-  get(`/rookery/v1/queues/${id}/messages`, { limit: PEEKED }, undefined)
+  get(`${path}/messages`, { limit: PEEKED }, undefined)
     .then(draw)
     .catch((error) => fill(place, failure(error)));
 }

@@ -35,6 +35,7 @@ function pages() {
     ['brokers', 'brokers', true],
     ['messages', 'messages', mayEdit()],
     ['sessions', 'sessions', true],
+    ['groups', 'groups', true],
     ['refused', 'refused', maySeeCluster()],
     ['cluster', 'cluster', maySeeCluster()],
     ['access', 'access', mayAdminister()],
