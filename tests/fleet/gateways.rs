@@ -18,7 +18,7 @@ const BRIDGE: &str = "A Mosquitto at each site";
 const ZIGBEE: &str = "Home Assistant with Zigbee2MQTT and ESPHome";
 
 /// The first block of this language in a recipe.
-fn block(heading: &str, language: &str) -> &'static str {
+pub(super) fn block(heading: &str, language: &str) -> &'static str {
     let page = include_str!("../../docs/recipes.md");
     let recipe = page.split(&format!("\n## {heading}\n")).nth(1).expect("the recipe is there");
     let rest = recipe.split(&format!("```{language}\n")).nth(1).expect("it has such a block");
@@ -26,7 +26,7 @@ fn block(heading: &str, language: &str) -> &'static str {
 }
 
 /// Applies the fleet file of a recipe. Returns the passwords by login.
-fn apply(site: &Site, heading: &str) -> HashMap<String, String> {
+pub(super) fn apply(site: &Site, heading: &str) -> HashMap<String, String> {
     let file = site.write("home.yaml", block(heading, "yaml"));
     let (code, _, complaint) = site.run(&["apply", "-f", &file, "--secrets-out", "passwords.csv"]);
     assert_eq!(code, 0, "{complaint}");

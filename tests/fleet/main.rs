@@ -9,6 +9,7 @@ mod prune;
 mod recipes;
 mod refused;
 mod sessions;
+mod workers;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -21,7 +21,7 @@ struct Recipe {
     refused: &'static [(&'static str, &'static str)],
 }
 
-const RECIPES: [Recipe; 4] = [
+const RECIPES: [Recipe; 5] = [
     Recipe {
         heading: "Home Assistant with Zigbee2MQTT and ESPHome",
         ways: &[
@@ -76,6 +76,11 @@ const RECIPES: [Recipe; 4] = [
             ("centre", "sites/site-2/lamp", "site-2", "sites/site-2/#"),
         ],
         refused: &[("site-1", "sites/site-2/lamp")],
+    },
+    Recipe {
+        heading: "Workers that share a fleet's events",
+        ways: &[("meter-1", "$devices/meter-1/events", "billing", "$share/workers/$devices/+/events/#")],
+        refused: &[("meter-1", "$devices/meter-2/events")],
     },
 ];
 

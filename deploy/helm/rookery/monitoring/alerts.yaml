@@ -65,6 +65,13 @@ groups:
         annotations:
           summary: "queues that {{ $labels.instance }} leads have dropped {{ $value | humanize }} messages ({{ $labels.reason }})"
           action: "rookery queue list names the owners. Bring the client back, or raise device_queue or backend_queue."
+      - alert: RookeryGroupFallsBehind
+        expr: max without (instance, pod) (rookery_group_oldest_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a message has waited {{ $value | humanizeDuration }} for the group {{ $labels.group }}"
+          action: "rookery group show ID says which members are offline or slow. Start them, or add more."
       - alert: RookeryPartitionsWithoutLeader
         expr: rookery_partitions_leaderless > 0
         for: 1m
