@@ -76,12 +76,22 @@ fn a14_broad_filters_select_nothing_that_may_not_be_read() {
         let mut bystander = Bystander::connect(&fixture).await;
         let mut device = fixture.connect(Role::D1).await;
         let mut stranger = fixture.connect(Role::D3).await;
-        let broad = ["#", "+/#", "/#", "+/+/+", "$devices/#", "$registries/#", "$monitoring/#"];
+        let broad = [
+            "#",
+            "+/#",
+            "/#",
+            "+/+/+",
+            "$devices/#",
+            "$registries/#",
+            "$monitoring/#",
+            "$share/g/#",
+            "$share/g/$devices/+/commands",
+        ];
         let refused = [
             "$devices/+/events/#",
             "$SYS/#",
-            "$share/g/#",
-            "$share/g/$devices/+/commands",
+            "$share/g/$devices/+/events/#",
+            "$share/g/$SYS/#",
             "$queue/$devices/+/commands",
             "$devices/+/events",
             "$registries/+/events/#",

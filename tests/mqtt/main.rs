@@ -6,6 +6,7 @@ mod bursts;
 mod bystander;
 mod certificates;
 mod field_notes;
+mod groups;
 mod hostile;
 mod hostile_5;
 mod hostile_resources;

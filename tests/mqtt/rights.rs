@@ -76,7 +76,8 @@ fn a14_a24_a_device_reaches_nothing_of_another_by_any_name() {
             ("/#", 1),
             ("$devices/+/commands/#", 1),
             ("devices/+/#", 1),
-            ("$share/g/do/#", 0x80),
+            ("$share/g/do/pump-2/#", 1),
+            ("$share/g/do/pump-2/reboot", 0x80),
         ] {
             assert_eq!(first.subscribe_one(filter).await, code, "{filter}");
         }

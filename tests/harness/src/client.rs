@@ -224,7 +224,7 @@ impl Client {
     pub async fn try_publish_message(&mut self, mut message: Message) -> Outcome {
         let identifier = self.identifier();
         message.packet_identifier = identifier;
-        self.send(&self.versioned(message.encode(), &message.properties)).await;
+        self.send(&self.encode(&message)).await;
         let mut answer = self.next_control().await;
         if message.quality == 2 && answer == Some(Packet::PubRec(identifier)) {
             self.send(&packet::acknowledgement(packet::PUBREL, identifier)).await;
@@ -243,6 +243,23 @@ impl Client {
             None => Outcome::Closed,
             other => panic!("expected an acknowledgement or the end of the connection, got {other:?}"),
         }
+    }
+
+    /// The PUBLISH packet in this client's version.
+    pub fn encode(&self, message: &Message) -> Vec<u8> {
+        self.versioned(message.encode(), &message.properties)
+    }
+
+    /// Sends a message of QoS 2 with the packet identifier that it has; the PUBREC must come.
+    pub async fn begin_exchange(&mut self, message: &Message) {
+        self.send(&self.encode(message)).await;
+        assert_eq!(self.next_control().await, Some(Packet::PubRec(message.packet_identifier)), "{message:?}");
+    }
+
+    /// Sends PUBREL for an exchange that is open; the PUBCOMP must come.
+    pub async fn release(&mut self, identifier: u16) {
+        self.send(&packet::acknowledgement(packet::PUBREL, identifier)).await;
+        assert_eq!(self.next_control().await, Some(Packet::PubComp(identifier)), "answer to PUBREL");
     }
 
     /// Publishes with QoS 1; the PUBACK must come.
@@ -331,6 +348,13 @@ impl Client {
     /// Sends nothing and closes the connection, which the server must take as abnormal.
     pub async fn abort(mut self) {
         self.end_of_input().await;
+    }
+
+    /// As [`Client::abort`], and waits until the server has read all and closed too. Its last packets are ignored.
+    pub async fn hang_up(mut self) {
+        self.acknowledges = false;
+        self.end_of_input().await;
+        while self.next().await.is_some() {}
     }
 
     /// A packet identifier that was not used on this connection lately.

@@ -3,8 +3,9 @@
 //!
 //! Reading order: [`node`] (the process), [`api`] (its management) with [`rules`] and [`sessions`], [`fixture`]
 //! (entities for one test), [`client`] with [`packet`], [`packet_5`] and [`tls`] (raw MQTT on [`wire`]), [`websocket`],
-//! [`certificates`] (made by `openssl`), [`cluster`] (several nodes and faults between them), [`script`] (programs in
-//! other languages), [`skip`] (what a machine cannot check), [`runtime`], [`log`] and [`janitor`].
+//! [`exchanges`] (QoS 2, interrupted), [`members`] (of shared subscriptions), [`certificates`] (made by `openssl`),
+//! [`cluster`] (several nodes and faults between them), [`script`] (programs in other languages), [`skip`] (what a
+//! machine cannot check), [`runtime`], [`log`] and [`janitor`].
 //!
 //! Everything here panics with a message when an expectation fails: the callers are tests.
 
@@ -12,9 +13,11 @@ pub mod api;
 pub mod certificates;
 pub mod client;
 pub mod cluster;
+pub mod exchanges;
 pub mod fixture;
 pub mod janitor;
 pub mod log;
+pub mod members;
 pub mod node;
 pub mod ops;
 pub mod rules;

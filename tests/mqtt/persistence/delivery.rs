@@ -2,29 +2,23 @@
 
 use rookery_harness::{
     client::Client,
-    fixture::{Role, unique_client_id},
+    fixture::Role,
     packet::{self, Connect, Message},
     packet_5,
     runtime::run,
 };
 
 use super::steps::{
-    HOUR_S, MESSAGE_EXPIRY, VERSIONS, begin, expect_texts, large_payload, persistent, publish_message,
-    publish_texts, receive, resume, retained, same_client, strict_fixture, subscribe_and_leave,
+    HOUR_S, MAXIMUM_PACKET_SIZE, MESSAGE_EXPIRY, RETAIN_AS_PUBLISHED, SUBSCRIPTION_IDENTIFIER, VERSIONS,
+    begin, expect_texts, large_payload, let_a_second_pass, persistent, publish_message, publish_texts,
+    receive, receive_maximum, resume, retained, same_client, strict_fixture, subscribe_and_leave,
 };
 use crate::fixture;
 
-const MAXIMUM_PACKET_SIZE: u8 = 0x27;
-const SUBSCRIPTION_IDENTIFIER: u8 = 0x0b;
 const CONTENT_TYPE: u8 = 0x03;
 
-/// Options of a subscription, beside its QoS.
+/// An option of a subscription, beside its QoS.
 const NO_LOCAL: u8 = 0x04;
-const RETAIN_AS_PUBLISHED: u8 = 0x08;
-
-fn receive_maximum(messages: u8) -> [u8; 3] {
-    [0x21, 0, messages]
-}
 
 async fn acknowledge(client: &mut Client, message: &Message) {
     client.send(&packet::puback(message.packet_identifier)).await;
@@ -66,14 +60,14 @@ fn only_what_was_sent_and_not_acknowledged_comes_again_with_dup_and_its_identifi
             publish_texts(&mut writer, topic, 0..5).await;
             let sent = receive(&mut client, 5).await;
             assert!(sent.iter().all(|message| !message.duplicate));
-            for acknowledged in [1, 0] {
+            for acknowledged in [3, 0] {
                 acknowledge(&mut client, &sent[acknowledged]).await;
             }
             client.disconnect().await;
             writer.publish(topic, b"never sent").await;
 
             let mut client = resume(&fixture, Role::B, &connect).await;
-            for open in [2, 3, 4] {
+            for open in [1, 2, 4] {
                 assert_eq!(client.receive().await, Message { duplicate: true, ..sent[open].clone() });
             }
             let new = client.receive().await;
@@ -120,12 +114,7 @@ fn one_open_message_of_a_queue_stops_no_others() {
         let mut client = resume(&fixture, Role::B, &connect).await;
         writer.publish("news", b"last").await;
         assert_eq!(client.receive().await, Message { duplicate: true, ..open });
-        // What was acknowledged ahead of it, against MQTT-4.6.0-2, may come again, but never as new.
-        let mut next = client.receive().await;
-        while next.duplicate {
-            next = client.receive().await;
-        }
-        assert_eq!(next.text(), "last");
+        expect_texts(&mut client, ["last"]).await;
     });
 }
 
@@ -195,9 +184,7 @@ fn messages_grow_old_in_a_queue_and_expire() {
             publish_message(&mut writer, Message { properties, ..Message::new("news", text.as_bytes(), 1) })
                 .await;
         }
-        // A connection that is silent for one and a half keep-alives tells the time.
-        let clock = Connect::new(&unique_client_id()).keep_alive_s(1);
-        fixture.connect_with(Role::B, &clock).await.expect_closed().await;
+        let_a_second_pass(&fixture).await;
 
         expect_texts(&mut resume(&fixture, Role::B, &connects[0]).await, ["stays"]).await;
         let message = resume(&fixture, Role::B, &connects[1]).await.receive().await;
@@ -237,11 +224,7 @@ fn subscriptions_keep_their_options() {
         let fixture = fixture().await;
         let (connect, mut writer) = (persistent(true), fixture.connect(Role::B).await);
         let mut client = fixture.connect_with(Role::B, &connect).await;
-        assert_eq!(
-            client.subscribe_with(&[("both/#", 2)], &[SUBSCRIPTION_IDENTIFIER, 1]).await,
-            [1],
-            "at most QoS 1"
-        );
+        assert_eq!(client.subscribe_with(&[("both/#", 2)], &[SUBSCRIPTION_IDENTIFIER, 1]).await, [2]);
         client.subscribe_with(&[("both/+", 0)], &[SUBSCRIPTION_IDENTIFIER, 2]).await;
         client.subscribe(&[("others", 1 | NO_LOCAL), ("flag", 1 | RETAIN_AS_PUBLISHED), ("plain", 1)]).await;
         client.disconnect().await;

@@ -6,7 +6,7 @@ use rookery_harness::{
     fixture::{Fixture, Role},
     node::Node,
     ops,
-    packet::{Connect, Message},
+    packet::{Connect, Message, Packet},
     runtime::{eventually, run, until},
 };
 use rookery_proto::rookery::fleet::v1::{QueueLimits, Settings};
@@ -213,6 +213,13 @@ fn a_full_disk_refuses_messages_for_queues_and_lets_consumers_go_on() {
         let status = fixture.api.publish(fixture.entity(Role::B), "news", b"refused").await;
         let status = status.expect_err("the message cannot be queued");
         assert!(status.message().contains("disk"), "{status}");
+        let mut meter = fixture.connect_with(Role::B, &persistent(true)).await;
+        let reading = |text: &[u8]| Message { packet_identifier: 1, ..Message::new("news", text, 2) };
+        meter.send(&meter.encode(&reading(b"refused"))).await;
+        assert_eq!(
+            meter.next().await,
+            Some(Packet::Refused { packet_identifier: 1, reason: QUOTA_EXCEEDED })
+        );
         let mut clean = fixture.subscriber(Role::B, "other").await;
         newer.publish("other", b"needs no queue").await;
         expect_texts(&mut clean, ["needs no queue"]).await;
@@ -230,6 +237,8 @@ fn a_full_disk_refuses_messages_for_queues_and_lets_consumers_go_on() {
         let mut consumer = resume(&fixture, Role::B, &connect).await;
         publish_message(&mut consumer, Message { duplicate: true, ..own }).await;
         publish_until(&mut newer, Outcome::Acknowledged).await;
-        expect_texts(&mut consumer, ["own", "probe"]).await;
+        // The refusal has ended the exchange, so its identifier names a new message (MQTT-4.3.3-9).
+        meter.begin_exchange(&reading(b"new")).await;
+        expect_texts(&mut consumer, ["own", "probe", "new"]).await;
     });
 }

@@ -1,11 +1,13 @@
 //! Persistent sessions on one node: [`lifetime`] (when they begin, go on and end), [`delivery`] (what their queues
-//! send), [`stored`], [`rights`], [`wills`], [`limits`], and [`restart`]. [`steps`] is what these tests share.
+//! send), [`exactly_once`], [`stored`], [`rights`], [`wills`], [`limits`], and [`restart`]. [`steps`] is what these
+//! tests share.
 
 mod delivery;
+mod exactly_once;
 mod lifetime;
 mod limits;
 mod restart;
 mod rights;
-mod steps;
+pub mod steps;
 mod stored;
 mod wills;

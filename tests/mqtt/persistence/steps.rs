@@ -23,7 +23,12 @@ pub const VERSIONS: [bool; 2] = [false, true];
 
 /// Identifiers of properties.
 pub const MESSAGE_EXPIRY: u8 = 0x02;
+pub const SUBSCRIPTION_IDENTIFIER: u8 = 0x0b;
 pub const WILL_DELAY: u8 = 0x18;
+pub const MAXIMUM_PACKET_SIZE: u8 = 0x27;
+
+/// An option of a subscription, beside its QoS.
+pub const RETAIN_AS_PUBLISHED: u8 = 0x08;
 
 /// Small quotas, and a clean session gets its unacknowledged messages again after a second.
 const CONFIGURATION: &str = "[limits]\nredelivery_interval_s = 1\n\
@@ -46,6 +51,17 @@ pub async fn strict_fixture() -> Fixture<'static> {
 /// The CONNECT of a client with an identifier of its own that wants its session kept.
 pub fn persistent(speaks_5: bool) -> Connect {
     Connect::new(&unique_client_id()).version_5(speaks_5).persistent(HOUR_S)
+}
+
+/// The property of a CONNECT.
+pub fn receive_maximum(messages: u8) -> [u8; 3] {
+    [0x21, 0, messages]
+}
+
+/// A connection that is silent for one and a half keep-alives tells the time, by the server's clock.
+pub async fn let_a_second_pass(fixture: &Fixture<'_>) {
+    let clock = Connect::new(&unique_client_id()).keep_alive_s(1);
+    fixture.connect_with(Role::B, &clock).await.expect_closed().await;
 }
 
 /// A CONNECT with the identifier of another, and nothing else of it.

@@ -38,7 +38,7 @@ const REFUSED: &[Case] = &[
     ("3.1.3-12", "a user name that is no text", "> 10 'MQTT' 05 82 003c {} 'x' 0002 c080; closed"),
     ("3.1.4-2 3.2.2-6 3.2.2-7", "nobody", "> 10 'MQTT' 05 02 003c {} 'x'; < 20 00 87 ..; closed"),
     ("4.12.0-1", "enhanced authentication", "> 10 'MQTT' 05 02 003c {15 'x'} 'x'; < 20 00 8c ..; closed"),
-    ("3.1.2-24", "a client that takes no CONNACK", "> 10 'MQTT' 05 c2 003c {27 00000011} 'x' LOGIN; closed"),
+    ("3.1.2-24", "a client that takes no CONNACK", "> 10 'MQTT' 05 c2 003c {27 0000000f} 'x' LOGIN; closed"),
     (
         "3.2.2-19",
         "a reason that is too long",
@@ -56,7 +56,7 @@ const ACCEPTED: &[Case] = &[
     (
         "3.1.2-28 3.2.2-1 3.2.2-8 3.2.2-9 3.2.2-22 4.12.0-6",
         "CONNACK says what differs from the standard's defaults, and nothing else",
-        "> 10 'MQTT' 05 c2 003c {19 00} 'x' LOGIN; < 20 00 00 {21 03e8 27 00040006 22 000a 2a 00}",
+        "> 10 'MQTT' 05 c2 003c {19 00} 'x' LOGIN; < 20 00 00 {21 03e8 27 00040006 22 000a}",
     ),
     ("3.12.4-1", "PINGREQ", "> c0; < d0"),
     ("3.14.1-1", "flags of DISCONNECT", "quiet; > e1; < e0 81 ..; closed"),

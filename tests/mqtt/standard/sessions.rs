@@ -44,6 +44,33 @@ const KEPT: &[Case] = &[
          c > 10 'MQTT' 05 c0 003c {11 00000e10} 'k5' LOGIN; c < 20 01 00 ..; c < 32 'k/5' ID {} \"2\"",
     ),
     (
+        "3.1.2-5 4.3.3-3 4.3.3-5 4.3.3-6 4.4.0-1",
+        "an exchange of QoS 2 with a subscriber goes on with PUBLISH, and after PUBREC with PUBREL",
+        "a > 10 'MQTT' 05 c0 003c {11 00000e10} 'k8' LOGIN; a < 20 00 00 ..; a > 82 0001 {} 'k/8' 02; a < 90 0001 {} 02
+         b > 34 'k/8' 0001 {} \"1\"; b < 50 0001; a < 34 'k/8' ID {} \"1\"; a > e0; a closed
+         c > 10 'MQTT' 05 c0 003c {11 00000e10} 'k8' LOGIN; c < 20 01 00 ..; c < 3c 'k/8' SAME {} \"1\"
+         c > 50 SAME; c < 62 SAME; c > e0; c closed
+         d > 10 'MQTT' 05 c0 003c {11 00000e10} 'k8' LOGIN; d < 20 01 00 ..; d < 62 SAME; d > 70 SAME; d quiet",
+    ),
+    (
+        "3.1.2-5 4.3.3-10 4.3.3-11 4.3.3-12",
+        "so does one with a publisher, whose message goes out once",
+        "b > 82 0001 {} 'k/9' 00; b < 90 0001 {} 00; a > 10 'MQTT' 05 c0 003c {11 00000e10} 'k9' LOGIN; a < 20 00 00 ..
+         a > 34 'k/9' 0001 {} \"1\"; a < 50 0001; a > e0; a closed
+         c > 10 'MQTT' 05 c0 003c {11 00000e10} 'k9' LOGIN; c < 20 01 00 ..; c > 3c 'k/9' 0001 {} \"1\"; c < 50 0001
+         c > 62 0001; c < 70 0001; c > e0; c closed
+         d > 10 'MQTT' 05 c0 003c {11 00000e10} 'k9' LOGIN; d < 20 01 00 ..; d > 62 0001; d < 70 0001 ..
+         d > 34 'k/9' 0001 {} \"2\"; d < 50 0001; b < 30 'k/9' {} \"1\"; b < 30 'k/9' {} \"2\"; b quiet",
+    ),
+    (
+        "4.3.3-4 4.4.0-2",
+        "a PUBREC that refuses gets no PUBREL, and its message does not come again",
+        "a > 10 'MQTT' 05 c0 003c {11 00000e10} 'ka' LOGIN; a < 20 00 00 ..; a > 82 0001 {} 'k/a' 02; a < 90 0001 {} 02
+         b > 34 'k/a' 0001 {} \"1\"; b < 50 0001; a < 34 'k/a' ID {} \"1\"; a > 50 SAME 80; a quiet; a > e0; a closed
+         b > 34 'k/a' 0002 {} \"2\"; b < 50 0002
+         c > 10 'MQTT' 05 c0 003c {11 00000e10} 'ka' LOGIN; c < 20 01 00 ..; c < 34 'k/a' ID {} \"2\"",
+    ),
+    (
         "3.3.2-7",
         "topic aliases do not go on",
         "a > 10 'MQTT' 05 c0 003c {11 00000e10} 'k6' LOGIN; a < 20 00 00 ..; a > 30 'k/6' {23 0001}; a > e0; a closed
@@ -52,8 +79,8 @@ const KEPT: &[Case] = &[
     (
         "3.2.2.3.2",
         "CONNACK names the expiry if it is less than the client has asked for",
-        "a > 10 'MQTT' 05 c0 003c {11 ffffffff} 'k7' LOGIN; a < 20 00 00 {11 00093a80 21 03e8 27 00040006 22 000a 2a 00}
-         c > 10 'MQTT' 05 c0 003c {11 0000003c} 'k7' LOGIN; c < 20 01 00 {21 03e8 27 00040006 22 000a 2a 00}",
+        "a > 10 'MQTT' 05 c0 003c {11 ffffffff} 'k7' LOGIN; a < 20 00 00 {11 00093a80 21 03e8 27 00040006 22 000a}
+         c > 10 'MQTT' 05 c0 003c {11 0000003c} 'k7' LOGIN; c < 20 01 00 {21 03e8 27 00040006 22 000a}",
     ),
 ];
 
@@ -84,6 +111,28 @@ const BEFORE: &[Case] = &[
          c > 10 'MQTT' 04 c0 003c 'k3' LOGIN; a closed; c < 20 01 00; c < 3a 'k/3' SAME \"1\"",
     ),
     (
+        "3.1.2-4 3.1.2-5 4.3.3-1 4.4.0-1",
+        "a message of QoS 2 waits, and its exchange goes on with PUBREL",
+        "a > 10 'MQTT' 04 c0 003c 'k5' LOGIN; a < 20 00 00; a > 82 0001 'k/5' 02; a < 90 0001 02; a > e0; a closed
+         b > 34 'k/5' 0001 \"1\"; b < 50 0001
+         c > 10 'MQTT' 04 c0 003c 'k5' LOGIN; c < 20 01 00; c < 34 'k/5' ID \"1\"; c > 50 SAME; c < 62 SAME; c > e0; c closed
+         d > 10 'MQTT' 04 c0 003c 'k5' LOGIN; d < 20 01 00; d < 62 SAME; d > 70 SAME; d quiet",
+    ),
+    (
+        "3.1.2-4 4.3.3-2",
+        "a message of QoS 2 that is repeated in the next connection goes out once",
+        "b > 82 0001 'k/6' 00; b < 90 0001 00; a > 10 'MQTT' 04 c0 003c 'k6' LOGIN; a < 20 00 00
+         a > 34 'k/6' 0001 \"1\"; a < 50 0001; a > e0; a closed
+         c > 10 'MQTT' 04 c0 003c 'k6' LOGIN; c < 20 01 00; c > 3c 'k/6' 0001 \"1\"; c < 50 0001; c > 62 0001; c < 70 0001
+         b < 30 'k/6' \"1\"; b quiet",
+    ),
+    (
+        "MQTT 3.1",
+        "a PUBREL that is repeated has DUP",
+        "a > 10 'MQIsdp' 03 c0 003c 'k7' LOGIN; a < 20 00 00; a > 34 'k/7' 0001; a < 50 0001; a > 62 0001; a < 70 0001
+         a > e0; a closed; c > 10 'MQIsdp' 03 c0 003c 'k7' LOGIN; c < 20 00 00; c > 6a 0001; c < 70 0001",
+    ),
+    (
         "MQTT 3.1",
         "its CONNACK has no flag for a session that is present",
         "a > 10 'MQIsdp' 03 c0 003c 'k4' LOGIN; a < 20 00 00; a > 82 0001 'k/4' 01; a < 90 0001 01; a > e0; a closed
@@ -98,8 +147,8 @@ fn sessions_of_version_3_1_1_are_kept() {
 
 #[test]
 fn connack_says_so_where_no_session_is_kept() {
-    let twice = "a > 10 'MQTT' 05 c2 003c {11 0000003c} 'x' LOGIN; a < 20 00 00 {11 00000000 21 03e8 27 00040006 22 000a 2a 00}
-                 b > 10 'MQTT' 05 c0 003c {11 0000003c} 'x' LOGIN; b < 20 00 00 {11 00000000 21 03e8 27 00040006 22 000a 2a 00}
+    let twice = "a > 10 'MQTT' 05 c2 003c {11 0000003c} 'x' LOGIN; a < 20 00 00 {11 00000000 21 03e8 27 00040006 22 000a}
+                 b > 10 'MQTT' 05 c0 003c {11 0000003c} 'x' LOGIN; b < 20 00 00 {11 00000000 21 03e8 27 00040006 22 000a}
                  b > e0 00 {11 0000003c}; b closed; c > 10 'MQTT' 05 c0 003c {11 0000003c} 'x' LOGIN; c < 20 00 00 ..";
     run(async {
         let fixture = fixture().await;

@@ -26,6 +26,7 @@ const MALFORMED: &[Case] = &[
         "a shared subscription without a name",
         "quiet; > 82 0001 {} '$share//t' 00; < e0 82 ..; closed",
     ),
+    ("4.8.2-2", "a wildcard in its name", "quiet; > 82 0001 {} '$share/g+/t' 00; < e0 82 ..; closed"),
     (
         "4.8.2-2",
         "a shared subscription without a filter",
@@ -43,7 +44,7 @@ const GRANTED: &[Case] = &[
     (
         "2.2.1-6 3.8.4-1 3.8.4-2 3.8.4-5 3.8.4-6 3.8.4-7 3.9.2-1 3.9.2-2 3.9.3-1 3.9.3-2",
         "one SUBACK with a reason for each filter, and no words",
-        "> 82 1234 {} 'a' 00 'b+' 01 'c' 02 '$share/g/t' 01 'd' 01; < 90 1234 {} 00 8f 02 9e 01",
+        "> 82 1234 {} 'a' 00 'b+' 01 'c' 02 '$share/g/t' 01 'd' 01; < 90 1234 {} 00 8f 02 01 01",
     ),
     (
         "3.8.3-3",
@@ -92,12 +93,47 @@ fn subscriptions_of_version_5() {
     run(play(5, Role::B, GRANTED));
 }
 
-/// The same of MQTT 3.1.1.
+/// What shared subscriptions do. `a` and `c` are the members, and `b` writes to them.
+const SHARED: &[Case] = &[
+    (
+        "4.8.2-3",
+        "each member gets messages with the QoS that it was granted",
+        "a > 82 0001 {} '$share/g/w/1' 00; a < 90 0001 {} 00; c > 82 0001 {} '$share/g/w/1' 01; c < 90 0001 {} 01
+         b > 32 'w/1' 0001 {} \"1\"; b < 40 0001; a < 30 'w/1' {} \"1\"
+         b > 32 'w/1' 0002 {} \"2\"; b < 40 0002; c < 32 'w/1' ID {} \"2\"; a quiet; c quiet",
+    ),
+    (
+        "4.8.2-4 4.8.2-5",
+        "no exchange of QoS 2 is begun with a member",
+        "a > 82 0001 {} '$share/g/w/2' 02; a < 90 0001 {} 01; b > 34 'w/2' 0001 {}; b < 50 0001; a < 32 'w/2' ID {}",
+    ),
+    (
+        "4.8.2-6",
+        "what a member refuses goes to no other",
+        "a > 82 0001 {} '$share/g/w/3' 01; a < 90 0001 {} 01; c > 82 0001 {} '$share/g/w/3' 01; c < 90 0001 {} 01
+         b > 32 'w/3' 0001 {} \"1\"; b < 40 0001; a < 32 'w/3' ID {} \"1\"; a > 40 SAME 80; a > e0; a closed
+         b > 32 'w/3' 0002 {} \"2\"; b < 40 0002; c < 32 'w/3' ID {} \"2\"; c quiet",
+    ),
+    (
+        "3.10.4-1 3.10.4-2",
+        "a member leaves by the whole filter, and the group ends with it",
+        "a > 82 0001 {} '$share/g/w/4' 01; a < 90 0001 {} 01
+         a > a2 0002 {} 'w/4' '$share/h/w/4' '$share/g/w/4'; a < b0 0002 {} 11 11 00
+         b > 32 'w/4' 0001 {}; b < 40 0001 10; a quiet",
+    ),
+];
+
+#[test]
+fn shared_subscriptions_of_version_5() {
+    run(play(5, Role::B, SHARED));
+}
+
+/// What subscriptions of MQTT 3.1.1 do.
 const BEFORE: &[Case] = &[
     (
         "2.3.1-7 3.8.4-1 3.8.4-2 3.8.4-4 3.8.4-5 3.9.3-1 3.9.3-2",
         "one SUBACK with a code for each filter",
-        "> 82 1234 'a' 00 'b+' 01 'c' 02 '$share/g/t' 01 '' 00 'd' 01; < 90 1234 00 80 02 80 80 01",
+        "> 82 1234 'a' 00 'b+' 01 'c' 02 '$share/g/t' 01 '' 00 'd' 01; < 90 1234 00 80 02 01 80 01",
     ),
     (
         "3.10.4-1 3.10.4-2 3.10.4-4 3.10.4-5 3.10.4-6",

@@ -283,6 +283,8 @@ pub enum Packet {
     PubRel(u16),
     /// PUBCOMP with its packet identifier.
     PubComp(u16),
+    /// PUBCOMP of MQTT 5 for a packet identifier that was not in use, as after a repeated PUBREL.
+    PubCompNotFound(u16),
     /// SUBACK.
     SubAck {
         /// Packet identifier of the SUBSCRIBE.

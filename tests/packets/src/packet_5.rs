@@ -48,6 +48,7 @@ pub fn decode(bytes: &[u8]) -> Option<(Packet, usize)> {
         4 | 5 => {
             Packet::Refused { packet_identifier: u16::from_be_bytes([body[0], body[1]]), reason: reason(2) }
         }
+        7 if reason(2) == 0x92 => Packet::PubCompNotFound(u16::from_be_bytes([body[0], body[1]])),
         14 => Packet::Disconnect(reason(0)),
         _ => decoded(first_byte, body),
     };
