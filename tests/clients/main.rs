@@ -4,6 +4,7 @@
 
 mod demo;
 mod exchange;
+mod groups;
 mod mosquitto;
 mod paho_c;
 mod persistence;

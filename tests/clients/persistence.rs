@@ -33,22 +33,28 @@ fn mosquitto_sub_with_c_gets_what_it_has_missed() {
     let fixture = run(fixture());
     let [device, registry] =
         [Role::D1, Role::R].map(|role| run(arguments(&fixture, role, Credential::Password)));
-    for version in ["mqttv31", "mqttv311", "mqttv5"] {
+    for (version, quality) in
+        ["mqttv31", "mqttv311", "mqttv5"].into_iter().flat_map(|it| [(it, "1"), (it, "2")])
+    {
+        let name = format!("{version}-{quality}");
         let subscribe = |until: &[&str]| {
             let mut command = Command::new("mosquitto_sub");
-            command.args(["-c", "-i", version, "-V", version, "-q", "1", "-W", "60", "-t", FILTER]);
+            command.args(["-c", "-i", &name, "-V", version, "-q", quality, "-W", "60", "-t", FILTER]);
             script::finish(command.args(until).args(&registry), "").output
         };
         assert_eq!(subscribe(&["-E"]), "");
         for text in ["1", "2", "3"] {
-            publish_with(&device, &["-t", "$me/device/events", "-m", text]);
+            publish_with(
+                &device,
+                &["-c", "-i", "meter", "-V", version, "-q", quality, "-t", "$me/device/events", "-m", text],
+            );
         }
-        assert_eq!(subscribe(&["-C", "3"]), "1\n2\n3\n", "{version}");
+        assert_eq!(subscribe(&["-C", "3"]), "1\n2\n3\n", "{name}");
     }
 }
 
 /// A broker's login, and a version of MQTT by its number in CONNECT.
-fn plan(protocol_level: u8) -> Value {
+pub fn plan(protocol_level: u8) -> Value {
     run(async {
         let fixture = fixture().await;
         fixture.api.add_password(fixture.entity(Role::B), PASSWORD).await.expect("the password is added");
@@ -71,8 +77,16 @@ fn paho_gets_what_it_has_missed() {
 
 #[test]
 fn mqttjs_gets_what_it_has_missed() {
-    for protocol_level in [4, 5] {
-        run_program(Path::new("node"), "persistence/mqttjs.js", &plan(protocol_level));
+    for quality in [1, 2] {
+        mqttjs_sleeps("plant/+", quality);
+    }
+}
+
+/// MQTT.js subscribes, sleeps and returns, in both versions.
+pub fn mqttjs_sleeps(filter: &str, quality: u8) {
+    for mut plan in [4, 5].map(plan) {
+        (plan["filter"], plan["qos"]) = (filter.into(), quality.into());
+        run_program(Path::new("node"), "persistence/mqttjs.js", &plan);
     }
 }
 

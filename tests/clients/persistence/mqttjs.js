@@ -1,4 +1,5 @@
-// MQTT.js sleeps and gets what it has missed. Reads the plan (JSON, made by persistence.rs) from standard input.
+// MQTT.js sleeps and gets what it has missed, by the filter and with the QoS of the plan (JSON, made by
+// persistence.rs), which it reads from standard input.
 "use strict";
 
 const assert = require("node:assert/strict");
@@ -40,15 +41,15 @@ function connect(clientId, count) {
 async function main() {
   const first = await connect("sleeper", 0);
   assert.equal(first.sessionPresent, false);
-  await first.client.subscribeAsync("plant/+", { qos: 1 });
+  await first.client.subscribeAsync(plan.filter, { qos: plan.qos });
   await first.client.endAsync();
 
   const writer = await connect("writer", 0);
   const missed = Array.from({ length: 20 }, (_, number) => String(number));
-  await Promise.all(missed.map((text) => writer.client.publishAsync("plant/1", text, { qos: 1 })));
+  await Promise.all(missed.map((text) => writer.client.publishAsync("plant/1", text, { qos: plan.qos })));
   const second = await connect("sleeper", missed.length + 1);
   assert.equal(second.sessionPresent, true);
-  await writer.client.publishAsync("plant/1", "live", { qos: 1 });
+  await writer.client.publishAsync("plant/1", "live", { qos: plan.qos });
   assert.deepEqual(await second.texts, [...missed, "live"]);
   await Promise.all([second.client.endAsync(), writer.client.endAsync()]);
 }

@@ -1,58 +1,6 @@
-"""Paho sleeps and gets what it has missed. Reads the plan (JSON, made by persistence.rs) from standard input."""
+"""Paho sleeps and gets what it has missed, with QoS 1 and 2."""
 
-import json
-import queue
-import sys
-
-import paho.mqtt.client as mqtt
-from paho.mqtt.packettypes import PacketTypes
-from paho.mqtt.properties import Properties
-
-PATIENCE_S = 60
-PLAN = json.load(sys.stdin)
-
-
-class Client:
-    """One connection of a persistent session, which acknowledges only when it is told to."""
-
-    def __init__(self, client_id):
-        level = PLAN["protocol_level"]
-        session = {} if level == 5 else {"clean_session": False}
-        self.paho = mqtt.Client(mqtt.CallbackAPIVersion.VERSION2, client_id, protocol=level, manual_ack=True, **session)
-        self.paho.tls_set(ca_certs=PLAN["ca"])
-        self.paho.username_pw_set(PLAN["id"], PLAN["password"])
-        self.answers, self.messages = queue.Queue(), queue.Queue()
-        self.paho.on_connect = lambda _client, _data, flags, _reason, _properties: self.answers.put(flags)
-        self.paho.on_subscribe = lambda _client, _data, _id, reasons, _properties: self.answers.put(reasons)
-        self.paho.on_disconnect = lambda *_: self.answers.put("disconnected")
-        self.paho.on_message = lambda _client, _data, message: self.messages.put(message)
-        properties = Properties(PacketTypes.CONNECT)
-        properties.SessionExpiryInterval = 3600
-        session = {"clean_start": False, "properties": properties} if level == 5 else {}
-        self.paho.connect("localhost", PLAN["port"], **session)
-        self.paho.loop_start()
-        self.session_present = self.answers.get(timeout=PATIENCE_S).session_present
-
-    def subscribe(self, topic_filter):
-        self.paho.subscribe(topic_filter, qos=1)
-        assert self.answers.get(timeout=PATIENCE_S)[0].value == 1
-
-    def publish(self, text):
-        sent = self.paho.publish("plant/1", text, qos=1)
-        sent.wait_for_publish(PATIENCE_S)
-        assert sent.is_published()
-
-    def expect(self, text, *, again=False, acknowledge=True):
-        message = self.messages.get(timeout=PATIENCE_S)
-        assert (message.payload.decode(), bool(message.dup)) == (text, again), (message.payload, message.dup)
-        if acknowledge:
-            self.paho.ack(message.mid, message.qos)
-
-    def leave(self):
-        self.paho.disconnect()
-        assert self.answers.get(timeout=PATIENCE_S) == "disconnected"
-        self.paho.loop_stop()
-
+from paho_session import Client
 
 writer, sleeper = Client("writer"), Client("sleeper")
 assert not sleeper.session_present
@@ -64,12 +12,21 @@ for number in range(20):
 sleeper = Client("sleeper")
 assert sleeper.session_present
 for number in range(20):
-    sleeper.expect(str(number), acknowledge=number != 19)
+    sleeper.expect(str(number), acknowledge=number != 7)
 sleeper.leave()
 
 sleeper = Client("sleeper")
 writer.publish("live")
-sleeper.expect("19", again=True)
+sleeper.expect("7", again=True)
 sleeper.expect("live")
+sleeper.subscribe("plant/+", qos=2)
+sleeper.leave()
+
+# Paho hands over a message of QoS 2 when its PUBREL has come.
+for number in range(20):
+    writer.publish(str(number), qos=2)
+sleeper = Client("sleeper")
+for number in range(20):
+    sleeper.expect(str(number))
 sleeper.leave()
 writer.leave()
