@@ -19,7 +19,8 @@
 //! | QoS 0 is never duplicated | `order_is_kept_between_nodes_and_nothing_comes_twice`; `link::tests::model` in the package `cluster` |
 //! | order | `order_is_kept_between_nodes_and_nothing_comes_twice` |
 //! | the catalog is linearizable | `what_one_node_has_acknowledged_every_node_knows_at_once`, `a_login_that_another_node_has_just_made_is_good`, `without_a_quorum_only_old_answers_are_left`, `a44_a_full_disk_on_one_node_stops_nothing_and_loses_nothing` |
-//! | QoS 2 arrives once | `with_qos_2_each_message_comes_once_although_the_link_breaks`, `with_qos_2_each_message_comes_once_although_the_link_is_silent_for_a_moment` |
+//! | QoS 2 arrives once | `with_qos_2_each_message_comes_once_although_the_link_breaks`, `with_qos_2_each_message_comes_once_although_the_link_is_silent_for_a_moment`, `exchanges_go_on_when_another_node_takes_over_at_each_step`, `exchanges_go_on_when_their_node_is_killed_at_each_step` |
+//! | a group gets each message | `a_clean_group_on_three_nodes_gets_each_message_once`, `the_share_of_a_silent_or_leaving_clean_member_goes_to_other_nodes`, `a_persistent_group_loses_nothing_when_the_node_of_a_member_is_killed` |
 //! | one session per identifier | `a_newer_session_ends_the_older_one_on_another_node`, `a21_takeover_war_over_two_nodes_ends_with_one_session` |
 //! | offline never follows online | `a_will_is_out_before_its_client_says_anything_new` |
 //! | a will comes once | `wills_come_once_when_their_node_dies` |

@@ -52,11 +52,11 @@ fn is_pending(subscription: &Subscription, message: &Message) -> bool {
     message.sent_at > subscription.from && subscription.until.is_none_or(|until| acknowledged_at < until)
 }
 
-/// Acknowledged QoS 1 messages of each topic.
+/// Acknowledged messages of each topic.
 fn acknowledged_by_topic(view: &View) -> HashMap<TopicNumber, Vec<(MessageNumber, Message)>> {
     let mut topics: HashMap<_, Vec<_>> = HashMap::new();
     for (&number, &message) in &view.messages {
-        if message.quality == 1 && message.acknowledged_at.is_some() {
+        if message.quality > 0 && message.acknowledged_at.is_some() {
             topics.entry(message.topic).or_default().push((number, message));
         }
     }
@@ -88,7 +88,7 @@ impl Receiver<'_> {
             };
             let is_new = received.insert(receipt.message);
             if !is_new {
-                // At least once is the promise of QoS 1.
+                // At least once is the promise of QoS 1, and QoS 2 has rules of its own.
                 if receipt.quality == 0 {
                     let text = format!("message {} came twice with QoS 0", receipt.message);
                     violations.push(self.violation(Rule::Duplicate, &text, &[receipt.message]));
@@ -99,7 +99,7 @@ impl Receiver<'_> {
                 continue;
             }
             // A will has its number from the CONNECT.
-            if sent.is_will {
+            if sent.is_will || sent.may_be_late(self.session.subscriptions.first().map(|it| it.from)) {
                 continue;
             }
             let last = newest.entry((sent.session, sent.topic, sent.quality)).or_insert(receipt.message);

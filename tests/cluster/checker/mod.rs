@@ -2,14 +2,18 @@
 //!
 //! | Rule | Promise |
 //! | --- | --- |
-//! | [`delivery`] | an acknowledged QoS 1 message reaches every subscription whose SUBACK came before it was sent; in order; QoS 0 at most once; nothing that was never sent or not subscribed to |
+//! | [`delivery`] | an acknowledged message reaches every subscription whose SUBACK came before it was sent; in order; QoS 0 at most once; nothing that was never sent or not subscribed to |
 //! | [`queues`] | a persistent session is present, and gets every acknowledged message and every will over its connections, in order, again only with DUP on another connection, and ends with the last value of a stored topic |
+//! | [`exactly_once`] | with QoS 2 a message comes again only until its PUBREL, and no other has its packet identifier meanwhile |
+//! | [`group`] | some member of a persistent group acknowledges every acknowledged message and every will; QoS 0 at most once |
 //! | [`takeover`] | no two live sessions of one (entity, client identifier) |
 //! | [`catalog`] | what was acknowledged is readable through every node, at once and in the end |
 //! | [`states`] | equal state at equal index |
 
 pub mod catalog;
 pub mod delivery;
+pub mod exactly_once;
+pub mod group;
 pub mod queues;
 pub mod states;
 pub mod takeover;
@@ -40,7 +44,7 @@ pub struct Violation {
 /// The promises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
-    /// An acknowledged QoS 1 message did not arrive, or a will.
+    /// An acknowledged message did not arrive, or a will.
     Missed,
     /// Messages of a publisher came in another order.
     Order,
@@ -67,6 +71,8 @@ pub fn check(history: &History) -> Vec<Violation> {
     let view = view::View::of(history);
     let mut violations = delivery::check(&view);
     violations.extend(queues::check(&view));
+    violations.extend(exactly_once::check(&view));
+    violations.extend(group::check(&view));
     violations.extend(takeover::check(&view));
     violations.extend(states::check(history));
     violations
@@ -85,7 +91,9 @@ impl fmt::Display for Report<'_> {
         writeln!(formatter, "{} violations", self.violations.len())?;
         for violation in self.violations.iter().take(SHOWN) {
             writeln!(formatter, "\n{:?}: {}", violation.rule, violation.text)?;
-            for event in self.history.events.iter().filter(|event| is_related(event, violation)) {
+            let identifiers = identifiers_of(self.history, violation);
+            for event in self.history.events.iter().filter(|event| is_related(event, violation, &identifiers))
+            {
                 writeln!(formatter, "  {event}")?;
             }
         }
@@ -93,16 +101,29 @@ impl fmt::Display for Report<'_> {
     }
 }
 
+/// The packet identifiers with which the messages of a violation came.
+fn identifiers_of(history: &History, violation: &Violation) -> Vec<u16> {
+    let of = |event: &Event| match event.what {
+        What::Session(_, Deed::Received { message, identifier, .. }) => {
+            violation.messages.contains(&message).then_some(identifier)
+        }
+        _ => None,
+    };
+    history.events.iter().filter_map(of).collect()
+}
+
 /// Whether an event belongs into the story: the life of the sessions, the fate of the messages, the faults.
-fn is_related(event: &Event, violation: &Violation) -> bool {
+fn is_related(event: &Event, violation: &Violation, identifiers: &[u16]) -> bool {
     match &event.what {
         What::Fault(_) => true,
         What::Session(session, deed) => {
             violation.sessions.contains(session)
                 && match deed {
                     Deed::Publishing { message, .. }
+                    | Deed::Repeating(message)
                     | Deed::Acknowledged(message)
                     | Deed::Received { message, .. } => violation.messages.contains(message),
+                    Deed::Released(identifier) => identifiers.contains(identifier),
                     Deed::Answered(_) => matches!(violation.rule, Rule::TwoLive | Rule::Will),
                     _ => true,
                 }

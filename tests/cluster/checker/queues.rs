@@ -1,6 +1,6 @@
 //! Clients with persistent sessions: what they must get over all their connections, in which order, and how often.
 //!
-//! No publisher of the workload sends a message twice, so every repetition is the server's.
+//! Publishers of the workload send a message twice only with QoS 2, so every repetition is the server's.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -39,9 +39,9 @@ pub fn check(view: &View) -> Vec<Violation> {
     violations
 }
 
-/// An ordinary message that has waited for its receiver's next connection, and a will. A history that has both has put
-/// the promises to a test.
-pub fn demanded(view: &View) -> Option<[Demand; 2]> {
+/// An ordinary message that has waited for its receiver's next connection, a will, and a message of QoS 2 that its
+/// publisher has repeated. A history that has all three has put the promises to a test.
+pub fn demanded(view: &View) -> Option<[Demand; 3]> {
     let sleepers = sleepers(view);
     let find = |is_such: &dyn Fn(&Message, &Session) -> bool| {
         sleepers.iter().find_map(|sleeper| {
@@ -58,7 +58,9 @@ pub fn demanded(view: &View) -> Option<[Demand; 2]> {
         !view.stored.contains_key(&sent.topic)
             && sent.acknowledged_at.is_some_and(|at| at < receiver.begun_at)
     };
-    Some([find(&has_waited)?, find(&|sent, _| sent.is_will)?])
+    let is_repeated =
+        |sent: &Message, _: &Session| sent.is_repeated && !view.stored.contains_key(&sent.topic);
+    Some([find(&has_waited)?, find(&|sent, _| sent.is_will)?, find(&is_repeated)?])
 }
 
 /// A client with a persistent session.
@@ -178,10 +180,12 @@ impl<'a> Sleeper<'a> {
     fn order(&self, violations: &mut Vec<Violation>) {
         let mut newest: HashMap<Stream, (SessionNumber, MessageNumber)> = HashMap::new();
         let mut last: HashMap<(SessionNumber, Stream), MessageNumber> = HashMap::new();
+        let subscribed_at = self.connections.iter().find_map(|(_, it)| Some(it.subscriptions.first()?.from));
+        // A will has its number from the CONNECT.
+        let has_order = |sent: &&Message| !sent.is_will && !sent.may_be_late(subscribed_at);
         for (number, receipt) in self.all_receipts() {
             let message = receipt.message;
-            // A will has its number from the CONNECT.
-            let Some(sent) = self.view.messages.get(&message).filter(|sent| !sent.is_will) else { continue };
+            let Some(sent) = self.view.messages.get(&message).filter(has_order) else { continue };
             let stream = (sent.session, sent.topic, sent.quality);
             let here = last.insert((number, stream), message).map(|last| (number, last));
             let anywhere = newest.entry(stream).or_insert((number, message));
@@ -265,7 +269,7 @@ impl<'a> Sleeper<'a> {
 
 /// A message is promised by its PUBACK. A will is when its connection was accepted and has ended without DISCONNECT,
 /// early enough for the will to arrive.
-fn is_promised(view: &View, sent: &Message) -> bool {
+pub fn is_promised(view: &View, sent: &Message) -> bool {
     if !sent.is_will {
         return sent.acknowledged_at.is_some();
     }

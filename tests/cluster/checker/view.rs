@@ -18,10 +18,19 @@ pub struct Message {
     pub quality: u8,
     /// When it was sent, at the earliest.
     pub sent_at: Time,
-    /// When the PUBACK was read.
+    /// When the PUBACK or PUBREC was read.
     pub acknowledged_at: Option<Time>,
     /// It was sent in the CONNECT.
     pub is_will: bool,
+    /// It was sent again on a later connection.
+    pub is_repeated: bool,
+}
+
+impl Message {
+    /// Whether it may come behind later ones to who has subscribed at this time, and so may have got only a repetition.
+    pub fn may_be_late(&self, subscribed_at: Option<Time>) -> bool {
+        self.is_repeated && subscribed_at.is_none_or(|at| self.sent_at < at)
+    }
 }
 
 /// A granted filter.
@@ -77,8 +86,23 @@ pub struct Session {
     pub subscriptions: Vec<Subscription>,
     /// What it received, in order.
     pub receipts: Vec<Receipt>,
+    /// When each PUBREL was read, with its packet identifier.
+    pub releases: Vec<(Time, u16)>,
+    /// What it asks for and receives counts for the [`GroupView`], and not here.
+    pub is_member: bool,
     /// When each thing was sent that was answered.
     pub answered: Vec<Time>,
+}
+
+/// The members of the fleet's group, taken together.
+#[derive(Clone, Debug, Default)]
+pub struct GroupView {
+    /// Topics that they asked for.
+    pub asked: HashSet<TopicNumber>,
+    /// When the first persistent member read its SUBACK for each.
+    pub queued_since: HashMap<TopicNumber, Time>,
+    /// What they received, each with its connection.
+    pub receipts: Vec<(SessionNumber, Receipt)>,
 }
 
 /// All sessions and messages.
@@ -88,6 +112,8 @@ pub struct View {
     pub sessions: HashMap<SessionNumber, Session>,
     /// By number.
     pub messages: HashMap<MessageNumber, Message>,
+    /// The shared subscription.
+    pub group: GroupView,
     /// Stored topics with their last values.
     pub stored: HashMap<TopicNumber, Option<MessageNumber>>,
     /// When publishing has ended.
@@ -125,6 +151,7 @@ impl View {
             sent_at: at,
             acknowledged_at: None,
             is_will,
+            is_repeated: false,
         };
         match deed {
             Deed::Connecting { client, node } => {
@@ -136,6 +163,13 @@ impl View {
             }
             Deed::Connected => session.connected_at = Some(at),
             Deed::Resumed { is_present } => session.is_present = Some(*is_present),
+            Deed::Sharing => session.is_member = true,
+            Deed::Subscribing(topics) if session.is_member => self.group.asked.extend(topics.iter()),
+            Deed::Subscribed(topics) if session.is_member => {
+                for topic in topics.iter().filter(|_| session.is_persistent) {
+                    self.group.queued_since.entry(*topic).or_insert(at);
+                }
+            }
             Deed::Subscribing(topics) => session.asked.extend(topics.iter()),
             Deed::Subscribed(topics) => {
                 let topics = Arc::clone(topics);
@@ -148,14 +182,20 @@ impl View {
             Deed::Publishing { message, topic, quality } => {
                 self.messages.insert(*message, sent(*topic, *quality, false));
             }
+            Deed::Repeating(message) => {
+                self.messages.entry(*message).and_modify(|message| message.is_repeated = true);
+            }
             Deed::Acknowledged(message) => {
-                if let Some(message) = self.messages.get_mut(message) {
-                    message.acknowledged_at = Some(at);
-                }
+                self.messages.entry(*message).and_modify(|message| message.acknowledged_at = Some(at));
             }
             &Deed::Received { message, topic, quality, duplicate, identifier } => {
-                session.receipts.push(Receipt { message, topic, quality, duplicate, identifier, at });
+                let receipt = Receipt { message, topic, quality, duplicate, identifier, at };
+                match session.is_member {
+                    true => self.group.receipts.push((number, receipt)),
+                    false => session.receipts.push(receipt),
+                }
             }
+            Deed::Released(identifier) => session.releases.push((at, *identifier)),
             Deed::Answered(asked_at) => session.answered.push(*asked_at),
             Deed::Disconnecting => session.has_disconnected = true,
             Deed::Lost | Deed::Left | Deed::Refused(_) => session.ended_at = Some(at),

@@ -98,6 +98,9 @@ pub enum Deed {
     },
     /// Its CONNECT will ask for a persistent session.
     Resuming,
+    /// It is a member of the fleet's group, and has no other subscription. It notes a message above QoS 0 only if it
+    /// acknowledges it.
+    Sharing,
     /// Its CONNECT will have a will with QoS 1.
     Will {
         /// Which message.
@@ -129,7 +132,9 @@ pub enum Deed {
         /// Quality of service.
         quality: u8,
     },
-    /// PUBACK came.
+    /// PUBLISH of QoS 2 is sent again, on a later connection.
+    Repeating(MessageNumber),
+    /// PUBACK came, or PUBREC.
     Acknowledged(MessageNumber),
     /// PUBLISH came. Nothing is assumed about it: the message may be unknown.
     Received {
@@ -144,6 +149,8 @@ pub enum Deed {
         /// The packet identifier.
         identifier: u16,
     },
+    /// PUBREL came for this packet identifier.
+    Released(u16),
     /// The server answered something that was sent at this time.
     Answered(Time),
     /// DISCONNECT is sent.

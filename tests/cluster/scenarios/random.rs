@@ -9,8 +9,12 @@ use rookery_harness::{
 
 use super::{on_own_nodes, variable};
 use crate::{
-    checker::{Report, Rule, Violation, check, delivery, queues, view::View},
-    history::{Deed, History, MessageNumber, SessionNumber, What},
+    checker::{
+        Report, Rule, Violation, check, delivery, group,
+        queues::{self, Demand},
+        view::View,
+    },
+    history::{Deed, Event, History, MessageNumber, SessionNumber, What},
     nemesis::{Limits, Nemesis},
     workload::Workload,
 };
@@ -61,7 +65,8 @@ pub(super) fn expect_no_violation(workload: Workload) {
 }
 
 /// Takes demanded receipts out of a good history, one at a time: the checker must miss each. They are one of a clean
-/// session and, if there were persistent ones, one of a backlog and one of a will.
+/// session and, if there were persistent ones, one of a backlog, of a will, of QoS 2 and of the group. That of QoS 2 is
+/// also doubled.
 fn expect_sharp_eyes(history: &History) {
     let view = View::of(history);
     let demanded = delivery::demanded(&view);
@@ -81,9 +86,35 @@ fn expect_sharp_eyes(history: &History) {
         receipts().filter(|receipt| receipt.duplicate).count(),
         receipts().filter(|receipt| is_will(receipt.message)).count(),
     );
-    for demand in queues::demanded(&view).expect("a message has waited for a sleeper, and a will has come") {
+    eprintln!(
+        "{} messages had QoS 2, and their publishers repeated {}; the group got {}",
+        view.messages.values().filter(|sent| sent.quality == 2).count(),
+        view.messages.values().filter(|sent| sent.is_repeated).count(),
+        view.group.receipts.len(),
+    );
+    let [waited, will, repeated] =
+        queues::demanded(&view).expect("sleepers got a backlog, a will, and a message that was repeated");
+    let shared = group::demanded(&view).expect("the group got a message");
+    for demand in [&waited, &will, &repeated, &shared] {
         expect_missed(history, &demand.connections, demand.message);
     }
+    expect_doubled(history, &view, &repeated);
+}
+
+/// A message of QoS 2 comes again after its PUBREL, and looks like any repetition.
+fn expect_doubled(history: &History, view: &View, demand: &Demand) {
+    let mut receipts = demand.connections.iter().flat_map(|number| &view.sessions[number].receipts);
+    let first = receipts.find(|receipt| receipt.message == demand.message).expect("it has come");
+    let (message, topic, identifier) = (first.message, first.topic, first.identifier);
+    let (receiver, mut history) = (*demand.connections.last().expect("it has connected"), history.clone());
+    let again = Deed::Received { message, topic, quality: 2, duplicate: true, identifier };
+    for deed in [Deed::Released(identifier), again] {
+        let at = history.events.last().expect("much has happened").at + 1;
+        history.events.push(Event { at, what: What::Session(receiver, deed) });
+    }
+    let violations = check(&history);
+    let is_noticed = violations.iter().any(|it| it.rule == Rule::Duplicate && it.messages == [message]);
+    assert!(is_noticed, "{}", Report { history: &history, violations: &violations });
 }
 
 fn expect_missed(history: &History, receivers: &[SessionNumber], taken: MessageNumber) {

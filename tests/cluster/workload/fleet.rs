@@ -15,6 +15,8 @@ const WATCHERS: usize = 2;
 const RIVALRIES: usize = 2;
 /// Devices that also have a persistent session.
 const SLEEPERS: usize = 3;
+/// Devices that also publish with QoS 2.
+const METERS: usize = 2;
 
 const MODERATE: Duration = Duration::from_millis(40);
 const SLOW: Duration = Duration::from_millis(150);
@@ -25,6 +27,8 @@ const PATIENT: Duration = Duration::from_secs(60);
 const VISIT: Range<Duration> = Duration::from_millis(500)..Duration::from_secs(4);
 /// How long a client with a persistent session stays, and how long it is away.
 const NAP: Range<Duration> = Duration::from_millis(300)..Duration::from_secs(3);
+/// The same with QoS 2, where each end of a connection is a chance to go wrong.
+const BLINK: Range<Duration> = Duration::from_millis(100)..Duration::from_millis(1200);
 
 /// What the fleet consists of in the catalog.
 pub struct Entities {
@@ -72,6 +76,7 @@ impl Fleet {
             client_id,
             login: entity.id().to_owned(),
             tls: number % 5 == 0,
+            speaks_5: false,
             home,
             roams: true,
             filters: Vec::new(),
@@ -133,6 +138,49 @@ impl Fleet {
             let writer = self.add(registry, format!("writer-{number}"), number % nodes);
             writer.publications = commands.iter().flat_map(|command| [(*command, 1), (config, 1)]).collect();
             writer.pace = SLOW;
+        }
+        let readings = self.add_meters(entities, nodes);
+        self.add_group(registry, nodes, [reports, readings].concat().into());
+    }
+
+    /// Adds devices that publish with QoS 2 and persistent sessions, and back ends that receive so. Returns the topics
+    /// that are not stored.
+    fn add_meters(&mut self, entities: &Entities, nodes: usize) -> Vec<TopicNumber> {
+        let (registry, devices) = (&entities.registry, &entities.devices[..METERS]);
+        let name = |device: &Entity| format!("$devices/{}/events/queued/exact", device.id());
+        let readings: Vec<_> = devices.iter().map(|device| self.topics.add(name(device))).collect();
+        let state = self.topics.add(format!("$devices/{}/state/exact", devices[0].id()));
+        self.stored.push((state, registry.clone()));
+        for (number, device) in devices.iter().enumerate() {
+            let meter = self.add_sleeper(device, number % nodes, &[]);
+            meter.publications = vec![(readings[number], 2)];
+            meter.publications.extend((number == 0).then_some((state, 2)));
+            (meter.speaks_5, meter.stay, meter.sleep) = (number == 1, Some(BLINK), Some(BLINK));
+        }
+        let exactly = |filters: Vec<Filter>| -> Vec<Filter> {
+            filters.into_iter().map(|filter| Filter { quality: 2, ..filter }).collect()
+        };
+        let filters = exactly(self.filters(&[&readings[..], &[state]].concat()));
+        for (number, speaks_5) in [false, true].into_iter().enumerate() {
+            let reader = self.add_sleeper(registry, number % nodes, &[]);
+            (reader.filters, reader.speaks_5) = (filters.clone(), speaks_5);
+            (reader.stay, reader.sleep) = (Some(BLINK), Some(BLINK));
+        }
+        let filters = exactly(self.filters(&readings));
+        let watcher = self.add(registry, "watcher-of-meters".to_owned(), 2 % nodes);
+        (watcher.filters, watcher.pace) = (filters, SLOW);
+        readings
+    }
+
+    /// Adds the members of a group that gets these topics: two persistent ones and a clean one, which all come and go.
+    fn add_group(&mut self, registry: &Entity, nodes: usize, topics: Arc<[TopicNumber]>) {
+        let filter =
+            Filter { text: "$share/workers/$devices/+/events/queued/#".to_owned(), quality: 1, topics };
+        for number in 0..3 {
+            let member = self.add_sleeper(registry, number % nodes, &[]);
+            (member.filters, member.speaks_5) = (vec![filter.clone()], number == 1);
+            member.subscribes_again = number == 0;
+            member.sleep = (number < 2).then_some(NAP);
         }
     }
 }

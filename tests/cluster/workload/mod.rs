@@ -1,6 +1,6 @@
 //! A small fleet that never rests while nodes fail: devices report, back ends command, some clients come and go, some
-//! sleep and return on another node, some fight for one identifier, and the catalog is written.
-//! Everything is noted in the history.
+//! sleep and return on another node, some use QoS 2 or share a subscription, some fight for one identifier, and the
+//! catalog is written. Everything is noted in the history.
 
 mod client;
 mod fleet;
@@ -23,7 +23,7 @@ use crate::{
     checker::{
         Rule, Violation,
         catalog::{self, Reading},
-        check, queues,
+        check, group, queues,
         states::{check_connected_once, check_last},
         view::View,
     },
@@ -56,7 +56,7 @@ pub struct Shared {
     pub topics: Topics,
     /// What to do now.
     pub phase: watch::Receiver<Phase>,
-    /// PUBLISH packets without their PUBACK on open sessions.
+    /// PUBLISH packets without their PUBACK on open connections, and exchanges of QoS 2 without their PUBCOMP.
     pub unacknowledged: AtomicUsize,
     /// What each key of the catalog is.
     registers: Mutex<Vec<Register>>,
@@ -157,8 +157,9 @@ impl Workload {
     pub async fn finish(mut self) -> (History, Vec<Violation>) {
         // The last word is the check below; the waits only give everything the time it may take.
         if self.has_sleepers {
-            holds_within(WAIT, || queues::demanded(&View::of(&self.shared.recorder.history())).is_some())
-                .await;
+            let is_tested =
+                |view: View| queues::demanded(&view).is_some() && group::demanded(&view).is_some();
+            holds_within(WAIT, || is_tested(View::of(&self.shared.recorder.history()))).await;
         }
         self.shared.recorder.note(What::Quiet);
         self.phase.send_replace(Phase::Quiet);

@@ -53,6 +53,8 @@ pub struct Script {
     pub login: String,
     /// Connects with TLS.
     pub tls: bool,
+    /// Speaks MQTT 5.
+    pub speaks_5: bool,
     /// The node that it turns to first.
     pub home: usize,
     /// Turns to any node after it lost a connection; otherwise always to the same.
@@ -73,6 +75,13 @@ pub struct Script {
     pub subscribes_again: bool,
     /// The topic of its will.
     pub will: Option<TopicNumber>,
-    /// Leaves every other time without a word, and without acknowledging the last message.
+    /// Leaves every other time without a word, in the middle of an exchange.
     pub vanishes: bool,
+}
+
+impl Script {
+    /// Whether it belongs to the fleet's group.
+    pub fn is_member(&self) -> bool {
+        self.filters.iter().any(|filter| filter.text.starts_with("$share/"))
+    }
 }

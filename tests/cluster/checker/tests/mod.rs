@@ -1,5 +1,7 @@
 //! Each rule passes a good history and catches its violation.
 
+mod exactly_once;
+mod group;
 mod queues;
 
 use std::sync::Arc;

@@ -13,27 +13,27 @@ const OTHER: u32 = 3;
 
 impl Story {
     /// A publisher, and a sleeper that has subscribed to topic 7 and left.
-    fn asleep() -> Self {
+    pub(super) fn asleep() -> Self {
         Self::default().connected(PUBLISHER, 10).wakes(100, false).subscribes(100).deed(100, Deed::Left)
     }
 
-    fn wakes(self, session: u32, is_present: bool) -> Self {
+    pub(super) fn wakes(self, session: u32, is_present: bool) -> Self {
         self.deed(session, Deed::Connecting { client: session / 100, node: 0 })
             .deed(session, Deed::Resuming)
             .deed(session, Deed::Connected)
             .deed(session, Deed::Resumed { is_present })
     }
 
-    fn subscribes(self, session: u32) -> Self {
+    pub(super) fn subscribes(self, session: u32) -> Self {
         let topics: Arc<[u32]> = [7].into();
         self.deed(session, Deed::Subscribing(Arc::clone(&topics))).deed(session, Deed::Subscribed(topics))
     }
 
-    fn promised(self, message: u64) -> Self {
+    pub(super) fn promised(self, message: u64) -> Self {
         self.sends(message, 1).acknowledged(message)
     }
 
-    fn gets(self, session: u32, message: u64) -> Self {
+    pub(super) fn gets(self, session: u32, message: u64) -> Self {
         self.gets_as(session, message, false, message as u16)
     }
 

@@ -1,4 +1,7 @@
 //! One client of the fleet: connects, does what its script says, notes everything, and begins again.
+//! [`exchanges`] is its part in QoS 2.
+
+mod exchanges;
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -10,6 +13,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use rookery_harness::{
     fixture::PASSWORD,
     packet::{self, Connect, Message, Packet},
+    packet_5,
     tls::TlsOptions,
     wire::Wire,
 };
@@ -18,6 +22,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, timeout},
 };
 
+use self::exchanges::{Breakpoint, Exchange};
 use super::{Phase, Shared, script::Script};
 use crate::history::{Deed, MessageNumber, SessionNumber, Time};
 
@@ -25,14 +30,16 @@ use crate::history::{Deed, MessageNumber, SessionNumber, Time};
 const OPEN_WAIT: Duration = Duration::from_secs(5);
 /// Time for the server to take bytes.
 const SEND_WAIT: Duration = Duration::from_secs(5);
-/// Messages without PUBACK of one session.
+/// Messages without PUBACK or PUBCOMP of one session.
 const WINDOW: usize = 16;
 /// Between two PINGREQ of a client that publishes.
 const PING_PAUSE: Duration = Duration::from_millis(500);
 /// Pause before the next attempt, in milliseconds.
 const PAUSE_MS: std::ops::Range<u64> = 20..400;
-/// How long a client that is to vanish waits for a message that it can leave unacknowledged.
+/// How long a client that is to vanish waits for its breakpoint.
 const LINGER: Duration = Duration::from_millis(300);
+/// Of persistent sessions in MQTT 5: longer than any run.
+const SESSION_EXPIRY_S: u32 = 24 * 3600;
 
 /// One connection, as chance has decided it.
 #[derive(Clone, Copy)]
@@ -40,8 +47,17 @@ struct Visit {
     node: usize,
     /// How long, if the client leaves by itself.
     stay: Option<Duration>,
-    /// It leaves without DISCONNECT.
-    vanishes: bool,
+    /// It leaves without DISCONNECT, there.
+    vanishes_at: Option<Breakpoint>,
+}
+
+/// What a client keeps from one connection to the next.
+#[derive(Default)]
+struct Memory {
+    /// It has had a SUBACK, ever.
+    has_subscribed: bool,
+    /// In the order of their messages. Only persistent sessions publish with QoS 2.
+    exchanges: Vec<Exchange>,
 }
 
 /// Lives until the fleet ends.
@@ -50,11 +66,14 @@ pub async fn live(shared: Arc<Shared>, script: Script, seed: u64) {
     let mut random = StdRng::seed_from_u64(seed ^ own);
     let mut phase = shared.phase.clone();
     let mut node = script.home;
-    let mut has_subscribed = false;
+    let mut memory = Memory::default();
+    let breakpoints = breakpoints(&script);
     while *phase.borrow() != Phase::Ended {
         let stay = script.stay.clone().map(|stay| random.random_range(stay));
-        let visit = Visit { node, stay, vanishes: script.vanishes && random.random() };
-        one_session(&shared, &script, visit, &mut has_subscribed).await;
+        let breakpoint = breakpoints[random.random_range(0..breakpoints.len())];
+        let visit =
+            Visit { node, stay, vanishes_at: (script.vanishes && random.random()).then_some(breakpoint) };
+        one_session(&shared, &script, visit, &mut memory).await;
         if script.roams {
             node = random.random_range(0..shared.cluster.size());
         }
@@ -69,13 +88,24 @@ pub async fn live(shared: Arc<Shared>, script: Script, seed: u64) {
     }
 }
 
+/// Where a client can vanish.
+fn breakpoints(script: &Script) -> &'static [Breakpoint] {
+    if script.publications.iter().any(|(_, quality)| *quality == 2) {
+        &Breakpoint::OF_PUBLISHERS
+    } else if script.filters.iter().any(|filter| filter.quality == 2) {
+        &Breakpoint::OF_SUBSCRIBERS
+    } else {
+        &[Breakpoint::PublishRead]
+    }
+}
+
 async fn end_of_fleet(phase: &mut watch::Receiver<Phase>) {
     // A fleet that is dropped has ended as well.
     let _ = phase.wait_for(|phase| *phase == Phase::Ended).await;
 }
 
-/// Opens one connection and keeps it as long as it lasts. `has_subscribed`: the client has had a SUBACK, ever.
-async fn one_session(shared: &Shared, script: &Script, visit: Visit, has_subscribed: &mut bool) {
+/// Opens one connection and keeps it as long as it lasts.
+async fn one_session(shared: &Shared, script: &Script, visit: Visit, memory: &mut Memory) {
     let number = shared.recorder.connecting(script.number, visit.node);
     let opened = timeout(OPEN_WAIT, open(shared, script, visit.node)).await;
     let Ok(Ok(wire)) = opened else {
@@ -89,7 +119,7 @@ async fn one_session(shared: &Shared, script: &Script, visit: Visit, has_subscri
         wire,
         visit,
         leaves_at: None,
-        has_subscribed,
+        memory,
         in_flight: HashMap::new(),
         pings: VecDeque::new(),
         subscribing: None,
@@ -120,7 +150,7 @@ struct Session<'a> {
     wire: Wire,
     visit: Visit,
     leaves_at: Option<Instant>,
-    has_subscribed: &'a mut bool,
+    memory: &'a mut Memory,
     in_flight: HashMap<u16, (MessageNumber, Time)>,
     pings: VecDeque<Time>,
     /// SUBSCRIBE without its SUBACK.
@@ -135,7 +165,8 @@ impl Session<'_> {
     /// An error is what to note about its end; there is none at the end of the fleet.
     async fn connect_and_stay(&mut self) -> Result<(), Deed> {
         self.connect().await?;
-        if self.script.sleep.is_none() || self.script.subscribes_again || !*self.has_subscribed {
+        self.resume_exchanges().await?;
+        if self.script.sleep.is_none() || self.script.subscribes_again || !self.memory.has_subscribed {
             self.subscribe().await?;
         }
         let mut phase = self.shared.phase.clone();
@@ -155,9 +186,16 @@ impl Session<'_> {
         let is_persistent = self.script.sleep.is_some();
         let mut connect = Connect::new(&self.script.client_id)
             .login(&self.script.login, PASSWORD)
-            .clean_session(!is_persistent);
+            .version_5(self.script.speaks_5);
+        if self.script.speaks_5 {
+            self.wire.expect_version_5();
+        }
         if is_persistent {
+            connect = connect.persistent(SESSION_EXPIRY_S);
             self.note(Deed::Resuming);
+        }
+        if self.script.is_member() {
+            self.note(Deed::Sharing);
         }
         if let Some(topic) = self.script.will {
             let message = self.shared.recorder.next_message();
@@ -182,19 +220,29 @@ impl Session<'_> {
         self.shared.is_running() && self.leaves_at.is_some_and(|leaves_at| Instant::now() > leaves_at + by)
     }
 
+    /// Ends the connection if this is the place and the time to vanish.
+    fn pass(&self, breakpoint: Breakpoint) -> Result<(), Deed> {
+        let vanishes = self.visit.vanishes_at == Some(breakpoint) && self.is_overdue(Duration::ZERO);
+        if vanishes { Err(Deed::Left) } else { Ok(()) }
+    }
+
     /// What is done now and then.
     async fn turn(&mut self) -> Result<(), Deed> {
         let (now, is_running) = (Instant::now(), self.shared.is_running());
-        if now - self.heard_at > self.script.patience || self.visit.vanishes && self.is_overdue(LINGER) {
+        let vanishes = self.visit.vanishes_at.is_some();
+        if now - self.heard_at > self.script.patience || vanishes && self.is_overdue(LINGER) {
             return Err(Deed::Left);
         }
-        if !self.visit.vanishes && self.is_overdue(Duration::ZERO) {
+        if !vanishes && self.is_overdue(Duration::ZERO) {
             self.note(Deed::Disconnecting);
             self.send(&packet::DISCONNECT).await?;
             return Err(Deed::Left);
         }
         let publishes = is_running && !self.script.publications.is_empty();
-        if publishes && self.in_flight.len() < WINDOW && self.shared.recorder.has_room() {
+        if publishes
+            && self.in_flight.len() + self.memory.exchanges.len() < WINDOW
+            && self.shared.recorder.has_room()
+        {
             self.publish().await?;
         }
         // Answers to PINGREQ show that the session lives.
@@ -229,6 +277,9 @@ impl Session<'_> {
         let name = self.shared.topics.name(topic);
         let mut packet = Message::new(name, message.to_string().as_bytes(), quality);
         let sent_at = self.note(Deed::Publishing { message, topic, quality });
+        if quality == 2 {
+            return self.begin_exchange(message, packet).await;
+        }
         if quality == 1 {
             packet.packet_identifier = self.identifier();
             self.in_flight.insert(packet.packet_identifier, (message, sent_at));
@@ -248,17 +299,25 @@ impl Session<'_> {
                 self.note(Deed::Acknowledged(message));
                 self.note(Deed::Answered(sent_at));
             }
+            Packet::PubRec(identifier) => self.take_pubrec(identifier).await?,
+            Packet::PubRel(identifier) => self.take_pubrel(identifier).await?,
+            Packet::PubComp(identifier) | Packet::PubCompNotFound(identifier) => {
+                self.take_pubcomp(identifier)?
+            }
+            // A disk is full. Of the clients of MQTT 5 only those with QoS 2 publish.
+            Packet::Refused { packet_identifier, .. } => self.end_exchange(packet_identifier, false),
+            Packet::Disconnect(_) => return Err(Deed::Lost),
             Packet::SubAck { packet_identifier, codes } => {
                 let (identifier, asked_at) = self.subscribing.take().expect("a SUBACK has its SUBSCRIBE");
                 assert_eq!(packet_identifier, identifier, "the SUBACK's packet identifier");
                 // A node that cannot store grants nothing. The client looks for another one.
-                if codes.contains(&0x80) {
+                if codes.iter().any(|code| *code >= 0x80) {
                     return Err(Deed::Left);
                 }
                 for filter in &self.script.filters {
                     self.note(Deed::Subscribed(Arc::clone(&filter.topics)));
                 }
-                *self.has_subscribed = true;
+                self.memory.has_subscribed = true;
                 self.note(Deed::Answered(asked_at));
             }
             Packet::PingResp => {
@@ -276,18 +335,23 @@ impl Session<'_> {
         let topic = self.shared.topics.number(&message.topic);
         // What is no number was not sent by the fleet; number 0 is never given.
         let number = message.text().parse().unwrap_or(0);
-        self.note(Deed::Received { message: number, topic, quality, duplicate, identifier });
-        if self.visit.vanishes && self.is_overdue(Duration::ZERO) {
-            return Err(Deed::Left);
+        let stays = self.pass(Breakpoint::PublishRead);
+        // What a member leaves unacknowledged, the group must get again.
+        if stays.is_ok() || quality == 0 || !self.script.is_member() {
+            self.note(Deed::Received { message: number, topic, quality, duplicate, identifier });
         }
-        if quality == 1 {
-            self.send(&packet::puback(identifier)).await?;
+        stays?;
+        match quality {
+            0 => Ok(()),
+            1 => self.send(&packet::puback(identifier)).await,
+            _ => self.send_pubrec(identifier).await,
         }
-        Ok(())
     }
 
+    /// Sends a packet of MQTT 3.1.1 in the client's version.
     async fn send(&mut self, bytes: &[u8]) -> Result<(), Deed> {
-        match timeout(SEND_WAIT, self.wire.send(bytes)).await {
+        let newer = self.script.speaks_5.then(|| packet_5::with_properties(bytes, &[]));
+        match timeout(SEND_WAIT, self.wire.send(newer.as_deref().unwrap_or(bytes))).await {
             Ok(Ok(())) => Ok(()),
             _ => Err(Deed::Lost),
         }
@@ -301,7 +365,8 @@ impl Session<'_> {
         loop {
             let identifier = self.next_identifier;
             self.next_identifier = identifier.checked_add(1).unwrap_or(1);
-            if !self.in_flight.contains_key(&identifier) {
+            let is_exchanged = self.memory.exchanges.iter().any(|open| open.identifier() == identifier);
+            if !is_exchanged && !self.in_flight.contains_key(&identifier) {
                 return identifier;
             }
         }
