@@ -36,7 +36,7 @@ pub enum Command {
     Fleet(FleetArguments),
     /// Lose nodes of new clusters, and print how long clients of the others wait to connect and subscribe.
     Loss(LossArguments),
-    /// Measure persistent sessions and their queues; print one table of figures beside their goals.
+    /// Measure persistent sessions and shared subscriptions; print one table of figures beside their goals.
     Queues(QueuesArguments),
     /// Be one of several drivers: what `--drivers` starts.
     #[command(hide = true)]
@@ -75,7 +75,7 @@ pub struct QueuesArguments {
     /// Parts to run; by default all.
     #[arg(long, value_delimiter = ',')]
     pub only: Vec<Part>,
-    /// Runs of each scenario with pairs; the table has their medians.
+    /// Runs of each scenario with pairs or groups; the table has their medians.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub repeats: u32,
     /// The measured window, in seconds.

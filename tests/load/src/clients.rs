@@ -30,6 +30,8 @@ const CHUNKS_PER_TURN: usize = 4;
 const RETRY_NS: u64 = clock::SECOND_NS / 10;
 /// Pause before another driver whose socket was full is told again.
 const TELL_NS: u64 = clock::SECOND_NS / 5000;
+/// Shortest wait for a worker: what several finish within it is acknowledged in one turn.
+const WORK_NS: u64 = clock::SECOND_NS / 1000;
 /// Token of the [`Exchange`]; connections have their index.
 const EXCHANGE: usize = usize::MAX;
 
@@ -58,6 +60,9 @@ pub struct Clients {
     exchange: Option<Exchange>,
     untold: bool,
     publisher_tokens: Vec<Option<usize>>,
+    worker_tokens: Vec<usize>,
+    /// When the first of the workers will have finished a message.
+    next_done_ns: Option<u64>,
     buffer: Vec<u8>,
     dirty: Vec<usize>,
     unfinished: Vec<usize>,
@@ -93,6 +98,8 @@ impl Clients {
             exchange,
             untold: false,
             publisher_tokens: Vec::new(),
+            worker_tokens: Vec::new(),
+            next_done_ns: None,
             buffer: vec![0; TAIL_BYTES_MAX + CHUNK_BYTES],
             dirty: Vec::new(),
             unfinished: Vec::new(),
@@ -113,6 +120,7 @@ impl Clients {
             self.publisher_tokens.resize(self.publisher_tokens.len().max(index + 1), None);
             self.publisher_tokens[index] = Some(token);
         }
+        self.worker_tokens.extend(plan.task_ns.map(|_| token));
         self.clients.push(Client { role, plan: plan.clone(), started_ns, opened: false, lost_ns: None });
         self.connections.push(None);
         self.dial(token)
@@ -162,6 +170,7 @@ impl Clients {
             }
         }
         self.events = events;
+        self.finish_tasks(traffic);
         self.fill(traffic);
         self.write_dirty(traffic)?;
         if let Some(exchange) = &mut self.exchange {
@@ -174,7 +183,9 @@ impl Clients {
         let retry_ns =
             self.retries.front().map_or(u64::MAX, |(due_ns, _)| due_ns.saturating_sub(clock::now_ns()));
         let tell_ns = if self.untold { TELL_NS } else { u64::MAX };
-        timeout_ns.min(retry_ns).min(tell_ns)
+        let work_ns =
+            self.next_done_ns.map_or(u64::MAX, |at_ns| at_ns.saturating_sub(clock::now_ns()).max(WORK_NS));
+        timeout_ns.min(retry_ns).min(tell_ns).min(work_ns)
     }
 
     fn retry_due(&mut self) -> anyhow::Result<()> {
@@ -197,6 +208,18 @@ impl Clients {
             traffic.wake(index);
         }
         mark(&mut self.dirty, token, connection);
+    }
+
+    fn finish_tasks(&mut self, traffic: &mut Traffic) {
+        let finish = |token: &usize| {
+            let connection = self.connections[*token].as_mut()?;
+            let next_done_ns = connection.finish_tasks(traffic, clock::now_ns());
+            if !connection.outgoing.is_empty() {
+                mark(&mut self.dirty, *token, connection);
+            }
+            next_done_ns
+        };
+        self.next_done_ns = self.worker_tokens.iter().filter_map(finish).min();
     }
 
     /// Lets every publisher with room add its messages.

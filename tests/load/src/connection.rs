@@ -12,6 +12,7 @@ use crate::plan::ClientPlan;
 use crate::scenario::Scenario;
 use crate::traffic::Traffic;
 use crate::transport::Transport;
+use crate::worker::{Task, Worker};
 
 /// Keep alive sent in CONNECT, in seconds. Longer than any run, so that no PINGREQ disturbs the measurement.
 const KEEP_ALIVE_S: u16 = 3600;
@@ -30,7 +31,7 @@ pub struct Protocol {
     pub inflight: u32,
     /// Bytes of properties that come with each message.
     pub properties_bytes: usize,
-    /// Subscribers ask for persistent sessions.
+    /// Subscribers ask for persistent sessions, and with QoS 2 publishers too.
     pub persistent: bool,
 }
 
@@ -144,14 +145,21 @@ pub struct Connection {
     protocol: Protocol,
     /// Messages of QoS 2 that were received and whose PUBREL was not.
     unreleased: VecDeque<u16>,
+    /// Of a subscriber that needs time for its messages.
+    worker: Option<Box<Worker>>,
 }
 
 impl Connection {
     /// A connection that is being opened, its CONNECT ready to be written.
     pub fn new(transport: Transport, role: Role, plan: &ClientPlan, protocol: Protocol) -> Self {
+        let has_session = match role {
+            Role::Subscriber(_) => true,
+            Role::Publisher(_) => protocol.qos == 2,
+            Role::Stalled | Role::Idle => false,
+        };
         let mut connect = Connect::new(&plan.client_id)
             .keep_alive_s(KEEP_ALIVE_S)
-            .clean_session(!(protocol.persistent && matches!(role, Role::Subscriber(_))))
+            .clean_session(!(protocol.persistent && has_session))
             .version_5(protocol.version == Version::V5);
         if let Some(login) = &plan.login {
             connect = connect.login(&login.username, &login.password);
@@ -167,6 +175,7 @@ impl Connection {
             filters: plan.filters.clone(),
             protocol,
             unreleased: VecDeque::new(),
+            worker: plan.task_ns.map(|task_ns| Box::new(Worker::new(task_ns))),
         }
     }
 
@@ -183,6 +192,14 @@ impl Connection {
                 let publish = codec::read_publish(frame, self.protocol.version)?;
                 if publish.properties.len() != self.protocol.properties_bytes {
                     return Err(Broken::Properties(publish.properties.len(), self.protocol.properties_bytes));
+                }
+                if let Some(worker) = &mut self.worker {
+                    let task = Task {
+                        packet_identifier: publish.packet_identifier,
+                        payload: publish.payload.to_vec(),
+                    };
+                    worker.take(task, now_ns);
+                    return Ok(());
                 }
                 if let Some(packet_identifier) = publish.packet_identifier {
                     let answer = codec::answer_to_publish(frame.first);
@@ -213,6 +230,18 @@ impl Connection {
             (codec::PUBLISH, _, Role::Stalled) => Ok(()),
             _ => self.handle_handshake(frame),
         }
+    }
+
+    /// Counts and acknowledges the messages that its worker has finished. Returns when the next one will be.
+    pub fn finish_tasks(&mut self, traffic: &mut Traffic, now_ns: u64) -> Option<u64> {
+        let (Some(worker), Role::Subscriber(index)) = (&mut self.worker, self.role) else { return None };
+        while let Some(task) = worker.finish(now_ns) {
+            traffic.delivered(index, &task.payload, now_ns);
+            if let Some(packet_identifier) = task.packet_identifier {
+                self.outgoing.extend_from_slice(&codec::acknowledgement(codec::PUBACK, packet_identifier));
+            }
+        }
+        worker.next_done_ns()
     }
 
     /// An answer to a publisher. With QoS 2 the message is acknowledged by PUBCOMP.

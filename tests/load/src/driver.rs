@@ -16,7 +16,7 @@ use crate::exchange::Exchange;
 use crate::latency::Latency;
 use crate::pace;
 use crate::plan::{Access, ClientPlan, Plan};
-use crate::scenario::{Group, Scenario};
+use crate::scenario::{Group, Scenario, Shape};
 use crate::target::{Endpoint, Recovery, Target};
 use crate::traffic::{Bounds, Counts, Recording, Share, Traffic};
 
@@ -186,6 +186,10 @@ impl Driver {
             scenario.tls == job.target.tls.is_some(),
             "scenario {} and target differ about TLS",
             scenario.name
+        );
+        ensure!(
+            scenario.shape != Shape::Shared || job.share.drivers == 1,
+            "the members of a group are counted together, and so need a single driver"
         );
         let endpoint = Endpoint::new(&job.target)?;
         let plan = Plan::new(scenario, &job.access, endpoint.nodes(), "load-");

@@ -43,6 +43,7 @@ mod tls;
 mod traffic;
 mod transport;
 mod window;
+mod worker;
 
 use std::io::Write;
 use std::path::Path;

@@ -231,6 +231,8 @@ pub struct ClientPlan {
     pub filters: Vec<String>,
     /// Which of the broker's nodes it connects to, from 0.
     pub node: usize,
+    /// The time that it needs for each message that it gets, if any.
+    pub task_ns: Option<u64>,
 }
 
 /// A publishing connection.
@@ -262,6 +264,8 @@ pub struct Plan {
     pub stalled: Vec<ClientPlan>,
     /// Connections without traffic.
     pub idle: Vec<ClientPlan>,
+    /// The subscribers are one group, and must get each message once between them.
+    pub is_shared: bool,
 }
 
 impl Plan {
@@ -269,7 +273,6 @@ impl Plan {
     pub fn new(scenario: &Scenario, access: &Access, nodes: usize, prefix: &str) -> Self {
         let addressing = &access.addressing;
         let nodes = nodes.max(1);
-        let topic = |publisher: u32| addressing.topic(publisher, scenario.topics);
         let everything = || addressing.everything(scenario.topics);
         let sender_node = |index: u32| match scenario.placement {
             Placement::Spread => index as usize % nodes,
@@ -286,6 +289,7 @@ impl Plan {
             identity: None,
             filters,
             node: reader_node(index),
+            task_ns: None,
         };
         let properties = user_properties(scenario.user_properties);
         let template = |topic: &str| {
@@ -298,19 +302,14 @@ impl Plan {
                 identity: access.identity(index),
                 filters: Vec::new(),
                 node: sender_node(index),
+                task_ns: None,
             },
             template: template(&addressing.published_topic(index, scenario.topics)),
         };
         let subscriber = |index: u32| {
-            let publishers = match scenario.shape {
-                Shape::Pairs => index..index + 1,
-                Shape::FanIn | Shape::FanOut | Shape::Idle => 0..scenario.publishers,
-            };
-            let filters = match scenario.filters {
-                Filters::Exact => publishers.clone().map(topic).collect(),
-                Filters::Wildcard => vec![everything()],
-            };
-            SubscriberPlan { client: reader("s", index, filters), publishers }
+            let (publishers, filters) = subscriptions(scenario, addressing, index);
+            let client = ClientPlan { task_ns: scenario.task_ns(index), ..reader("s", index, filters) };
+            SubscriberPlan { client, publishers }
         };
         let idle = |index: u32| ClientPlan {
             client_id: format!("{prefix}i{index}"),
@@ -320,19 +319,40 @@ impl Plan {
                 .map(|filter| addressing.idle_filter(index, filter))
                 .collect(),
             node: sender_node(index),
+            task_ns: None,
         };
         Self {
             publishers: (0..scenario.publishers).map(publisher).collect(),
             subscribers: (0..scenario.subscribers).map(subscriber).collect(),
             stalled: (0..scenario.stalled).map(|index| reader("z", index, vec![everything()])).collect(),
             idle: (0..scenario.connections).map(idle).collect(),
+            is_shared: scenario.shape == Shape::Shared,
         }
     }
 
     /// How many subscribers must get each message of a publisher.
     pub fn copies(&self, publisher: u32) -> u32 {
-        self.subscribers.iter().filter(|subscriber| subscriber.publishers.contains(&publisher)).count() as u32
+        self.receivers().iter().filter(|subscriber| subscriber.publishers.contains(&publisher)).count() as u32
     }
+
+    /// The subscribers whose messages are counted apart. The first member stands for a whole group.
+    pub fn receivers(&self) -> &[SubscriberPlan] {
+        if self.is_shared { &self.subscribers[..1] } else { &self.subscribers }
+    }
+}
+
+/// The publishers that a subscriber hears, and its filters for them.
+fn subscriptions(scenario: &Scenario, addressing: &Addressing, index: u32) -> (Range<u32>, Vec<String>) {
+    let publishers = match scenario.shape {
+        Shape::Pairs => index..index + 1,
+        Shape::FanIn | Shape::FanOut | Shape::Shared | Shape::Idle => 0..scenario.publishers,
+    };
+    let filters = match scenario.filters {
+        Filters::Exact => publishers.clone().map(|it| addressing.topic(it, scenario.topics)).collect(),
+        Filters::Wildcard => vec![addressing.everything(scenario.topics)],
+    };
+    let prefix = if scenario.shape == Shape::Shared { "$share/load/" } else { "" };
+    (publishers, filters.into_iter().map(|filter| format!("{prefix}{filter}")).collect())
 }
 
 #[cfg(test)]

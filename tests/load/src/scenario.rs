@@ -4,6 +4,7 @@ use anyhow::{Context, bail, ensure};
 use rookery_test_packets::codec::Version;
 use serde::{Deserialize, Serialize};
 
+use crate::clock::SECOND_NS;
 use crate::stamp::STAMP_BYTES;
 
 /// The scenarios that come with the program.
@@ -19,6 +20,8 @@ pub enum Shape {
     FanIn,
     /// One topic, every subscriber gets all of it.
     FanOut,
+    /// All publishers to one shared subscription, whose members are the subscribers.
+    Shared,
     /// Connections with subscriptions and no traffic.
     Idle,
 }
@@ -126,9 +129,16 @@ pub struct Scenario {
     /// QoS of publishing and subscribing.
     #[serde(default)]
     pub qos: u8,
-    /// Subscribers ask for persistent sessions, and the broker is set up to keep them.
+    /// Subscribers ask for persistent sessions, and the broker is set up to keep them. With QoS 2 publishers do too,
+    /// because only then their exchanges outlive a connection.
     #[serde(default)]
     pub persistent: bool,
+    /// Messages per second that each member of a shared subscription can handle; without it they take no time.
+    #[serde(default)]
+    pub member_per_s: Option<u32>,
+    /// The first member needs so many times as long for a message.
+    #[serde(default = "one")]
+    pub slowdown: u32,
     /// Partitions of Rookery's queues, instead of its own number.
     #[serde(default)]
     pub partitions: Option<u32>,
@@ -256,12 +266,37 @@ impl Scenario {
             self.kill_node.is_none_or(|node| self.storm && self.nodes > 1 && node < self.nodes),
             "kill_node needs a storm and must be one of several nodes"
         );
+        self.validate_group()?;
         // A subscriber that gets the messages of others as well could not tell them from misrouted ones.
         ensure!(
-            self.filters == Filters::Exact || matches!(self.shape, Shape::FanIn | Shape::FanOut),
-            "only fan_in and fan_out can have wildcards"
+            self.filters == Filters::Exact
+                || matches!(self.shape, Shape::FanIn | Shape::FanOut | Shape::Shared),
+            "only fan_in, fan_out and shared can have wildcards"
         );
         Ok(())
+    }
+
+    fn validate_group(&self) -> anyhow::Result<()> {
+        let is_shared = self.shape == Shape::Shared;
+        ensure!(
+            !is_shared || (self.qos <= 1 && self.subscribers > 0),
+            "shared needs qos 0 or 1, and at least one subscriber"
+        );
+        ensure!(
+            self.member_per_s.is_none_or(|rate| is_shared && rate > 0),
+            "member_per_s needs the shape shared, and must be at least 1"
+        );
+        ensure!(
+            self.slowdown == 1 || (self.slowdown > 1 && self.member_per_s.is_some()),
+            "slowdown needs member_per_s, and must be at least 1"
+        );
+        Ok(())
+    }
+
+    /// The time that a subscriber needs for each message, if any.
+    pub fn task_ns(&self, subscriber: u32) -> Option<u64> {
+        let factor = if subscriber == 0 { self.slowdown } else { 1 };
+        self.member_per_s.map(|rate| SECOND_NS * u64::from(factor) / u64::from(rate))
     }
 
     /// Connections of a group.

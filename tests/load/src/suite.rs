@@ -130,6 +130,7 @@ fn takes_part(broker: &Kind, scenario: &Scenario) -> bool {
         && (!scenario.persistent || broker.has_persistent_sessions())
         && ((scenario.persistent && scenario.nodes > 1) || !matches!(broker, Kind::Nats(_)))
         && (scenario.partitions.is_none() || broker.has_permanent_topics())
+        && (scenario.shape != Shape::Shared || !matches!(broker, Kind::Relay | Kind::Nats(_)))
         && (scenario.stalled == 0 || *broker != Kind::Relay)
 }
 

@@ -53,6 +53,13 @@ impl Window {
         }
     }
 
+    /// Frees the oldest slot, whichever message has arrived: where messages may overtake each other, one that is late
+    /// must not hold up its publisher.
+    #[inline]
+    pub fn any_arrived(&mut self) {
+        self.arrived(self.oldest);
+    }
+
     #[inline]
     fn advance(&mut self) {
         while self.oldest < self.next && self.outstanding[self.slot(self.oldest)] == 0 {

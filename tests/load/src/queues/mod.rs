@@ -29,6 +29,12 @@ pub enum Part {
     Single,
     /// Paced pairs with 24 partitions and with one.
     Partitions,
+    /// Persistent pairs with QoS 2, beside those with QoS 1.
+    Qos2,
+    /// Shared subscriptions, beside ordinary ones.
+    Groups,
+    /// Shared subscriptions with and without a slow member.
+    Slow,
     /// CPU of idle nodes with and without partitions.
     Idle,
     /// Time until PUBACKs resume after a node is killed.
@@ -48,6 +54,9 @@ pub fn measure(arguments: &QueuesArguments) -> Table {
             Part::Cluster => rates::cluster,
             Part::Single => rates::single,
             Part::Partitions => rates::partitions,
+            Part::Qos2 => rates::qos_2,
+            Part::Groups => rates::groups,
+            Part::Slow => rates::slow_member,
             Part::Idle => idle::measure,
             Part::Failover => failover::measure,
             Part::Crash => backlog::crash,

@@ -1,4 +1,4 @@
-//! Pairs with persistent sessions, by turns with what they are compared to.
+//! Persistent sessions and shared subscriptions under load, by turns with what they are compared to.
 
 use anyhow::Context;
 
@@ -62,6 +62,51 @@ pub(super) fn partitions(arguments: &QueuesArguments, table: &mut Table) -> anyh
     table.judged("CPU of 24 partitions against one", many.cpu_us / one.cpu_us, Goal::AtMost(1.3));
     table.judged("p99 of 24 partitions against one", many.p99_ms / one.p99_ms, Goal::AtMost(1.3));
     Ok(())
+}
+
+/// What exactly once costs, with persistent sessions on both sides.
+pub(super) fn qos_2(arguments: &QueuesArguments, table: &mut Table) -> anyhow::Result<()> {
+    let scenarios =
+        [("persistent-qos2", "persistent pairs, QoS 2"), ("persistent", "persistent pairs, QoS 1")];
+    let [two, one] = compare(arguments, scenarios, table)?;
+    table.judged("CPU of persistent QoS 2 against QoS 1", two.cpu_us / one.cpu_us, Goal::AtMost(2.5));
+    Ok(())
+}
+
+/// What it costs that messages are dealt to members.
+pub(super) fn groups(arguments: &QueuesArguments, table: &mut Table) -> anyhow::Result<()> {
+    let scenarios = [("shared-persistent", "persistent group of eight"), ("persistent", "persistent pairs")];
+    let [group, pairs] = compare(arguments, scenarios, table)?;
+    table.judged("CPU of a persistent group against pairs", group.cpu_us / pairs.cpu_us, Goal::AtMost(1.3));
+    let scenarios = [("shared", "clean group of eight"), ("fanin-qos1", "`fanin-qos1`")];
+    let [group, one] = compare(arguments, scenarios, table)?;
+    table.judged("CPU of a clean group against `fanin-qos1`", group.cpu_us / one.cpu_us, Goal::AtMost(1.2));
+    Ok(())
+}
+
+/// The members set the rate here. Seven and a tenth of eight are 89 %, and the rest is what the slow one holds up.
+pub(super) fn slow_member(arguments: &QueuesArguments, table: &mut Table) -> anyhow::Result<()> {
+    for (kind, slow, even) in [
+        ("persistent", "shared-persistent-slow", "shared-persistent-busy"),
+        ("clean", "shared-slow", "shared-busy"),
+    ] {
+        let names = ["one slow member", "equal members"].map(|members| format!("{kind} group, {members}"));
+        let [slow, even] = compare(arguments, [(slow, &names[0]), (even, &names[1])], table)?;
+        let name = format!("% of its rate that a {kind} group keeps with a slow member");
+        table.judged(&name, 100.0 * slow.per_second / even.per_second, Goal::AtLeast(85.0));
+    }
+    Ok(())
+}
+
+/// Runs two scenarios on Rookery by turns; each comes with its name in the table.
+fn compare(
+    arguments: &QueuesArguments,
+    scenarios: [(&str, &str); 2],
+    table: &mut Table,
+) -> anyhow::Result<[Figures; 2]> {
+    let outcome = run(arguments, &scenarios.map(|(scenario, _)| scenario), None, table)?;
+    let [first, second] = scenarios.map(|(scenario, name)| figures(&outcome, scenario, ROOKERY, name, table));
+    Ok([first?, second?])
 }
 
 fn run(

@@ -133,6 +133,8 @@ pub struct Bounds {
 pub struct Traffic {
     publishers: Vec<Publisher>,
     subscribers: Vec<Subscriber>,
+    /// All subscribers count as the first, and there is no order between them.
+    is_shared: bool,
     bounds: Bounds,
     share: Share,
     ready: Vec<u32>,
@@ -177,10 +179,11 @@ impl Traffic {
             },
             disturbed: false,
         };
-        let publishers_of = plan.subscribers.iter().map(|subscriber| &subscriber.publishers);
+        let publishers_of = plan.receivers().iter().map(|subscriber| &subscriber.publishers);
         Self {
             publishers: (0..plan.publishers.len()).map(publisher).collect(),
             subscribers: publishers_of.enumerate().map(subscriber).collect(),
+            is_shared: plan.is_shared,
             bounds,
             share,
             ready: Vec::new(),
@@ -328,7 +331,7 @@ impl Traffic {
             self.counts.corrupt += 1;
             return;
         };
-        let subscriber = &mut self.subscribers[index as usize];
+        let subscriber = &mut self.subscribers[if self.is_shared { 0 } else { index as usize }];
         let stream = stamp.publisher.wrapping_sub(subscriber.first_publisher);
         let Some(stream) = subscriber.streams.get_mut(stream as usize) else {
             self.counts.misrouted += 1;
@@ -342,13 +345,14 @@ impl Traffic {
             return;
         }
         match stream.arrive(stamp.sequence) {
-            Arrival::InOrder => publisher.window.arrived(stamp.sequence),
-            Arrival::Gap(gap) => (gap.start..=stamp.sequence).for_each(|it| publisher.window.arrived(it)),
-            Arrival::Late => self.counts.reordered += 1,
             Arrival::Duplicate => {
                 self.counts.duplicates += 1;
                 return;
             }
+            _ if self.is_shared => publisher.window.any_arrived(),
+            Arrival::InOrder => publisher.window.arrived(stamp.sequence),
+            Arrival::Gap(gap) => (gap.start..=stamp.sequence).for_each(|it| publisher.window.arrived(it)),
+            Arrival::Late => self.counts.reordered += 1,
         }
         self.counts.delivered += 1;
         self.arrivals += 1;
@@ -508,7 +512,7 @@ impl Traffic {
 fn awaited(plan: &Plan, publisher: u32, share: Share) -> u32 {
     let mut others = vec![false; share.drivers as usize];
     let mut here = 0;
-    for (index, subscriber) in plan.subscribers.iter().enumerate() {
+    for (index, subscriber) in plan.receivers().iter().enumerate() {
         if subscriber.publishers.contains(&publisher) {
             match share.has(index as u32) {
                 true => here += 1,

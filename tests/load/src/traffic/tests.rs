@@ -176,3 +176,18 @@ fn windows_side_by_side_have_their_own_histograms() {
         traffic.take_recordings().iter().map(|it| it.delivery.summary().unwrap().count).collect();
     assert_eq!((sent.len(), counts), (6, vec![2, 2]));
 }
+
+#[test]
+fn a_group_must_get_each_message_once_in_any_order() {
+    let scenario = find(&built_in().unwrap(), "shared").unwrap();
+    let plan = Plan::new(&scenario, &Access::by_password(Addressing::Free(None)), 1, "");
+    assert_eq!(plan.subscribers[7].client.filters, ["$share/load/bench/#"]);
+    let mut traffic = Traffic::new(&plan, Bounds { window: Some(3), inflight: 20 }, Share::WHOLE);
+    traffic.start_saturated();
+    let sent = fill(&mut traffic, 0, 10);
+    traffic.delivered(7, &sent[2], 20);
+    assert_eq!(fill(&mut traffic, 0, 20).len(), 1, "the two that are late keep their places");
+    traffic.delivered(1, &sent[0], 30);
+    traffic.delivered(3, &sent[2], 30);
+    assert_eq!((traffic.counts().duplicates, traffic.counts().reordered, missing(&traffic)), (1, 0, 2));
+}
