@@ -146,10 +146,12 @@ fn a_small_chunk_behind_a_large_one_does_not_keep_its_memory() {
 #[test]
 fn every_rule_is_checked() {
     let chunk = |frames: &[u8]| [&[VERSION], frames].concat();
-    let cases: [(Vec<u8>, ChunkError); 12] = [
+    let cases: [(Vec<u8>, ChunkError); 14] = [
         (vec![], ChunkError::Truncated),
         (vec![9], ChunkError::Version(9)),
-        (chunk(&[7]), ChunkError::UnknownFrame(7)),
+        (chunk(&[8]), ChunkError::UnknownFrame(8)),
+        (chunk(&[6, 0, 0]), ChunkError::Truncated),
+        (chunk(&[7; 20]), ChunkError::Truncated),
         (chunk(&[1, 3, 1, b'a']), ChunkError::UnknownSpaceKind(3)),
         (chunk(&[1, 1, 1, b'/']), ChunkError::SpaceId(IdError::BadCharacter { character: '/' })),
         (chunk(&[2, 0, 1, b'a']), ChunkError::NoSpace),

@@ -1,6 +1,6 @@
 //! What a shard keeps for the partitions; [`super::queueing`] and [`super::sharing`] work with it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::inbox::Recorded;
@@ -9,6 +9,7 @@ use crate::actors::space::groups::{LiveGroups, Member};
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueueId;
 use crate::domain::queue::command::QueueBatch;
+use crate::domain::queue::feed::QueuePage;
 use crate::domain::queue::group_feed::GroupFeed;
 use crate::store::CatalogHandle;
 use crate::store::queues::{PendingRequest, Queues};
@@ -26,6 +27,10 @@ pub(super) struct Queueing {
     pub(super) progress: BTreeSet<LocalSlot>,
     pub(super) urgent: BTreeSet<LocalSlot>,
     pub(super) is_progress_timed: bool,
+    /// Pages that have come, and wait for their turn. Each connection asks for one at a time.
+    pub(super) pages: VecDeque<(LocalSlot, QueuePage)>,
+    /// What the pages count for that were taken since the thread last looked at its sockets.
+    pub(super) paged_bytes: usize,
     /// Connections that are not read until a batch is applied.
     pub(super) paused: Vec<LocalSlot>,
     /// Connections whose messages are not answered, with the partition whose disk is full.
@@ -47,6 +52,8 @@ pub(super) struct Sharing {
     pub(super) context: Option<SharingContext>,
     /// The connections of this shard that are members, by group.
     pub(super) members: BTreeMap<QueueId, Vec<LocalSlot>>,
+    /// The same by connection.
+    pub(super) memberships: BTreeSet<(LocalSlot, QueueId)>,
     /// Of the groups that have queues.
     pub(super) consumers: BTreeMap<QueueId, GroupConsumer>,
     /// Those to serve at the end of the turn.

@@ -147,7 +147,8 @@ fn apply(shard: &mut ShardState, control: Control) {
         Control::Queued(pending, recorded) => shard.queued(pending, recorded),
         Control::GroupChanged(id) => shard.group_changed(id),
         Control::Taken(page) => shard.taken(*page),
-        Control::Fed(target, page) => shard.take_page(target, page),
+        Control::Fed(target, page) => shard.fed(target, page),
+        Control::MorePages => shard.allow_pages(),
         Control::ReportProgress => shard.report_progress(),
         Control::GoOn(target) => {
             if let Some(link) = shard.get(target).and_then(|outbox| outbox.link.as_ref()) {

@@ -184,6 +184,8 @@ pub enum Control {
     Queued(Vec<PendingSlot>, Vec<(LocalSlot, Recorded)>),
     /// The next page of the connection's queue.
     Fed(LocalSlot, QueuePage),
+    /// Pages that have waited for other clients may be sent.
+    MorePages,
     /// The members of a group have changed, or it has ended.
     GroupChanged(QueueId),
     /// The answer to a request for messages of a group.

@@ -4,10 +4,11 @@
 //! each message to the next of them, and gives back what they do not take.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::batches::{GroupConsumer, SharingContext};
+use super::batches::{GroupConsumer, Sharing, SharingContext};
 use super::frame::{AcknowledgedFrame, MemberPacket, encode_for_member};
 use super::inbox::{Control, SLOW_AFTER_S, TakenPage};
 use super::outbox::{Outbox, TakenMessage};
@@ -41,8 +42,7 @@ impl ShardState {
         let group = self.sharing.context.as_ref().and_then(|context| context.groups.get(id));
         let is_here = |member: &&Member| member.node_id.is_none() && member.slot.shard == self.number;
         let members: Vec<Member> = group.iter().flat_map(|it| &it.members).filter(is_here).copied().collect();
-        self.sharing.members.insert(id, members.iter().map(|member| member.slot.into()).collect());
-        self.sharing.members.retain(|_, members| !members.is_empty());
+        self.note_members(id, members.iter().map(|member| member.slot.into()).collect());
         let epoch = members.first().map(|member| member.epoch);
         let known = self.sharing.consumers.remove(&id);
         // The leaders free what a consumer held in an epoch that has ended.
@@ -69,6 +69,15 @@ impl ShardState {
             self.sharing.consumers.insert(id, GroupConsumer { members, ..consumer });
             self.with_consumer(id, |_| {});
         }
+    }
+
+    fn note_members(&mut self, id: QueueId, targets: Vec<LocalSlot>) {
+        let Sharing { members, memberships, .. } = &mut self.sharing;
+        for target in members.remove(&id).unwrap_or_default() {
+            memberships.remove(&(target, id));
+        }
+        memberships.extend(targets.iter().map(|target| (*target, id)));
+        members.extend((!targets.is_empty()).then_some((id, targets)));
     }
 
     /// Changes the consumer of a group, and has it served at the end of the turn.
@@ -123,12 +132,12 @@ impl ShardState {
 
     /// A connection may have room for messages of its groups.
     pub(super) fn note_room_of_member(&mut self, target: LocalSlot) {
-        let is_waiting = |consumer: &GroupConsumer| {
-            !consumer.is_due && consumer.members.iter().any(|member| LocalSlot::from(member.slot) == target)
-        };
-        let ids: Vec<QueueId> =
-            self.sharing.consumers.iter().filter(|(_, it)| is_waiting(it)).map(|(id, _)| *id).collect();
-        ids.into_iter().for_each(|id| self.with_consumer(id, |_| {}));
+        let (mut from, to) =
+            (Bound::Included((target, QueueId(0))), Bound::Included((target, QueueId(u64::MAX))));
+        while let Some(&membership) = self.sharing.memberships.range((from, to)).next() {
+            self.with_consumer(membership.1, |_| {});
+            from = Bound::Excluded(membership);
+        }
     }
 
     /// A connection has ended: the leaders deal what it has not acknowledged again.
@@ -309,7 +318,8 @@ impl ShardState {
                 }
             });
         }
-        let members: BTreeSet<LocalSlot> = self.sharing.members.values().flatten().copied().collect();
+        let members: BTreeSet<LocalSlot> =
+            self.sharing.memberships.iter().map(|(target, _)| *target).collect();
         let is_slow = |target: &LocalSlot| {
             self.get(*target).is_some_and(|it| it.inspect(tick).oldest_in_flight_s >= SLOW_AFTER_S)
         };

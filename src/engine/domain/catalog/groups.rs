@@ -24,6 +24,9 @@ use crate::mqtt::qos::QoS;
 /// Most members of a group. Each change of one takes a number of steps in the order of this, on every node.
 pub const GROUP_MEMBERS_MAX: usize = 1000;
 
+/// How many events back a change of the same group is looked for.
+const NOTED_WITHIN: usize = 256;
+
 /// A shared subscription. It lasts as long as it has members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Group {
@@ -92,6 +95,15 @@ fn drawn_id(Stamp { term, index, serial }: Stamp) -> QueueId {
         number ^ number >> 31
     };
     QueueId(mix(mix(mix(term) ^ index) ^ u64::from(serial)))
+}
+
+/// Not again if it was just noted: a lost node may take all members of a group with it.
+fn note_change(group: &Group, events: &mut Vec<Event>) {
+    let is_noted =
+        |event: &Event| matches!(event, Event::GroupChanged { session } if session.id == group.session.id);
+    if !events.iter().rev().take(NOTED_WITHIN).any(is_noted) {
+        events.push(Event::GroupChanged { session: Arc::clone(&group.session) });
+    }
 }
 
 impl Catalog {
@@ -165,7 +177,7 @@ impl Catalog {
             let (added, removed) = (vec![with(options)], before.map(with).into_iter().collect());
             events.push(Event::SubscriptionsChanged { session: Arc::clone(&group.session), added, removed });
         }
-        events.push(Event::GroupChanged { session: Arc::clone(&group.session) });
+        note_change(&group, events);
         self.groups.insert(Arc::new(group));
     }
 
@@ -174,7 +186,7 @@ impl Catalog {
         let found = split_shared(filter).and_then(|_| self.groups.find(&member.principal, filter));
         let Some(mut group) = found.map(|group| Group::clone(group)) else { return };
         group.members.retain(|id| *id != member.id);
-        events.push(Event::GroupChanged { session: Arc::clone(&group.session) });
+        note_change(&group, events);
         if group.members.is_empty() {
             self.groups.remove(group.session.id);
             events.push(Event::PersistentSessionEnded { session: group.session });
@@ -194,7 +206,7 @@ impl Catalog {
     pub(super) fn attachment_changed(&self, session: Arc<Session>, events: &mut Vec<Event>) {
         let shared = session.subscriptions.iter().filter(|(filter, _)| split_shared(filter).is_some());
         let groups = shared.filter_map(|(filter, _)| self.groups.find(&session.principal, filter));
-        events.extend(groups.map(|group| Event::GroupChanged { session: Arc::clone(&group.session) }));
+        groups.for_each(|group| note_change(group, events));
         events.push(Event::AttachmentChanged { session });
     }
 

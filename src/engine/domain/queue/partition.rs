@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::command::{QueueBatch, QueueChange, QueueCommand, TrimReason};
 use super::once::PublishTag;
 use super::state::{Queue, QueueState, SavedMessages};
-use super::{QueueId, QueuePosition};
+use super::{IDENTIFIERS, QueueId, QueuePosition};
 use crate::domain::stamp::Stamp;
 
 /// What a message in memory costs beside its bytes, and each queue that has it.
@@ -134,7 +134,8 @@ impl Partition {
     }
 
     fn changing(&mut self, id: QueueId, created: Stamp) -> &mut Queue {
-        let first = QueuePosition { number: self.state.first_number, offset: 0 };
+        // So that the first packet identifier is 1, as clients are used to.
+        let first = QueuePosition { number: self.state.first_number.next_multiple_of(IDENTIFIERS), offset: 0 };
         let new = || QueueState { head: first, end: first, created, ..QueueState::default() };
         let queue =
             self.queues.entry(id).or_insert_with(|| Box::new(Queue { state: new(), ..Queue::default() }));

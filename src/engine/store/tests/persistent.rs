@@ -13,12 +13,13 @@ use super::sessions::epoch;
 use crate::clock;
 use crate::domain::catalog::{
     AttributesPatch, Catalog, Change, ChangeSubscriptions, CloseSession, Command, Event, OpenSession,
-    QueueLimitsPatch, Record, SessionRequest, SessionSettingsPatch, UpdateRegistry, WillFate,
+    QueueLimitsPatch, Record, SessionRequest, SessionSettingsPatch, SetPermanent, UpdateRegistry, WillFate,
 };
 use crate::domain::id::RegistryId;
-use crate::domain::placement::{PlacementChange, node_of};
+use crate::domain::placement::{PlacementChange, home, node_of};
 use crate::domain::principal::SpaceId;
-use crate::domain::queue::{QueueId, WEEK_S};
+use crate::domain::queue::once::PublishTag;
+use crate::domain::queue::{QueueAddress, QueueId, WEEK_S};
 use crate::domain::quota::CatalogLimits;
 use crate::domain::session::Will;
 use crate::domain::stamp::Stamp;
@@ -58,6 +59,14 @@ fn close(index: u32, epoch: u64, at: Timestamp) -> Command {
 /// Every new command. Applied to the sample state, they leave something of every kind.
 fn commands() -> Vec<Command> {
     let (now, stamp) = (Timestamp::from_nanoseconds(7), Stamp { term: 1, index: 2, serial: 3 });
+    let Command::OpenSession(OpenSession { principal, client_id, request: Some(request), .. }) =
+        open(13, 100, 0)
+    else {
+        panic!("it asks for a session")
+    };
+    let publisher =
+        QueueAddress { partition: home(&principal, &client_id, request.partitions), queue: request.queue };
+    let tag = PublishTag { publisher, serial: 9, lowest: 7 };
     let place = |partition| PlacementChange {
         partition,
         replaces: Stamp::default(),
@@ -83,7 +92,14 @@ fn commands() -> Vec<Command> {
             wants_stored: vec![true, false],
             ..sample::subscribe(11, 100)
         }),
-        Command::SetPermanent(sample::permanent("$devices/d1/state", b"off")),
+        Command::ChangeSubscriptions(ChangeSubscriptions {
+            added: vec![("$share/g/$me/device/commands".into(), QoS::AtLeastOnce.into())],
+            ..sample::subscribe(13, 100)
+        }),
+        Command::SetPermanent(SetPermanent {
+            tag: Some(tag),
+            ..sample::permanent("$devices/d1/state", b"off")
+        }),
         close(11, 100, now),
         close(12, 100, now),
         Command::Tick { now },
@@ -121,6 +137,8 @@ fn a_snapshot_holds_every_state_on_the_way_and_its_stamp() {
     state.node_changed(300, NODE, None, &mut Vec::new());
     check(&state);
     assert_eq!(state.spool_after(Stamp::default()).count(), 4, "subscription, message, will and fence");
+    assert!(state.records().any(|it| matches!(it, Record::PersistentSession { seen: Some(_), .. })));
+    assert_eq!(state.group_count(), 1);
     let orphans = state.records().filter(|record| !matches!(record, Record::Partitions { .. }));
     assert!(Catalog::from_records(0, orphans).is_err(), "a session needs its partition");
 }

@@ -123,7 +123,10 @@ fn session_id() -> impl Strategy<Value = SessionId> {
 }
 
 fn filters() -> impl Strategy<Value = Vec<&'static str>> {
-    proptest::collection::vec(select(&["a", "b/#", "$devices/+/events/of/some/length"][..]), 0..3)
+    proptest::collection::vec(
+        select(&["a", "b/#", "$share/g/a", "$devices/+/events/of/some/length"][..]),
+        0..3,
+    )
 }
 
 fn put() -> impl Strategy<Value = Put> {
@@ -276,7 +279,12 @@ fn heard(events: &[Event]) -> BTreeMap<SessionId, Arc<Session>> {
                 );
             }
             Event::SubscriptionsChanged { session, added, removed } => {
-                let before = known.insert(session.id, Arc::clone(session)).expect("it was there");
+                // A group begins with its subscription.
+                let new_group = || Session { subscriptions: Default::default(), ..Session::clone(session) };
+                let before = known.insert(session.id, Arc::clone(session));
+                let before = before
+                    .or_else(|| session.id.is_group().then(|| new_group().into()))
+                    .expect("it was there");
                 for (filter, options) in removed {
                     assert_eq!(before.subscriptions.get(filter), Some(*options));
                 }
@@ -370,7 +378,7 @@ proptest! {
         let again = run(&steps);
         prop_assert_eq!(&fixture.catalog, &again.catalog);
         prop_assert_eq!(&fixture.events, &again.events);
-        let sessions = fixture.catalog.all_sessions().chain(fixture.catalog.all_persistent_sessions());
+        let sessions = fixture.catalog.all_sessions().chain(fixture.catalog.all_persistent_sessions()).chain(fixture.catalog.groups().map(|group| &group.session));
         let sessions = sessions.map(|session| (session.id, Arc::clone(session)));
         prop_assert_eq!(heard(&fixture.events), sessions.collect());
         // Tables and every index, rebuilt from the records alone.

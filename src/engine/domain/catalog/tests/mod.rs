@@ -4,6 +4,7 @@ mod alias_cases;
 mod determinism;
 mod device_search;
 mod entries;
+mod groups;
 mod paging;
 mod partitions;
 mod persistent;

@@ -91,7 +91,7 @@ fn a_client_gets_its_subscriptions_back_on_any_node() {
     let mut fixture = keeping();
     let session = fixture.resume(id(1, 1), "d1", "c", 0);
     let codes = fixture.change(id(1, 1), &[("a", QoS::ExactlyOnce), ("b", QoS::AtMostOnce)], &[], 9);
-    assert_eq!(codes, Ok([QoS::AtLeastOnce, QoS::AtMostOnce].map(SubackCode::Granted).to_vec()));
+    assert_eq!(codes, Ok([QoS::ExactlyOnce, QoS::AtMostOnce].map(SubackCode::Granted).to_vec()));
     assert!(fixture.subscriptions(id(1, 1)).is_empty(), "the connection holds none");
     let first = fixture.catalog.persistence(session).unwrap().attached;
     fixture.leave(id(1, 1), 5, false);

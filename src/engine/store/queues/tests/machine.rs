@@ -10,7 +10,8 @@ use rookery_cluster::partitions::simulation::MemoryDisk;
 use rookery_cluster::partitions::{MachineRecords, Tree};
 
 use crate::domain::queue::command::{NewHead, QueueBatch, QueueChange, QueueCommand, TrimReason};
-use crate::domain::queue::{QueueId, QueuedMessage, SPAN};
+use crate::domain::queue::once::PublishTag;
+use crate::domain::queue::{QueueAddress, QueueId, QueuedMessage, SPAN};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
@@ -170,4 +171,47 @@ fn what_may_have_been_sent_is_exact_after_a_goodbye_and_a_span_after_a_loss() {
     assert_eq!(state(&bench).sent, 10, "a fence does not end the connections of the next epoch");
     bench.change(1, QueueChange::Attach { connection: stamp(7), node: 8 });
     assert_eq!(state(&bench).sent, SPAN);
+}
+
+#[test]
+fn a_repeated_message_is_skipped_in_all_its_forms_also_after_a_restart_and_its_payload_is_written_once() {
+    let (mut bench, published) = (Bench::new(), message(vec![7; 10_000]));
+    let renamed = Arc::new(QueuedMessage { name: "alias".into(), ..QueuedMessage::clone(&published) });
+    for serial in [5, 5, 6] {
+        let publisher = QueueAddress { partition: 9, queue: QueueId(3) };
+        let commands = vec![
+            QueueCommand::Once(PublishTag { publisher, serial, lowest: 5 }, 2),
+            QueueCommand::Append(vec![QueueId(1)], Arc::clone(&published)),
+            QueueCommand::Append(vec![QueueId(2)], Arc::clone(&renamed)),
+            QueueCommand::Append(vec![QueueId(2)], message(Vec::new())),
+        ];
+        let batch = QueueBatch { stamp: stamp(1), commands };
+        assert!(encode_batch(&batch).len() < 11_000);
+        assert_eq!(decode_batch(encode_batch(&batch)).as_ref(), Ok(&batch));
+        bench.saved.machine.apply(None, batch, |_, _| {});
+        bench.save();
+        bench = Bench::open(bench.tree);
+    }
+    let messages = [1, 2, 3].map(|id| bench.saved.machine.queue(QueueId(id)).unwrap().state.messages());
+    assert_eq!(messages, [2, 5, 0]);
+}
+
+#[test]
+fn serials_of_an_older_connection_are_ignored() {
+    let mut bench = Bench::new();
+    let receive = |index, first_serial| QueueChange::Receive {
+        connection: stamp(index),
+        first_serial,
+        identifiers: vec![1, 2],
+    };
+    bench.change(1, QueueChange::Attach { connection: stamp(5), node: 1 });
+    bench.change(1, receive(5, 10));
+    bench.change(1, QueueChange::Attach { connection: stamp(6), node: 2 });
+    bench.change(1, receive(5, 20));
+    bench.change(1, QueueChange::Release { connection: stamp(5), identifiers: vec![1] });
+    bench.change(1, QueueChange::Release { connection: stamp(6), identifiers: vec![2] });
+    bench.save();
+    let bench = Bench::open(bench.tree);
+    let serials = &bench.saved.machine.queue(QueueId(1)).unwrap().state.exchanges.as_ref().unwrap().serials;
+    assert_eq!((&serials.unreleased, serials.next), (&BTreeMap::from([(1, 10)]), 12));
 }
