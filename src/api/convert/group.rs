@@ -1,7 +1,7 @@
 //! Groups and their members.
 
 use rookery_engine::actors::shard::SLOW_AFTER_S;
-use rookery_engine::domain::catalog::{Catalog, Group};
+use rookery_engine::domain::catalog::{Catalog, SubscriberGroup};
 use rookery_engine::domain::queue::QueueReport;
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::mqtt::qos::QoS;
@@ -26,7 +26,7 @@ pub fn highest_qos(catalog: &Catalog, group: &Group) -> Option<QoS> {
 /// A group with the sum of its queues if that is known, and with its slow members if their nodes were asked.
 pub fn summary(
     catalog: &Catalog,
-    group: &Group,
+    group: &SubscriberGroup,
     queue: Option<&QueueReport>,
     reports: Option<&MemberReports>,
 ) -> pb::Group {
@@ -55,7 +55,7 @@ pub fn summary(
 /// The members of a group, in the order in which they joined.
 pub fn members(
     catalog: &Catalog,
-    group: &Group,
+    group: &SubscriberGroup,
     overview: &Overview,
     reports: &MemberReports,
 ) -> Vec<pb::GroupMember> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rookery_engine::domain::catalog::{Catalog, Group, PageRequest};
+use rookery_engine::domain::catalog::{Catalog, PageRequest, SubscriberGroup};
 use rookery_engine::domain::session::SessionId;
 use rookery_proto::rookery::admin::v1::{self as pb, group_service_server::GroupService};
 use tonic::{Request, Response, Status};
@@ -33,7 +33,7 @@ impl GroupApi {
     async fn reports(
         &self,
         catalog: &Catalog,
-        groups: &[Arc<Group>],
+        groups: &[Arc<SubscriberGroup>],
         connections: &BTreeSet<SessionId>,
     ) -> (QueueReports, MemberReports) {
         let ids: Vec<_> = groups.iter().map(|group| group.session.id).collect();
@@ -85,8 +85,9 @@ impl GroupService for GroupApi {
         .await?;
         let (queues, reports) = self.reports(&catalog, &page, &connected).await;
         let answer = aside(move || {
-            let listed =
-                |it: &Arc<Group>| summary(&catalog, it, queues.found.get(&it.session.id), Some(&reports));
+            let listed = |it: &Arc<SubscriberGroup>| {
+                summary(&catalog, it, queues.found.get(&it.session.id), Some(&reports))
+            };
             let last = page.last().filter(|_| has_more);
             pb::ListGroupsResponse {
                 groups: page.iter().map(listed).collect(),

@@ -5,8 +5,8 @@
 //! [`crate::actors::peer`].
 //!
 //! Invariants: a message crosses to a node once, however many of its sessions get it, and never leaves that node again
-//! unless a member of a group passes it on; messages of one publisher keep their order; a PUBACK waits for every node that
-//! was sent the message, or for the end of that node's epoch.
+//! unless a member of a group passes it on; messages of one publisher keep their order; a PUBACK waits for every node
+//! that was sent the message, or for the end of that node's epoch.
 
 #[cfg(test)]
 pub mod fixture;
@@ -26,7 +26,7 @@ use self::wire::ChunkWriter;
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::message::route::Route;
 use crate::actors::message::{DealtMessage, OutgoingMessage};
-use crate::actors::space::groups::Member;
+use crate::actors::space::groups::ConnectedMember;
 use crate::mqtt::qos::QoS;
 use crate::store::{LinkLoad, Links};
 
@@ -140,7 +140,7 @@ impl Forwarding {
 
     /// Whether the data in flight to a node of `route` exceeds the limit.
     pub fn is_congested(&self, route: &Route) -> bool {
-        let is_full = |member: &Member| member.node_id.is_some_and(|node_id| self.is_full(node_id));
+        let is_full = |member: &ConnectedMember| member.node_id.is_some_and(|node_id| self.is_full(node_id));
         route.remotes().iter().any(|remote| self.is_full(remote.node_id))
             || route.groups.iter().any(|target| target.group.members.iter().all(is_full))
     }

@@ -9,7 +9,7 @@ use crate::actors::message::{DealtMessage, OutgoingMessage, ReceivedPacket};
 use crate::actors::shard::frame::{self, AcknowledgedFrame, SharedPayload};
 use crate::actors::shard::inbox::ShardBatch;
 use crate::actors::shard::{ShardState, Shards};
-use crate::actors::space::groups::Member;
+use crate::actors::space::groups::ConnectedMember;
 use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::qos::QoS;
 
@@ -233,7 +233,7 @@ pub fn deliver_on_this_node(shards: &Shards, route: &Route, message: &OutgoingMe
 }
 
 /// Hands a message to a member of a group on this node, from a thread that is not a shard.
-pub fn deal_on_this_node(shards: &Shards, dealt: &DealtMessage<'_>, member: &Member) {
+pub fn deal_on_this_node(shards: &Shards, dealt: &DealtMessage<'_>, member: &ConnectedMember) {
     let mut batch = ShardBatch::default();
     batch.push_dealt(dealt, Some(member), &mut Vec::new());
     shards[usize::from(member.slot.shard) % shards.len()].push(batch);

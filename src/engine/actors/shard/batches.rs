@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::inbox::Recorded;
 use crate::actors::address::slot::{LocalSlot, PendingSlot};
-use crate::actors::space::groups::{LiveGroups, Member};
+use crate::actors::space::groups::{ConnectedMember, LiveGroups};
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueueId;
 use crate::domain::queue::command::QueueBatch;
@@ -69,7 +69,7 @@ pub(super) struct SharingContext {
 pub(super) struct GroupConsumer {
     pub(super) feed: GroupFeed,
     pub(super) principal: Principal,
-    pub(super) members: Vec<Member>,
+    pub(super) members: Vec<ConnectedMember>,
     pub(super) turn: usize,
     /// The last request to each partition.
     pub(super) requests: BTreeMap<u16, PendingRequest>,

@@ -1,8 +1,8 @@
 //! Messages for groups that take no queue: each goes to one member, and from a busy or lost one on to the next.
 //!
 //! The publisher's shard knows only whether its own members have room. So the shard of a member decides again when the
-//! message arrives, and passes it on if it must. The packet is all that a shard keeps of a message, so the next member's
-//! is made from that.
+//! message arrives, and passes it on if it must. The packet is all that a shard keeps of a message, so the next
+//! member's is made from that.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, PendingSlot};
 use crate::actors::message::route::GroupTarget;
 use crate::actors::message::{DealtMessage, OutgoingMessage};
-use crate::actors::space::groups::{LiveGroup, Member};
+use crate::actors::space::groups::{ConnectedMember, LiveGroup};
 use crate::domain::queue::QueueId;
 use crate::domain::window::WindowMessage as _;
 use crate::mqtt::client_side::{ServerPacket, decode_server_packet};
@@ -103,7 +103,7 @@ impl ShardState {
     #[inline]
     fn send_to_member(
         &mut self,
-        member: &Member,
+        member: &ConnectedMember,
         room: Room,
         mut dealt: DealtMessage<'_>,
         pending: Option<PendingSlot>,

@@ -1,7 +1,7 @@
 //! From the queue of a persistent session to the outbox of its connection.
 //!
-//! The shard asks for pages and takes the client's answers. The connection decides on each message, because that needs the
-//! catalog (`connection::queued`).
+//! The shard asks for pages and takes the client's answers. The connection decides on each message, because that needs
+//! the catalog (`connection::queued`).
 
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::wheel::TICK_MS;
 use crate::actors::message::route::PacketOptions;
 use crate::actors::message::{DealtMessage, OutgoingMessage, OutgoingPayload, ReceivedPacket};
-use crate::actors::space::groups::Member;
+use crate::actors::space::groups::ConnectedMember;
 use crate::domain::queue::QueueId;
 use crate::domain::window::WindowMessage;
 use crate::mqtt::packet::publish::{
@@ -173,7 +173,7 @@ pub(super) enum MemberPacket {
 pub(super) fn encode_for_member(
     scratch: &mut Vec<u8>,
     &DealtMessage { group, hops, name, message }: &DealtMessage<'_>,
-    member: Option<&Member>,
+    member: Option<&ConnectedMember>,
 ) -> MemberPacket {
     let (version, asked) =
         member.map_or((Version::V5, QoS::AtLeastOnce.into()), |it| (it.version, it.options));

@@ -17,7 +17,7 @@ use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::forward::Ticket;
 use crate::actors::message::DealtMessage;
-use crate::actors::space::groups::Member;
+use crate::actors::space::groups::ConnectedMember;
 use crate::domain::catalog::WillFate;
 use crate::domain::queue::QueueId;
 use crate::domain::queue::feed::QueuePage;
@@ -124,7 +124,12 @@ impl ShardBatch {
     }
 
     /// Adds a message for a member of a group, or for whichever the shard finds.
-    pub fn push_dealt(&mut self, dealt: &DealtMessage<'_>, member: Option<&Member>, scratch: &mut Vec<u8>) {
+    pub fn push_dealt(
+        &mut self,
+        dealt: &DealtMessage<'_>,
+        member: Option<&ConnectedMember>,
+        scratch: &mut Vec<u8>,
+    ) {
         let target = member.map(|member| LocalSlot::from(member.slot));
         match encode_for_member(scratch, dealt, member) {
             MemberPacket::Plain(payload) => self.push_plain(scratch, &payload, &target.into_iter().collect()),

@@ -15,7 +15,7 @@ use super::outbox::{Outbox, TakenMessage};
 use super::state::ShardState;
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::message::{DealtMessage, OutgoingMessage};
-use crate::actors::space::groups::{LiveGroups, Member};
+use crate::actors::space::groups::{ConnectedMember, LiveGroups};
 use crate::domain::queue::group_feed::{GroupFeed, GroupPlace};
 use crate::domain::queue::{QueueAddress, QueueId, QueuedMessage};
 use crate::domain::window::{Offer, WindowLimits};
@@ -40,8 +40,10 @@ impl ShardState {
     /// The members of a group have changed.
     pub(super) fn group_changed(&mut self, id: QueueId) {
         let group = self.sharing.context.as_ref().and_then(|context| context.groups.get(id));
-        let is_here = |member: &&Member| member.node_id.is_none() && member.slot.shard == self.number;
-        let members: Vec<Member> = group.iter().flat_map(|it| &it.members).filter(is_here).copied().collect();
+        let is_here =
+            |member: &&ConnectedMember| member.node_id.is_none() && member.slot.shard == self.number;
+        let members: Vec<ConnectedMember> =
+            group.iter().flat_map(|it| &it.members).filter(is_here).copied().collect();
         self.note_members(id, members.iter().map(|member| member.slot.into()).collect());
         let epoch = members.first().map(|member| member.epoch);
         let known = self.sharing.consumers.remove(&id);
@@ -227,7 +229,7 @@ impl ShardState {
         &mut self,
         group: QueueId,
         consumer: &GroupConsumer,
-        member: &Member,
+        member: &ConnectedMember,
         queued: &QueuedMessage,
     ) -> Option<u16> {
         let Some(properties) = queued.properties_at(self.time()) else {

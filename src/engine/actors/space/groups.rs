@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::RwLock;
 
 use crate::actors::address::slot::OutboxSlot;
-use crate::domain::catalog::{Catalog, Group};
+use crate::domain::catalog::{Catalog, SubscriberGroup};
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueueId;
 use crate::domain::session::SessionId;
@@ -16,7 +16,7 @@ use crate::mqtt::version::Version;
 
 /// A member that is connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Member {
+pub struct ConnectedMember {
     /// Its node, unless that is this one.
     pub node_id: Option<u64>,
     /// Its connection there.
@@ -39,19 +39,19 @@ pub struct LiveGroup {
     /// How many queues it has.
     pub partitions: u16,
     /// In the order in which they have joined, which all nodes agree on.
-    pub members: Vec<Member>,
+    pub members: Vec<ConnectedMember>,
     /// Whose turn it is. Shared by all publishers of the node, or each would begin with the first member.
     turn: AtomicUsize,
 }
 
 impl LiveGroup {
-    fn new(group: &Group, catalog: &Catalog, own_node: Option<u32>, turn: usize) -> Self {
+    fn new(group: &SubscriberGroup, catalog: &Catalog, own_node: Option<u32>, turn: usize) -> Self {
         let member = |id: &SessionId| {
             let options = catalog.session(*id)?.subscriptions.get(group.filter())?;
             let connection =
                 catalog.session(catalog.persistence(*id).map_or(Some(*id), |it| it.connection)?)?;
             let node_id = (Some(connection.id.node) != own_node).then_some(connection.id.node.into());
-            Some(Member {
+            Some(ConnectedMember {
                 node_id,
                 slot: connection.id.into(),
                 epoch: connection.epoch,
@@ -82,7 +82,7 @@ impl LiveGroup {
 
     /// All members with their positions, beginning at `first`.
     #[inline]
-    pub fn from(&self, first: usize) -> impl Iterator<Item = (usize, &Member)> {
+    pub fn from(&self, first: usize) -> impl Iterator<Item = (usize, &ConnectedMember)> {
         (first..self.members.len()).chain(0..first).map(|position| (position, &self.members[position]))
     }
 }

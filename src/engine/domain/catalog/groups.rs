@@ -29,7 +29,7 @@ const NOTED_WITHIN: usize = 256;
 
 /// A shared subscription. It lasts as long as it has members.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Group {
+pub struct SubscriberGroup {
     /// Its identifier, its login, and its whole filter in place of a client identifier.
     pub session: Arc<Session>,
     /// Clean and persistent sessions, in the order in which they have joined.
@@ -38,7 +38,7 @@ pub struct Group {
     pub queued_since: Option<Stamp>,
 }
 
-impl Group {
+impl SubscriberGroup {
     /// `$share/NAME/FILTER`.
     pub fn filter(&self) -> &str {
         &self.session.client_id
@@ -59,17 +59,17 @@ impl Group {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct GroupTable {
     pub(super) sessions: Sessions,
-    by_id: OrdMap<SessionId, Arc<Group>>,
+    by_id: OrdMap<SessionId, Arc<SubscriberGroup>>,
     /// How many have queues.
     queued_by_space: OrdMap<SpaceId, u64>,
 }
 
 impl GroupTable {
-    fn find(&self, principal: &Principal, filter: &str) -> Option<&Arc<Group>> {
+    fn find(&self, principal: &Principal, filter: &str) -> Option<&Arc<SubscriberGroup>> {
         self.by_id.get(&self.sessions.with_client_id(principal, filter).next()?)
     }
 
-    fn insert(&mut self, group: Arc<Group>) {
+    fn insert(&mut self, group: Arc<SubscriberGroup>) {
         self.remove(group.session.id);
         if group.queued_since.is_some() {
             *self.queued_by_space.entry(group.session.principal.space()).or_insert(0) += 1;
@@ -87,7 +87,8 @@ impl GroupTable {
     }
 }
 
-/// No two stamps are equal, so this is as good as a random number, and the same on every node. The mixing is SplitMix64.
+/// No two stamps are equal, so this is as good as a random number, and the same on every node. The mixing is
+/// SplitMix64.
 fn drawn_id(Stamp { term, index, serial }: Stamp) -> QueueId {
     let mix = |number: u64| {
         let number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -98,7 +99,7 @@ fn drawn_id(Stamp { term, index, serial }: Stamp) -> QueueId {
 }
 
 /// Not again if it was just noted: a lost node may take all members of a group with it.
-fn note_change(group: &Group, events: &mut Vec<Event>) {
+fn note_change(group: &SubscriberGroup, events: &mut Vec<Event>) {
     let is_noted =
         |event: &Event| matches!(event, Event::GroupChanged { session } if session.id == group.session.id);
     if !events.iter().rev().take(NOTED_WITHIN).any(is_noted) {
@@ -108,12 +109,12 @@ fn note_change(group: &Group, events: &mut Vec<Event>) {
 
 impl Catalog {
     /// The group with this identifier.
-    pub fn group(&self, id: SessionId) -> Option<&Arc<Group>> {
+    pub fn group(&self, id: SessionId) -> Option<&Arc<SubscriberGroup>> {
         self.groups.by_id.get(&id)
     }
 
     /// All groups, in order of their identifiers.
-    pub fn groups(&self) -> impl Iterator<Item = &Arc<Group>> {
+    pub fn groups(&self) -> impl Iterator<Item = &Arc<SubscriberGroup>> {
         self.groups.by_id.values()
     }
 
@@ -147,7 +148,7 @@ impl Catalog {
     /// A session has subscribed with a filter, perhaps once more.
     pub(super) fn join_group(&mut self, member: &Session, filter: &str, events: &mut Vec<Event>) {
         let Some((_, topic_filter)) = split_shared(filter) else { return };
-        let known = self.groups.find(&member.principal, filter).map(|group| Group::clone(group));
+        let known = self.groups.find(&member.principal, filter).map(|group| SubscriberGroup::clone(group));
         let mut group = known.unwrap_or_else(|| {
             let (id, subscriptions) = (drawn_id(self.draw_stamp()).group(), Subscriptions::default());
             let session = Session {
@@ -158,7 +159,7 @@ impl Catalog {
                 subscriptions,
                 ..member.clone()
             };
-            Group { session: Arc::new(session), members: Vec::new(), queued_since: None }
+            SubscriberGroup { session: Arc::new(session), members: Vec::new(), queued_since: None }
         });
         if !group.members.contains(&member.id) {
             group.members.push(member.id);
@@ -184,7 +185,7 @@ impl Catalog {
     /// A session has a filter no more.
     pub(super) fn leave_group(&mut self, member: &Session, filter: &str, events: &mut Vec<Event>) {
         let found = split_shared(filter).and_then(|_| self.groups.find(&member.principal, filter));
-        let Some(mut group) = found.map(|group| Group::clone(group)) else { return };
+        let Some(mut group) = found.map(|group| SubscriberGroup::clone(group)) else { return };
         group.members.retain(|id| *id != member.id);
         note_change(&group, events);
         if group.members.is_empty() {
@@ -211,7 +212,7 @@ impl Catalog {
     }
 
     /// Puts back a group of a snapshot, after its members.
-    pub(super) fn insert_group(&mut self, group: Arc<Group>) -> Result<(), Rejection> {
+    pub(super) fn insert_group(&mut self, group: Arc<SubscriberGroup>) -> Result<(), Rejection> {
         let (id, principal) = (group.session.id, &group.session.principal);
         let is_member = |member: &SessionId| {
             let session = self.session(*member).filter(|it| it.principal == *principal);

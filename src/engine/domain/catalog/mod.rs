@@ -76,7 +76,7 @@ pub use entity::{
     StoredMessage, TopicAliases,
 };
 pub use event::{Event, Outcome};
-pub use groups::{GROUP_MEMBERS_MAX, Group};
+pub use groups::{GROUP_MEMBERS_MAX, SubscriberGroup};
 pub use messages::Selection;
 pub use operation::{IdempotencyKey, IdempotencyRecord, Operation, OperationMetadata, OperationResponse};
 pub use page::{Page, PageError, PageRequest, PageToken};

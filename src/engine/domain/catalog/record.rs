@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource, StoredMessage};
-use super::groups::Group;
+use super::groups::SubscriberGroup;
 use super::operation::{IdempotencyRecord, Operation};
 use super::parts::CommandPart;
 use super::rejection::Rejection;
@@ -113,7 +113,7 @@ pub enum Record {
         seen: Option<Arc<Seen>>,
     },
     /// A group.
-    Group(Arc<Group>),
+    Group(Arc<SubscriberGroup>),
     /// A will.
     Will(Arc<PendingWill>),
     /// The index of the entry that last published a will.

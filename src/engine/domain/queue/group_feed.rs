@@ -1,7 +1,8 @@
 //! A group's queues on their way to its members on one thread.
 //!
 //! A pure machine. It asks each partition for as much as the members have room for, and keeps what comes until a member
-//! takes it. What no member takes, or a lost one held, is given back, so that the [`super::dealer`] offers it to others.
+//! takes it. What no member takes, or a lost one held, is given back, so that the [`super::dealer`] offers it to
+//! others.
 
 use std::collections::VecDeque;
 use std::ops::Range;

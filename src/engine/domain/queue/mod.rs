@@ -114,8 +114,8 @@ impl QueueLimits {
 /// after its node is lost.
 pub const SPAN: u64 = 1000;
 
-/// A session's message has its number modulo this, plus one, as its packet identifier. So every node repeats it with the
-/// same (MQTT-4.4.0-1). The higher identifiers are for the messages of groups.
+/// A session's message has its number modulo this, plus one, as its packet identifier. So every node repeats it with
+/// the same (MQTT-4.4.0-1). The higher identifiers are for the messages of groups.
 pub const IDENTIFIERS: u64 = 32_768;
 
 /// The place before a message of a queue. Its bytes are part of it, so that moving a queue's head needs no reading.

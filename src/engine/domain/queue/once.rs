@@ -47,7 +47,8 @@ impl Seen {
             self.serials.remove(self.lowest..tag.lowest);
             self.lowest = tag.lowest;
         }
-        // The client has left a message open for good. Forgetting risks a duplicate; raising `lowest` would risk a loss.
+        // The client has left a message open for good. Forgetting risks a duplicate; raising `lowest` would risk a
+        // loss.
         if let Some(oldest) = self.serials.first().filter(|_| self.serials.len() > SEEN_RUNS_MAX).cloned() {
             self.serials.remove(oldest);
         }

@@ -135,7 +135,8 @@ impl Partition {
 
     fn changing(&mut self, id: QueueId, created: Stamp) -> &mut Queue {
         // So that the first packet identifier is 1, as clients are used to.
-        let first = QueuePosition { number: self.state.first_number.next_multiple_of(IDENTIFIERS), offset: 0 };
+        let first =
+            QueuePosition { number: self.state.first_number.next_multiple_of(IDENTIFIERS), offset: 0 };
         let new = || QueueState { head: first, end: first, created, ..QueueState::default() };
         let queue =
             self.queues.entry(id).or_insert_with(|| Box::new(Queue { state: new(), ..Queue::default() }));

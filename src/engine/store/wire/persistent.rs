@@ -9,8 +9,8 @@ use super::resource::{own, qos_from_wire, time};
 use super::session::{id_from_wire, id_to_wire, session_from_wire, session_to_wire};
 use super::{WireError, required};
 use crate::domain::catalog::{
-    Group, PendingWill, QueueLimitsPatch, Record, SessionRequest, SessionSettings, SessionSettingsPatch,
-    WillStage,
+    PendingWill, QueueLimitsPatch, Record, SessionRequest, SessionSettings, SessionSettingsPatch,
+    SubscriberGroup, WillStage,
 };
 use crate::domain::queue::once::Seen;
 use crate::domain::queue::{QueueId, QueueLimits};
@@ -142,7 +142,7 @@ pub(super) fn persistent_from_wire(stored: pb::PersistentSession) -> Result<Reco
     Ok(Record::PersistentSession { session: Arc::new(session), state: Arc::new(state), seen })
 }
 
-pub(super) fn group_to_wire(group: &Group) -> pb::Group {
+pub(super) fn group_to_wire(group: &SubscriberGroup) -> pb::Group {
     pb::Group {
         session: Some(session_to_wire(&group.session)),
         members: group.members.iter().copied().map(id_to_wire).collect(),
@@ -150,8 +150,8 @@ pub(super) fn group_to_wire(group: &Group) -> pb::Group {
     }
 }
 
-pub(super) fn group_from_wire(stored: pb::Group) -> Result<Group, WireError> {
-    Ok(Group {
+pub(super) fn group_from_wire(stored: pb::Group) -> Result<SubscriberGroup, WireError> {
+    Ok(SubscriberGroup {
         session: Arc::new(session_from_wire(required(stored.session, "session")?)?),
         members: stored.members.into_iter().map(Some).map(id_from_wire).collect::<Result<_, _>>()?,
         queued_since: stored.queued_since.map(Some).map(stamp_from_wire).transpose()?,

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::Fixture;
 use super::persistent::{EXPIRY_S, PARTITIONS, keeping};
 use super::sessions::id;
-use crate::domain::catalog::{Command, Event, GROUP_MEMBERS_MAX, Group, SetPermanent};
+use crate::domain::catalog::{Command, Event, GROUP_MEMBERS_MAX, SetPermanent, SubscriberGroup};
 use crate::domain::id::RegistryId;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::PublishTag;
@@ -21,9 +21,9 @@ impl Fixture {
         self.change(connection, &[(FILTER, QoS::ExactlyOnce)], &[], 9).unwrap()[0]
     }
 
-    fn only_group(&self) -> Group {
+    fn only_group(&self) -> SubscriberGroup {
         assert_eq!(self.catalog.group_count(), 1);
-        Group::clone(self.catalog.groups().next().unwrap())
+        SubscriberGroup::clone(self.catalog.groups().next().unwrap())
     }
 }
 

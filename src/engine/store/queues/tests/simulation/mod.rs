@@ -3,7 +3,8 @@
 //! Real are the partitions with their Raft cores, the queues' machine and leaders, feeds, and the catalog as a value.
 //! The [`world`] around them is a model: the catalog has one history that reaches each [`node`] late, frames are
 //! delayed and lost, and disks forget what was not synced. [`faults`] overlap, while [`clients`] publish and consume:
-//! a [`meter`] and each [`consumer`] over a [`connection`], and each [`worker`] of a group. The [`checker`] reads what they saw.
+//! a [`meter`] and each [`consumer`] over a [`connection`], and each [`worker`] of a group. The [`checker`] reads what
+//! they saw.
 //!
 //! `ROOKERY_SIMULATION_SEEDS=FIRST..END` runs other seeds.
 
