@@ -13,12 +13,15 @@ use crate::api::member_reports::MemberReports;
 use crate::api::operators::Overview;
 
 /// The connections of the members that have one.
-pub fn connections<'a>(catalog: &'a Catalog, group: &'a Group) -> impl Iterator<Item = SessionId> + 'a {
+pub fn connections<'a>(
+    catalog: &'a Catalog,
+    group: &'a SubscriberGroup,
+) -> impl Iterator<Item = SessionId> + 'a {
     group.members.iter().filter_map(|id| Some(SessionParts::find(catalog, *id)?.connection?.id))
 }
 
 /// The highest QoS that a member was granted. That of the group's own subscription only says whether it has queues.
-pub fn highest_qos(catalog: &Catalog, group: &Group) -> Option<QoS> {
+pub fn highest_qos(catalog: &Catalog, group: &SubscriberGroup) -> Option<QoS> {
     let granted = |id: &SessionId| Some(catalog.session(*id)?.subscriptions.get(group.filter())?.qos);
     group.members.iter().filter_map(granted).max()
 }
