@@ -128,12 +128,6 @@ const BEFORE: &[Case] = &[
     ),
     (
         "MQTT 3.1",
-        "a PUBREL that is repeated has DUP",
-        "a > 10 'MQIsdp' 03 c0 003c 'k7' LOGIN; a < 20 00 00; a > 34 'k/7' 0001; a < 50 0001; a > 62 0001; a < 70 0001
-         a > e0; a closed; c > 10 'MQIsdp' 03 c0 003c 'k7' LOGIN; c < 20 00 00; c > 6a 0001; c < 70 0001",
-    ),
-    (
-        "MQTT 3.1",
         "its CONNACK has no flag for a session that is present",
         "a > 10 'MQIsdp' 03 c0 003c 'k4' LOGIN; a < 20 00 00; a > 82 0001 'k/4' 01; a < 90 0001 01; a > e0; a closed
          b > 32 'k/4' 0001 \"x\"; b < 40 0001; c > 10 'MQIsdp' 03 c0 003c 'k4' LOGIN; c < 20 00 00; c < 32 'k/4' ID \"x\"",
@@ -143,6 +137,15 @@ const BEFORE: &[Case] = &[
 #[test]
 fn sessions_of_version_3_1_1_are_kept() {
     run(play(4, Role::B, BEFORE));
+}
+
+/// MQTT 3.1 sets DUP in every packet that it repeats, where later versions have reserved flags.
+#[test]
+fn a_pubrel_of_version_3_1_is_repeated_with_dup() {
+    let script = "a > 10 'MQIsdp' 03 c0 003c 'k' LOGIN; a < 20 00 00; a > 34 'k' 0001; a < 50 0001; a > e0; a closed
+                  c > 10 'MQIsdp' 03 c0 003c 'k' LOGIN; c < 20 00 00; c > 6a 0001; c < 70 0001
+                  d > 6a 0001; d closed";
+    run(play(4, Role::B, &[("MQTT 3.1", "PUBREL with DUP, which MQTT 3.1.1 must not send", script)]));
 }
 
 #[test]
