@@ -9,7 +9,7 @@ use rookery_harness::runtime::{run as block_on, until};
 use serde_json::{Value, json};
 
 use crate::operators::{call, json, run};
-use crate::{BINARY, failed, field, id};
+use crate::{BINARY, failed, field, id, text};
 
 const PASSWORD: &str = "Passw0rdForDevice";
 const SHARED: &str = "$share/workers/$devices/+/events/#";
@@ -115,7 +115,7 @@ fn its_queues_are_one(node: &Node, group: &str) {
 }
 
 #[test]
-fn any_node_says_which_member_is_slow() {
+fn any_node_says_which_member_is_slow_and_who_does_not_answer() {
     let cluster = Cluster::start(BINARY, Options::three(Way::of_choice()));
     let json = |arguments: &[&str]| -> Value {
         serde_json::from_str(&cluster.run(0, &[arguments, &["--format", "json"]].concat()))
@@ -142,5 +142,18 @@ fn any_node_says_which_member_is_slow() {
         assert_eq!(found, [("stuck", "slow", "1", false), ("idle", "ok", "0", true)], "{shown}");
         assert_ne!(members[0][3], members[1][3], "they are on two nodes");
         until("it is counted", || ops::metric(&first, "rookery_group_members_slow") == Some(1.0)).await;
+
+        let _kept = member(&second, &registry, Connect::new("kept").persistent(u32::MAX), SHARED).await;
+        until("it has queues", || json(&["group", "list"])[0].get("queue").is_some()).await;
+        cluster.kill(1);
+        cluster.kill(2);
+        let alone = cluster.command(0, &["group", "show", &id(&group)]);
+        let (shown, notes) = (text(&alone.stdout), text(&alone.stderr));
+        assert_eq!(
+            rows(&shown).iter().map(|row| row[2]).collect::<Vec<_>>(),
+            ["unknown"; 3],
+            "{shown}{notes}"
+        );
+        assert!(notes.contains("no answer from partition") && notes.contains("slow is not known"), "{notes}");
     });
 }
