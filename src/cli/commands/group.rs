@@ -22,7 +22,7 @@ const GROUPS: &str = "rookery.admin.v1.GroupService";
 const GROUP_COLUMNS: &[Column] = &[
     ID,
     ENTITY,
-    Column::new("NAME", "entity_name").place(1),
+    Column::new("NAME", "entity_name").place(3),
     Column::new("GROUP", "name"),
     Column::new("FILTER", "topic_filter").place(5),
     Column::new("MEMBERS", "members"),
@@ -30,18 +30,18 @@ const GROUP_COLUMNS: &[Column] = &[
     Column::new("SLOW", "slow_members"),
     WAITING,
     Column::new("BYTES", "bytes").place(7),
-    OLDEST_AT,
+    OLDEST_AT.place(1),
     DROPPED,
 ];
 
 const MEMBER_COLUMNS: &[Column] = &[
-    Column::new("SESSION", "id").whole().place(2),
+    Column::new("SESSION", "id").whole(),
     CLIENT_ID.place(0),
     Column::new("STATE", "state"),
-    Column::new("NODE", "node").place(1),
+    Column::new("NODE", "node").place(2),
     Column::new("QOS", "qos").place(5),
     Column::new("IN FLIGHT", "in_flight_messages"),
-    Column::new("UNACKNOWLEDGED FOR", "waited"),
+    Column::new("UNACKNOWLEDGED FOR", "waited").place(1),
     Column::new("ADDRESS", "address").place(4),
     OFFLINE_SINCE,
 ];
