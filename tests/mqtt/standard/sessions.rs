@@ -142,7 +142,8 @@ fn sessions_of_version_3_1_1_are_kept() {
 /// MQTT 3.1 sets DUP in every packet that it repeats, where later versions have reserved flags.
 #[test]
 fn a_pubrel_of_version_3_1_is_repeated_with_dup() {
-    let script = "a > 10 'MQIsdp' 03 c0 003c 'k' LOGIN; a < 20 00 00; a > 34 'k' 0001; a < 50 0001; a > e0; a closed
+    let script =
+        "a > 10 'MQIsdp' 03 c0 003c 'k' LOGIN; a < 20 00 00; a > 34 'k' 0001; a < 50 0001; a > e0; a closed
                   c > 10 'MQIsdp' 03 c0 003c 'k' LOGIN; c < 20 00 00; c > 6a 0001; c < 70 0001
                   d > 6a 0001; d closed";
     run(play(4, Role::B, &[("MQTT 3.1", "PUBREL with DUP, which MQTT 3.1.1 must not send", script)]));
