@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use actix_rt::ArbiterHandle;
+use actix_rt::{Arbiter, ArbiterHandle};
 use futures::{FutureExt as _, stream};
 use rookery_background::task;
 use rookery_engine::actors::connection;
@@ -17,6 +17,7 @@ use rookery_engine::net::listener::{
 };
 use rookery_engine::net::proxy_header::Proxies;
 use rookery_engine::net::tls::{ServerTls, TlsSettings};
+use rookery_engine::net::transport::Stream;
 use rookery_engine::net::websocket::WebSockets;
 use rookery_engine::observe::audit_log::AuditLog;
 use rookery_engine::observe::health::Checks;
@@ -24,7 +25,7 @@ use rookery_engine::verify::certificate;
 use rookery_proto::transport::{Connection, ConnectionInfo};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
-use tokio::sync::{Notify, Semaphore, mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
 
 use super::api_sessions::ApiSessions;
@@ -267,16 +268,11 @@ fn serve_api(
         .push(service.spawn(task::essential("API server", serving).map(move |()| accepting.abort())));
 }
 
-/// New connections that a thread begins between two looks at its sockets. When a whole fleet connects at once, the
-/// clients that are there would otherwise wait behind all of it.
-const BEGUN_AT_ONCE: usize = 8;
-
 /// Spreads new MQTT connections over the connection threads.
 struct ConnectionSpreader {
     environment: Arc<Environment>,
     websockets: Arc<WebSockets>,
-    /// Each with the permits to begin a connection there.
-    arbiters: Vec<(ArbiterHandle, Arc<Semaphore>)>,
+    arbiters: Vec<ArbiterHandle>,
     next: AtomicUsize,
 }
 
@@ -285,38 +281,27 @@ impl ConnectionSpreader {
         Self {
             environment: Arc::clone(parts.environment),
             websockets: Arc::clone(websockets),
-            arbiters: parts
-                .arbiters
-                .iter()
-                .map(|it| (it.handle(), Arc::new(Semaphore::new(BEGUN_AT_ONCE))))
-                .collect(),
+            arbiters: parts.arbiters.iter().map(Arbiter::handle).collect(),
             next: AtomicUsize::new(0),
         }
     }
 
     fn take(&self, accepted: Accepted) {
         let (environment, websockets) = (Arc::clone(&self.environment), Arc::clone(&self.websockets));
-        let (arbiter, permits) =
-            &self.arbiters[self.next.fetch_add(1, Ordering::Relaxed) % self.arbiters.len()];
+        let arbiter = &self.arbiters[self.next.fetch_add(1, Ordering::Relaxed) % self.arbiters.len()];
         let certificate = accepted.certificate.as_ref().and_then(|der| peer_certificate(der));
         // A thread that has ended takes no connection; dropping it closes it.
-        let permits = Arc::clone(permits);
-        let _ = arbiter.spawn(async move {
-            let _permit = permits.acquire().await;
-            match accepted.transport.attach() {
+        let _ = arbiter.spawn_fn(move || {
+            let stream: std::io::Result<Stream> = accepted.transport.attach();
+            match stream {
                 Ok(stream) => {
-                    connection::start(
-                        &environment,
-                        handover::transport(stream, websockets),
-                        accepted.peer,
-                        certificate,
-                    );
+                    let stream = handover::transport(stream, websockets);
+                    connection::start(&environment, stream, accepted.peer, certificate);
                 }
                 Err(error) => {
                     tracing::debug!(%error, peer = %accepted.peer, "a new connection could not be attached")
                 }
             }
-            tokio::task::yield_now().await;
         });
     }
 }

@@ -3728,22 +3728,19 @@ pub struct Group {
     /// Name of that registry, device or broker; empty if it has none.
     #[prost(string, tag = "7")]
     pub entity_name: ::prost::alloc::string::String,
-    /// When its first member joined.
-    #[prost(message, optional, tag = "8")]
-    pub created_at: ::core::option::Option<::prost_types::Timestamp>,
     /// Including persistent sessions whose clients are away.
-    #[prost(uint32, tag = "9")]
+    #[prost(uint32, tag = "8")]
     pub members: u32,
-    #[prost(uint32, tag = "10")]
+    #[prost(uint32, tag = "9")]
     pub connected_members: u32,
     /// Members that are slow, as far as their nodes answered. Absent in lists of queues.
-    #[prost(uint32, optional, tag = "11")]
+    #[prost(uint32, optional, tag = "10")]
     pub slow_members: ::core::option::Option<u32>,
     /// Whether it has queues: from its first persistent member on.
-    #[prost(bool, tag = "12")]
+    #[prost(bool, tag = "11")]
     pub persistent: bool,
     /// Its queues together, as far as their partitions answered. Absent if it has none, or no partition answered.
-    #[prost(message, optional, tag = "13")]
+    #[prost(message, optional, tag = "12")]
     pub queue: ::core::option::Option<QueueState>,
 }
 impl ::prost::Name for Group {

@@ -2554,6 +2554,9 @@ pub struct QueueExchanges {
     pub seen: ::core::option::Option<SeenSerials>,
     #[prost(uint32, optional, tag = "8")]
     pub home: ::core::option::Option<u32>,
+    /// Messages after the head that have had their PUBREC.
+    #[prost(message, repeated, tag = "9")]
+    pub received: ::prost::alloc::vec::Vec<QueueRange>,
 }
 impl ::prost::Name for QueueExchanges {
     const NAME: &'static str = "QueueExchanges";
@@ -2703,6 +2706,9 @@ pub mod queue_command {
         /// Absent if the head is to stay.
         #[prost(fixed64, optional, tag = "2")]
         pub oldest_at: ::core::option::Option<u64>,
+        /// Then also messages that have had their PUBREC.
+        #[prost(message, repeated, tag = "3")]
+        pub received: ::prost::alloc::vec::Vec<super::QueueRange>,
     }
     impl ::prost::Name for Acknowledge {
         const NAME: &'static str = "Acknowledge";

@@ -7,8 +7,8 @@ use rookery_engine::domain::session::SessionId;
 use rookery_engine::mqtt::qos::QoS;
 use rookery_proto::rookery::admin::v1 as pb;
 
+use super::entity_type;
 use super::session::{SessionParts, queue_state};
-use super::{entity_type, timestamp};
 use crate::api::member_reports::MemberReports;
 use crate::api::operators::Overview;
 
@@ -46,7 +46,6 @@ pub fn summary(
         entity_id: principal.id().to_owned(),
         entity_type: entity_type(principal).to_owned(),
         entity_name: catalog.name_of(principal).to_owned(),
-        created_at: Some(timestamp(group.session.opened_at)),
         members: count(group.members.len()),
         connected_members: count(connections(catalog, group).count()),
         slow_members: reports.map(slow).map(count),

@@ -3,7 +3,7 @@
 import { get, staleSince } from '../api.js';
 import { mayEndSessions } from '../caller.js';
 import { fill, make } from '../dom.js';
-import { bytes, duration, exact, number, when } from '../format.js';
+import { bytes, duration, number, when } from '../format.js';
 import { t } from '../i18n.js';
 import { idText } from '../parts/copy.js';
 import { groupActions, membership, ownerOf, unanswered } from '../parts/groups.js';
@@ -70,7 +70,6 @@ const about = (group) =>
       [t('sessions.client'), ownerOf(group)],
       [t('group.members'), membership(group)],
       ['ID', idText(group.id)],
-      [t('created'), exact(group.createdAt)],
     ]),
   );
 

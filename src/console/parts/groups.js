@@ -20,7 +20,6 @@ import { table } from './table.js';
  * @property {string} entityType
  * @property {string} entityId
  * @property {string} entityName
- * @property {string} createdAt
  * @property {number} members
  * @property {number} connectedMembers
  * @property {number} [slowMembers] not known in the list of queues

@@ -12,6 +12,7 @@ use std::time::Duration;
 use actix::fut::WrapFuture;
 use actix::prelude::{ActorFutureExt, Addr, AsyncContext, Context};
 use bytes::Bytes;
+use futures::FutureExt as _;
 use smol_str::SmolStr;
 use tracing::Span;
 use zeroize::Zeroizing;
@@ -367,10 +368,13 @@ impl ConnectionActor {
                     .identity
                     .as_ref()
                     .map(|it| ClientName::new(&it.principal, &connecting.client_id));
-                match client.and_then(|client| self.environment.session_leases.earlier_wills(client)) {
-                    Some(wills) => return self.proceed_after(wills, ConnectStage::Begin(space), context),
-                    None => self.proceed(&mut shard.borrow_mut(), ConnectStage::Begin(space), context),
+                if let Some(wills) = client.and_then(|it| self.environment.session_leases.earlier_wills(it)) {
+                    return self.proceed_after(wills, ConnectStage::Begin(space), context);
                 }
+                if let Some(turn) = shard.borrow_mut().await_turn() {
+                    return self.proceed_after(turn.map(drop), ConnectStage::Begin(space), context);
+                }
+                self.proceed(&mut shard.borrow_mut(), ConnectStage::Begin(space), context)
             }
             Err(NotAttached::NoLeader) => {
                 connecting.session_lease = None;

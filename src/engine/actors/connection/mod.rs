@@ -42,17 +42,18 @@ use crate::actors::environment::Environment;
 use crate::actors::message::ReceivedPacket;
 use crate::actors::session::authenticator::{PeerCertificate, TokenLogin};
 use crate::actors::shard::link::{Link, RetainedTurn};
-use crate::actors::shard::{self, ShardState};
+use crate::actors::shard::{self, DUP_FLAG, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::actors::space_actor::messages::{Attached, Subscribed, Unsubscribed};
 use crate::domain::queue::IDENTIFIERS;
 use crate::domain::window::Answer;
-use crate::mqtt::frame::{Frame, FrameLimits, next_frame};
+use crate::mqtt::frame::{FIXED_HEADER_BYTES_MAX, Frame, FrameLimits, next_frame, packet_bytes_needed};
 use crate::mqtt::packet::acknowledge::Acknowledgement;
 use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::packet::control::encode_pingresp;
 use crate::mqtt::packet::{ClientPacket, decode_next_packet};
 use crate::mqtt::packet_type::PacketType;
+use crate::mqtt::version::Version;
 use crate::mqtt::violation::Violation;
 
 /// Where a connection is in its life.
@@ -201,6 +202,14 @@ impl ConnectionActor {
             let frame = match next_frame(&bytes[consumed..], limits) {
                 Ok(Some(frame)) => frame,
                 Ok(None) => break,
+                Err(Violation::ReservedFlags { .. }) if self.is_repeated_in_3_1(bytes[consumed]) => {
+                    let taken = self.handle_without_dup(shard, &bytes[consumed..], context);
+                    consumed += taken;
+                    if taken == 0 || self.link.paused.get() || self.link.is_closing() {
+                        break;
+                    }
+                    continue;
+                }
                 Err(violation) => {
                     return consumed + self.handle_unread(shard, &bytes[consumed..], violation);
                 }
@@ -228,6 +237,28 @@ impl ConnectionActor {
             }
         }
         consumed
+    }
+
+    /// MQTT 3.1 sets DUP also in a PUBREL, SUBSCRIBE or UNSUBSCRIBE that is sent again. Later versions forbid that.
+    #[cold]
+    fn is_repeated_in_3_1(&self, first_byte: u8) -> bool {
+        self.link.version.get() == Version::V3_1 && matches!(first_byte, 0x6a | 0x8a | 0xaa)
+    }
+
+    /// Handles the packet that `bytes` begin with as if it had no DUP. Returns how many bytes it took.
+    #[cold]
+    fn handle_without_dup(
+        &mut self,
+        shard: &mut ShardState,
+        bytes: &[u8],
+        context: &mut Context<Self>,
+    ) -> usize {
+        let first_bytes =
+            |count: usize| [&[bytes[0] & !DUP_FLAG], &bytes[1..count.min(bytes.len())]].concat();
+        let limits = FrameLimits { packet_bytes_max: self.packet_bytes_max };
+        // A header that is incomplete or wrong is dealt with as any other.
+        let length = packet_bytes_needed(&first_bytes(FIXED_HEADER_BYTES_MAX), limits).ok().flatten();
+        self.handle_packets(shard, &first_bytes(length.unwrap_or(FIXED_HEADER_BYTES_MAX)), context)
     }
 
     #[cold]

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Flow;
-use super::queued::deliver_once;
 use super::refuse::{is_bridge_state, over_rate, version};
 use super::session::LiveSession;
 use crate::actors::address::slot::{OutboxSlot, PendingSlot};
@@ -161,7 +160,13 @@ impl LiveSession {
         shard.begin_sample(1);
         let missing = match tag {
             None => fan_out::deliver(shard, &route, &message, pending),
-            Some(_) => deliver_once(environment, shard, &route, &message, pending),
+            Some(_) => fan_out::deliver_once(
+                shard,
+                (&environment.spaces, &environment.catalog),
+                &route,
+                &message,
+                pending,
+            ),
         };
         shard.end_sample();
         let Some(packet_identifier) = packet.packet_identifier else { return Flow::Continue };

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use super::Flow;
 use super::refuse::{over_rate, version};
 use super::session::LiveSession;
-use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
+use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::environment::Environment;
 use crate::actors::message::OutgoingMessage;
-use crate::actors::message::route::{PacketOptions, QueuedRoute, Route};
+use crate::actors::message::route::{PacketOptions, QueuedRoute};
 use crate::actors::refusal::MessageRefusal;
 use crate::actors::routing::fan_out;
 use crate::actors::shard::frame::{AcknowledgedFrame, encode_acknowledged, encode_plain};
@@ -35,22 +35,6 @@ use crate::store::queues::PartitionLoad;
 
 /// Most queued messages that are sent in one go before the thread's other connections get their turn.
 const SENT_AT_ONCE_MAX: usize = 256;
-
-/// As [`fan_out::deliver`]. The sessions of this node do not get a message with a tag that they have had.
-pub(super) fn deliver_once(
-    environment: &Environment,
-    shard: &mut ShardState,
-    route: &Route,
-    message: &OutgoingMessage<'_>,
-    pending: Option<PendingSlot>,
-) -> u16 {
-    let tag = message.tag.filter(|_| !route.names.is_empty());
-    if tag.is_none_or(|tag| environment.spaces.seen.insert(tag, &environment.catalog)) {
-        fan_out::deliver(shard, route, message, pending)
-    } else {
-        fan_out::deliver_elsewhere(shard, route, message, pending)
-    }
-}
 
 /// The packet identifiers of the messages with QoS 2 among the complete packets of `bytes`. A client that sends many
 /// at once has their serials recorded together.
@@ -113,7 +97,13 @@ impl LiveSession {
         if !route.direct.is_empty() {
             let message = OutgoingMessage::new(packet.payload, packet.properties, packet.qos);
             let message = OutgoingMessage { publisher: Some(slot), tag, ..message };
-            missing += deliver_once(environment, shard, &route.direct, &message, Some(pending));
+            missing += fan_out::deliver_once(
+                shard,
+                (&environment.spaces, &environment.catalog),
+                &route.direct,
+                &message,
+                Some(pending),
+            );
         }
         let answer = PublishAnswer::new(packet.qos, packet_identifier, Reason::Success);
         shard.answer_publish(slot, answer, missing, settings.storing_messages_max);

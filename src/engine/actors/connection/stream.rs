@@ -130,6 +130,9 @@ impl Stream for ReadStream {
         if this.link.read_again_at.get().is_some() || shard::current().borrow().congested() {
             return Poll::Pending;
         }
+        if !this.link.is_live.get() && !shard::current().borrow_mut().may_read_early(this.slot.into()) {
+            return Poll::Pending;
+        }
         let reason = match std::task::ready!(this.poll_read(task)) {
             Ok((0, _)) => CloseReason::StreamEnded,
             Ok((length, received)) => return Poll::Ready(Some(ReadEvent::Bytes { length, received })),

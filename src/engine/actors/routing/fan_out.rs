@@ -10,8 +10,10 @@ use crate::actors::shard::frame::{self, AcknowledgedFrame, SharedPayload};
 use crate::actors::shard::inbox::ShardBatch;
 use crate::actors::shard::{ShardState, Shards};
 use crate::actors::space::groups::ConnectedMember;
+use crate::actors::space::table::Spaces;
 use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::qos::QoS;
+use crate::store::CatalogHandle;
 
 /// A message for the subscribers of one name with the same options, encoded at most once without an acknowledgement and
 /// once with one.
@@ -89,22 +91,46 @@ pub fn deliver(
         return 0;
     }
     deliver_here(shard, route, message);
-    if route.is_local() { 0 } else { deliver_elsewhere(shard, route, message, pending) }
+    if route.is_local() {
+        0
+    } else {
+        shard.forward(route, message, pending) + deal(shard, route, message, pending)
+    }
 }
 
-/// As [`deliver`], without the sessions of this node, apart from members of groups.
+/// As [`deliver`], for a message with a tag. The sessions and the groups that have had it from this node are left out;
+/// other nodes look for themselves.
+#[inline(never)]
+pub fn deliver_once(
+    shard: &mut ShardState,
+    (spaces, catalog): (&Spaces, &CatalogHandle),
+    route: &Route,
+    message: &OutgoingMessage<'_>,
+    pending: Option<PendingSlot>,
+) -> u16 {
+    let Some(tag) = message.tag.filter(|_| !route.is_empty()) else {
+        return deliver(shard, route, message, pending);
+    };
+    if !route.names.is_empty() && spaces.seen.insert(tag, catalog) {
+        deliver_here(shard, route, message);
+    }
+    let is_dealt = !route.groups.is_empty() && spaces.dealt.insert(tag, catalog);
+    shard.forward(route, message, pending) + if is_dealt { deal(shard, route, message, pending) } else { 0 }
+}
+
+/// Returns how many members on other nodes have yet to acknowledge the message.
 #[inline]
-pub fn deliver_elsewhere(
+fn deal(
     shard: &mut ShardState,
     route: &Route,
     message: &OutgoingMessage<'_>,
     pending: Option<PendingSlot>,
 ) -> u16 {
-    let mut missing = shard.forward(route, message, pending);
-    for target in &route.groups {
-        missing = missing.saturating_add(shard.deal(target, message, pending));
-    }
-    missing
+    // A publish waits for fewer receivers than a number of two bytes can count; further groups get it all the same.
+    let awaited = |missing: u16| pending.filter(|_| missing < u16::MAX / 2);
+    route.groups.iter().fold(0, |missing, target| {
+        (missing + shard.deal(target, message, awaited(missing))).min(u16::MAX / 2)
+    })
 }
 
 /// Passes a burst on as it came, to the [`Route::verbatim_targets`].
@@ -120,6 +146,8 @@ pub(crate) fn deliver_burst(shard: &mut ShardState, shards: &[ShardTargets], bur
     }
 }
 
+// Inlined, because a call costs 2 % of the instructions of a message.
+#[inline(always)]
 fn deliver_here(shard: &mut ShardState, route: &Route, message: &OutgoingMessage<'_>) {
     let mut scratch = std::mem::take(&mut shard.scratch);
     for group in &route.names {

@@ -14,7 +14,7 @@ use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
 
 /// The DUP bit in the first byte of a PUBLISH.
-pub(super) const DUP_FLAG: u8 = 0x08;
+pub const DUP_FLAG: u8 = 0x08;
 
 impl ShardState {
     /// Handles the client's acknowledgement of a message that it was sent, and sends what the window has room for now.

@@ -1,7 +1,10 @@
-//! What a shard keeps for the partitions; [`super::queueing`] and [`super::sharing`] work with it.
+//! What a shard keeps for [`super::queueing`], [`super::sharing`] and [`super::pacing`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::oneshot;
 
 use super::inbox::Recorded;
 use crate::actors::address::slot::{LocalSlot, PendingSlot};
@@ -27,10 +30,6 @@ pub(super) struct Queueing {
     pub(super) progress: BTreeSet<LocalSlot>,
     pub(super) urgent: BTreeSet<LocalSlot>,
     pub(super) is_progress_timed: bool,
-    /// Pages that have come, and wait for their turn. Each connection asks for one at a time.
-    pub(super) pages: VecDeque<(LocalSlot, QueuePage)>,
-    /// What the pages count for that were taken since the thread last looked at its sockets.
-    pub(super) paged_bytes: usize,
     /// Connections that are not read until a batch is applied.
     pub(super) paused: Vec<LocalSlot>,
     /// Connections whose messages are not answered, with the partition whose disk is full.
@@ -76,4 +75,22 @@ pub(super) struct GroupConsumer {
     /// Since when messages wait for a member.
     pub(super) waits_since_tick: u32,
     pub(super) is_due: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Pacing {
+    /// What is left for this round.
+    pub(super) allowance: Duration,
+    /// When it was used up.
+    pub(super) exhausted_at: Option<Instant>,
+    /// Connections that may have sent their CONNECT. Each connection waits for one thing at a time.
+    pub(super) newcomers: VecDeque<LocalSlot>,
+    pub(super) waiting: VecDeque<Paced>,
+}
+
+/// Work that waits for its round.
+pub(super) enum Paced {
+    Read(LocalSlot),
+    Step(oneshot::Sender<()>),
+    Page(LocalSlot, QueuePage),
 }

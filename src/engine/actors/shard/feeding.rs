@@ -27,10 +27,6 @@ use crate::store::queues::Fetch;
 /// Unwritten bytes of a connection above which it is sent no further queued messages for the moment.
 const UNWRITTEN_BYTES_MAX: usize = 256 * 1024;
 
-/// Bytes of pages that are sent between two looks at the sockets. Each page also counts for the write that it takes.
-const PAGED_BYTES_MAX: usize = 64 * 1024;
-const PAGE_OVERHEAD_BYTES: usize = 2048;
-
 impl ShardState {
     /// From now on the connection, which was opened at `connection`, is sent its queue.
     pub fn begin_feed(&mut self, target: LocalSlot, address: QueueAddress, connection: Stamp) {
@@ -54,6 +50,7 @@ impl ShardState {
         for change in ended.feed.report().changes {
             self.change_queue(ended.address, ended.epoch, change);
         }
+        self.release_unused(ended);
         let detach = QueueChange::Detach { connection: ended.connection, sent: ended.feed.sent_below() };
         self.change_queue(ended.address, ended.epoch, detach);
     }
@@ -81,45 +78,16 @@ impl ShardState {
     }
 
     /// A page has come.
-    pub(super) fn fed(&mut self, target: LocalSlot, page: QueuePage) {
-        self.queueing.pages.push_back((target, page));
-        self.wake_queueing();
-    }
-
-    /// Gives connections their pages, until it is time to look at the sockets. When a fleet wakes, thousands come at
-    /// once, and all other clients of the thread would wait behind them.
-    pub(super) fn take_pages(&mut self) {
-        while self.queueing.paged_bytes < PAGED_BYTES_MAX
-            && let Some((target, page)) = self.queueing.pages.pop_front()
-        {
-            self.queueing.paged_bytes +=
-                PAGE_OVERHEAD_BYTES + (page.end().offset - page.first.offset) as usize;
-            self.take_page(target, page);
-            if self.queueing.paged_bytes >= PAGED_BYTES_MAX {
-                let handle = Arc::clone(&self.shards[usize::from(self.number)]);
-                actix_rt::spawn(async move {
-                    tokio::task::yield_now().await;
-                    handle.control(Control::MorePages);
-                });
-            }
-        }
-    }
-
-    /// The thread has looked at its sockets.
-    pub(super) fn allow_pages(&mut self) {
-        self.queueing.paged_bytes = 0;
-        self.wake_queueing();
-    }
-
-    fn take_page(&mut self, target: LocalSlot, mut page: QueuePage) {
+    pub(super) fn take_page(&mut self, target: LocalSlot, mut page: QueuePage) {
         let Some(outbox) = self.get(target) else { return };
         let (Some(fed), Some(link)) = (&mut outbox.feed, &outbox.link) else { return };
         fed.request = None;
+        let is_first = fed.numbering.is_none();
         fed.numbering.get_or_insert_with(|| {
             let serials = page.exchanges.as_mut().map(|it| std::mem::take(&mut it.serials));
             Numbering::new(serials.unwrap_or_default(), clock::now().nanoseconds / 1000)
         });
-        if std::mem::take(&mut fed.is_awaited) {
+        if is_first && std::mem::take(&mut fed.is_awaited) {
             link.resume();
         }
         fed.feed.take(page);

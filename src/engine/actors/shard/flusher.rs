@@ -148,7 +148,7 @@ fn apply(shard: &mut ShardState, control: Control) {
         Control::GroupChanged(id) => shard.group_changed(id),
         Control::Taken(page) => shard.taken(*page),
         Control::Fed(target, page) => shard.fed(target, page),
-        Control::MorePages => shard.allow_pages(),
+        Control::NextRound => shard.next_round(),
         Control::ReportProgress => shard.report_progress(),
         Control::GoOn(target) => {
             if let Some(link) = shard.get(target).and_then(|outbox| outbox.link.as_ref()) {

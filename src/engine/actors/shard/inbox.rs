@@ -189,8 +189,8 @@ pub enum Control {
     Queued(Vec<PendingSlot>, Vec<(LocalSlot, Recorded)>),
     /// The next page of the connection's queue.
     Fed(LocalSlot, QueuePage),
-    /// Pages that have waited for other clients may be sent.
-    MorePages,
+    /// The thread has looked at its sockets, so work that is paced may go on.
+    NextRound,
     /// The members of a group have changed, or it has ended.
     GroupChanged(QueueId),
     /// The answer to a request for messages of a group.

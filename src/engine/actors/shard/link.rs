@@ -19,6 +19,17 @@ pub enum RetainedTurn {
     Waits,
 }
 
+/// Whether a connection without a session waits for its turn to read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReadTurn {
+    /// It has not asked.
+    None,
+    /// It does.
+    Awaited,
+    /// It may read once.
+    Given,
+}
+
 /// The shared part of a connection: its actor, its read stream and its outbox hold it, all on one thread.
 pub struct Link {
     /// The byte stream. Borrowed for the length of one read or write only.
@@ -52,6 +63,8 @@ pub struct Link {
     pub write_blocked: Cell<bool>,
     /// Retained messages that are still to be sent.
     pub retained: Cell<RetainedTurn>,
+    /// Before it is live.
+    pub read_turn: Cell<ReadTurn>,
 }
 
 impl Link {
@@ -72,6 +85,7 @@ impl Link {
             tail: RefCell::new(Vec::new()),
             write_blocked: Cell::new(false),
             retained: Cell::new(RetainedTurn::Over),
+            read_turn: Cell::new(ReadTurn::None),
         }
     }
 
@@ -124,6 +138,11 @@ impl Link {
     /// Whether the server itself has stopped reading the socket.
     pub fn is_held_up(&self) -> bool {
         self.paused.get() || self.read_again_at.get().is_some()
+    }
+
+    /// Whether it has a reason to end.
+    pub fn is_closing(&self) -> bool {
+        self.close.borrow().is_some()
     }
 
     /// Takes the reason to end, if there is one.

@@ -10,6 +10,7 @@
 //! [`forwarding`] to other nodes, [`queueing`] (in [`batches`]) to the queues of persistent sessions and [`feeding`]
 //! back from them; [`numbering`] prepares what those sessions publish with QoS 2. Members of groups get messages by
 //! [`dealing`], or by [`sharing`] from queues.
+//! [`pacing`] makes a waking fleet take turns with the other clients.
 //! [`deadline`] has the timeouts, on a [`wheel`]; [`wills`] and [`fence`] deal with
 //! ended connections and a lost lease. [`counters`], [`sampler`] and [`backlog`] measure.
 //!
@@ -34,6 +35,7 @@ pub mod inbox;
 pub mod link;
 mod numbering;
 pub mod outbox;
+mod pacing;
 mod queueing;
 mod sampler;
 mod sharing;
@@ -48,6 +50,7 @@ use std::sync::Arc;
 
 use crate::actors::forward::Forwarding;
 
+pub use acknowledgement::DUP_FLAG;
 pub use inbox::{Control, Inspection, SLOW_AFTER_S, ShardHandle, Shards};
 pub use queueing::QueuePublisher;
 pub use state::{OutboxLimits, ShardState};

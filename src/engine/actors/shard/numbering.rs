@@ -5,22 +5,26 @@
 
 use super::batches::PartitionBatch;
 use super::inbox::Recorded;
-use super::outbox::ConnectionFeed;
+use super::outbox::{ConnectionFeed, Outbox};
 use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, PendingSlot};
+use crate::domain::queue::QueueId;
 use crate::domain::queue::command::{QueueChange, QueueCommand};
 use crate::domain::queue::once::{Numbered, Numbering, PublishTag};
+use crate::domain::stamp::Stamp;
 
 impl ShardState {
     fn feed_of(&mut self, target: LocalSlot) -> Option<&mut ConnectionFeed> {
         self.get(target)?.feed.as_deref_mut()
     }
 
-    /// The serials of a connection. While they have not come, the connection is to pause: it is resumed when they do.
     fn numbering(&mut self, target: LocalSlot) -> Option<&mut Numbering> {
-        let fed = self.feed_of(target)?;
-        fed.is_awaited |= fed.numbering.is_none();
-        fed.numbering.as_mut()
+        self.feed_of(target)?.numbering.as_mut()
+    }
+
+    /// The connection is about to pause. It is resumed when its serials have come, or more of them are on record.
+    fn await_serials(&mut self, target: LocalSlot) {
+        self.feed_of(target).into_iter().for_each(|fed| fed.is_awaited = true);
     }
 
     /// The tag of a message, if its serial is on record. If not, the connection calls [`Self::number`] and pauses.
@@ -31,39 +35,89 @@ impl ShardState {
         Some(PublishTag { publisher: self.feed_of(target)?.address, serial, lowest })
     }
 
-    /// Has serials recorded for those of the identifiers that have none. The connection is resumed when they are.
+    /// Has serials recorded for those of the identifiers that have none.
     pub fn number(&mut self, target: LocalSlot, identifiers: impl Iterator<Item = u16>) {
-        let Some((first_serial, identifiers)) = self.numbering(target).map(|it| it.number(identifiers))
-        else {
+        self.await_serials(target);
+        let Some(numbering) = self.numbering(target) else { return };
+        let (first_serial, identifiers) = numbering.number(identifiers);
+        if !identifiers.is_empty() {
+            let unused = numbering.take_unused();
+            self.record_serials(target, first_serial, &identifiers);
+            unused.into_iter().for_each(|identifier| self.release_refused(target, identifier));
+        }
+    }
+
+    /// The batch for the queue of a connection, with the id of that and the stamp of the connection.
+    fn batch_of(&mut self, target: LocalSlot) -> Option<(&mut PartitionBatch, QueueId, Stamp)> {
+        let &mut ConnectionFeed { address, connection, epoch, .. } = self.feed_of(target)?;
+        Some((self.batch(address.partition, epoch), address.queue, connection))
+    }
+
+    fn record_serials(&mut self, target: LocalSlot, first: u64, new: &[u16]) {
+        let Some((PartitionBatch { batch, recorded, .. }, queue, own)) = self.batch_of(target) else {
             return;
         };
-        let Some(fed) = self.feed_of(target).filter(|_| !identifiers.is_empty()) else { return };
-        let (address, connection, epoch) = (fed.address, fed.connection, fed.epoch);
-        let recorded = Recorded::Serials(first_serial + identifiers.len() as u64);
-        self.change_queue(address, epoch, QueueChange::Receive { connection, first_serial, identifiers });
-        self.batch(address.partition, epoch).recorded.push((target, recorded));
+        match batch.commands.last_mut() {
+            // Serials are given out one after the other, so these continue those.
+            Some(QueueCommand::Change(_, QueueChange::Receive { connection, identifiers, .. }))
+                if *connection == own =>
+            {
+                identifiers.extend(new);
+            }
+            _ => {
+                let receive =
+                    QueueChange::Receive { connection: own, first_serial: first, identifiers: new.into() };
+                batch.commands.push(QueueCommand::Change(queue, receive));
+            }
+        }
+        recorded.push((target, Recorded::Serials(first + new.len() as u64)));
     }
 
     pub(super) fn serials_recorded(&mut self, target: LocalSlot, end: u64) {
-        self.numbering(target).into_iter().for_each(|numbering| numbering.recorded(end));
-        self.get(target).and_then(|outbox| outbox.link.as_ref()).into_iter().for_each(|link| link.resume());
+        let Some(Outbox { feed: Some(fed), link: Some(link), .. }) = self.get(target) else { return };
+        fed.numbering.iter_mut().for_each(|numbering| numbering.recorded(end));
+        if std::mem::take(&mut fed.is_awaited) {
+            link.resume();
+        }
     }
 
     /// Takes a PUBREL. Returns how many times `pending` will be settled, or `None` if the connection is to pause.
     pub fn release_identifier(&mut self, pending: PendingSlot, packet_identifier: u16) -> Option<u16> {
-        if !self.numbering(pending.target)?.release(packet_identifier) {
+        let Some(numbering) = self.numbering(pending.target) else {
+            self.await_serials(pending.target);
+            return None;
+        };
+        if !numbering.release(packet_identifier) {
             return Some(0);
         }
-        self.record_release(pending.target, packet_identifier)?.pending.push(pending);
+        let reserved = numbering.reserve();
+        let (batch, queue, own) = self.batch_of(pending.target)?;
+        batch.pending.push(pending);
+        // Many PUBRELs in a row make one command, with their reservations behind it.
+        let earlier = batch.batch.commands.iter_mut().rev().take(2).find_map(|command| match command {
+            QueueCommand::Change(_, QueueChange::Release { connection, identifiers })
+                if *connection == own =>
+            {
+                Some(identifiers)
+            }
+            _ => None,
+        });
+        match earlier {
+            Some(identifiers) => identifiers.push(packet_identifier),
+            None => batch.batch.commands.push(release(queue, own, vec![packet_identifier])),
+        }
+        if let Some((serial, identifier)) = reserved {
+            self.record_serials(pending.target, serial, &[identifier]);
+        }
         Some(1)
     }
 
     /// A message is refused, which frees its identifier without a PUBREL (MQTT5-4.3.3-9).
     pub(super) fn release_refused(&mut self, target: LocalSlot, packet_identifier: u16) {
-        let numbering = self.feed_of(target).and_then(|fed| fed.numbering.as_mut());
-        if let Some(serial) = numbering.and_then(|numbering| numbering.refuse(packet_identifier))
-            && let Some(batch) = self.record_release(target, packet_identifier)
+        if let Some(serial) = self.numbering(target).and_then(|numbering| numbering.refuse(packet_identifier))
+            && let Some((batch, queue, own)) = self.batch_of(target)
         {
+            batch.batch.commands.push(release(queue, own, vec![packet_identifier]));
             batch.recorded.push((target, Recorded::Refusal(serial)));
         }
     }
@@ -72,20 +126,16 @@ impl ShardState {
         self.numbering(target).into_iter().for_each(|numbering| numbering.forget(serial));
     }
 
-    fn record_release(&mut self, target: LocalSlot, packet_identifier: u16) -> Option<&mut PartitionBatch> {
-        let &mut ConnectionFeed { address, connection, epoch, .. } = self.feed_of(target)?;
-        let batch = self.batch(address.partition, epoch);
-        match batch.batch.commands.last_mut() {
-            Some(QueueCommand::Change(_, QueueChange::Release { connection: known, identifiers }))
-                if *known == connection =>
-            {
-                identifiers.push(packet_identifier);
-            }
-            _ => {
-                let release = QueueChange::Release { connection, identifiers: vec![packet_identifier] };
-                batch.batch.commands.push(QueueCommand::Change(address.queue, release));
-            }
+    /// A connection has ended.
+    pub(super) fn release_unused(&mut self, ended: &mut ConnectionFeed) {
+        let unused: Vec<u16> = ended.numbering.iter_mut().flat_map(Numbering::take_unused).collect();
+        if !unused.is_empty() {
+            let command = release(ended.address.queue, ended.connection, unused);
+            self.batch(ended.address.partition, ended.epoch).batch.commands.push(command);
         }
-        Some(batch)
     }
+}
+
+fn release(queue: QueueId, connection: Stamp, identifiers: Vec<u16>) -> QueueCommand {
+    QueueCommand::Change(queue, QueueChange::Release { connection, identifiers })
 }

@@ -150,7 +150,7 @@ pub struct ConnectionFeed {
     pub request: Option<PendingRequest>,
     /// The serials of what the client publishes with QoS 2; `None` until the first page has come.
     pub numbering: Option<Numbering>,
-    /// Whether the connection is not read until then.
+    /// Whether the connection is not read until then, or until more serials are on record.
     pub is_awaited: bool,
 }
 

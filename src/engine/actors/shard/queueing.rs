@@ -157,7 +157,6 @@ impl ShardState {
     /// The turn is over.
     #[inline(never)]
     pub(super) fn finish_queueing(&mut self) {
-        self.take_pages();
         self.serve_groups();
         mem::take(&mut self.queueing.urgent).into_iter().for_each(|target| self.report_feed(target));
         self.submit_batches();

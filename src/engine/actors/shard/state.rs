@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::batches::{Queueing, Sharing};
+use super::batches::{Pacing, Queueing, Sharing};
 use super::buffer::BufferPool;
 use super::inbox::{ShardBatch, ShardHandle, Shards};
 use super::link::Link;
@@ -56,6 +56,8 @@ pub struct ShardState {
     pub(super) queueing: Queueing,
     /// The groups with members here.
     pub(super) sharing: Sharing,
+    /// What waits so that other clients do not have to.
+    pub(super) pacing: Pacing,
     pub(super) congested: bool,
     /// Connections that exceed their rate, or wait for another shard; they are read again from the next tick on.
     pub(super) slowed: Vec<LocalSlot>,
@@ -98,6 +100,7 @@ impl ShardState {
             nodes: Outgoing::new(number, forwarding),
             queueing: Queueing::default(),
             sharing: Sharing::default(),
+            pacing: Pacing::default(),
             congested: false,
             slowed: Vec::new(),
             lease: None,

@@ -23,8 +23,10 @@ const WILL_PLACES: usize = 1024;
 pub struct Spaces {
     /// The groups of all spaces.
     pub groups: Arc<LiveGroups>,
-    /// What has come with QoS 2 from persistent sessions.
+    /// What the sessions of this node have had with QoS 2 from persistent ones.
     pub seen: SeenMessages,
+    /// What this node has dealt of that to groups without queues.
+    pub dealt: SeenMessages,
     own_node: OwnNode,
     /// Index of the last entry that ended a session whose connection may still be there.
     last_end: AtomicU64,
@@ -37,8 +39,16 @@ impl Spaces {
     /// None yet, on node `own_node`.
     pub fn new(own_node: OwnNode) -> Self {
         let last_wills = (0..WILL_PLACES).map(|_| AtomicU64::new(0)).collect();
-        let (groups, seen) = Default::default();
-        Self { groups, seen, own_node, last_end: AtomicU64::new(0), last_wills, by_id: RwLock::default() }
+        let (groups, seen, dealt) = Default::default();
+        Self {
+            groups,
+            seen,
+            dealt,
+            own_node,
+            last_end: AtomicU64::new(0),
+            last_wills,
+            by_id: RwLock::default(),
+        }
     }
 
     /// An entry has ended a session that its connection did not close itself. For the observer only.

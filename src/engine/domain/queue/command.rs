@@ -65,8 +65,13 @@ pub enum QueueChange {
     },
     /// The client has completed the messages before a place.
     Progress(NewHead),
-    /// The client has answered these messages with PUBACK or PUBREC. They stay until [`Self::Progress`] passes them.
-    Receipt(Vec<Range<QueuePosition>>),
+    /// The client has answered messages. They stay until [`Self::Progress`] passes them.
+    Receipt {
+        /// With PUBACK or PUBCOMP.
+        acknowledged: Vec<Range<QueuePosition>>,
+        /// With PUBREC.
+        received: Vec<Range<QueuePosition>>,
+    },
     /// Members of a group have acknowledged these messages, none of which is older than this time.
     Acknowledge(Vec<Range<QueuePosition>>, Timestamp),
     /// The client is about to publish with QoS 2. Ignored if a newer connection may have read the serials.

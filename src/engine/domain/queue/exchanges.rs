@@ -12,8 +12,10 @@ use super::{IDENTIFIERS, QueuePosition};
 /// The exchanges of one queue that are not over.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Exchanges {
-    /// Messages from the head on that have had their PUBACK or PUBREC. They are never sent again.
+    /// Messages from the head on that have had their PUBACK or PUBCOMP.
     pub acknowledged: RangeSet<QueuePosition>,
+    /// Those that have had their PUBREC. Neither kind is ever sent again.
+    pub received: RangeSet<QueuePosition>,
     /// Whether the queue has ever had a message with QoS 2.
     pub has_exactly_once: bool,
     /// The numbers of dropped messages that may have been sent with QoS 2. Without a PUBREL the client would take the

@@ -88,7 +88,7 @@ struct Sent {
     /// The place after it.
     after: NewHead,
     stage: Stage,
-    /// The report that tells the queue of its PUBACK or PUBREC; 0 before that.
+    /// The report that tells the queue of the last answer to it; 0 before that.
     report: u64,
 }
 
@@ -107,6 +107,7 @@ pub struct Feed {
     page_bytes: u32,
     /// As in the [`Exchanges`] when the connection began.
     acknowledged: RangeSet<QueuePosition>,
+    received: RangeSet<QueuePosition>,
     abandoned: Range<u64>,
     /// What the queue is still to be told.
     head: Option<NewHead>,
@@ -143,7 +144,8 @@ impl Feed {
             self.reported_number = page.first.number;
         }
         if let Some(exchanges) = page.exchanges {
-            (self.acknowledged, self.abandoned) = (exchanges.acknowledged, exchanges.abandoned);
+            (self.acknowledged, self.received) = (exchanges.acknowledged, exchanges.received);
+            self.abandoned = exchanges.abandoned;
         }
         (self.next, self.repeated_below) = (Some(page.first), page.sent);
         self.waiting_bytes = page.messages.iter().map(|message| message.bytes()).sum();
@@ -171,15 +173,15 @@ impl Feed {
                 return None;
             }
             let packet_identifier = identifier(position.number);
-            if !self.acknowledged.contains(&position) {
+            if self.acknowledged.contains(&position) {
+                self.pass(Stage::Over);
+            } else if self.received.contains(&position) {
+                self.pass(Stage::Pubcomp);
+                return Some(FeedStep::Release(packet_identifier));
+            } else {
                 let (message, is_repeated) = (Arc::clone(message), position.number < self.repeated_below);
                 return Some(FeedStep::Publish(NextMessage { message, packet_identifier, is_repeated }));
             }
-            if message.qos == QoS::ExactlyOnce {
-                self.pass(Stage::Pubcomp);
-                return Some(FeedStep::Release(packet_identifier));
-            }
-            self.pass(Stage::Over);
         }
         None
     }
@@ -207,8 +209,7 @@ impl Feed {
 
     fn push(&mut self, position: QueuePosition, after: NewHead, stage: Stage) {
         self.open += usize::from(stage != Stage::Over);
-        let report = if stage == Stage::Pubcomp { u64::MAX } else { 0 };
-        self.sent.push_back(Sent { position, after, stage, report });
+        self.sent.push_back(Sent { position, after, stage, report: 0 });
         self.move_head();
     }
 
@@ -227,7 +228,7 @@ impl Feed {
         let distance = u64::from(packet_identifier).wrapping_sub(first + 1) % IDENTIFIERS;
         let at = self.sent.binary_search_by_key(&(first + distance), |sent| sent.position.number).ok();
         let Some(at) = at.filter(|_| u64::from(packet_identifier) <= IDENTIFIERS) else { return Ok(false) };
-        let stage = &mut self.sent[at].stage;
+        let Sent { stage, report, .. } = &mut self.sent[at];
         match (*stage, answer) {
             (Stage::Over, _) | (Stage::Record, Answer::Received) => {}
             (Stage::Pubcomp, Answer::Received) => return Ok(true),
@@ -235,7 +236,7 @@ impl Feed {
             (Stage::Puback, Answer::Acknowledged)
             | (Stage::Pubrec, Answer::Refused)
             | (Stage::Pubcomp, Answer::Completed) => {
-                *stage = Stage::Over;
+                (*stage, *report) = (Stage::Over, 0);
                 self.open -= 1;
                 self.has_receipts |= at > 0;
                 self.move_head();
@@ -262,19 +263,21 @@ impl Feed {
         self.reported_number = head.map_or(self.reported_number, |head| head.position.number);
         self.reports += 1;
         let awaited = std::mem::take(&mut self.has_pubrec).then_some(self.reports);
-        let mut receipts: Vec<Range<QueuePosition>> = Vec::new();
+        let (mut acknowledged, mut received) = (Vec::new(), Vec::<Range<QueuePosition>>::new());
         if std::mem::take(&mut self.has_receipts) || awaited.is_some() {
             let is_new =
                 |sent: &&mut Sent| sent.report == 0 && matches!(sent.stage, Stage::Record | Stage::Over);
             for sent in self.sent.iter_mut().filter(is_new) {
                 sent.report = self.reports;
+                let receipts = if sent.stage == Stage::Over { &mut acknowledged } else { &mut received };
                 match receipts.last_mut().filter(|last| last.end == sent.position) {
                     Some(last) => last.end = sent.after.position,
                     None => receipts.push(sent.position..sent.after.position),
                 }
             }
         }
-        let receipt = (!receipts.is_empty()).then_some(QueueChange::Receipt(receipts));
+        let receipt = (acknowledged.len() + received.len() > 0)
+            .then_some(QueueChange::Receipt { acknowledged, received });
         FeedReport { changes: head.map(QueueChange::Progress).into_iter().chain(receipt).collect(), awaited }
     }
 

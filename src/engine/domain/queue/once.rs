@@ -3,6 +3,9 @@
 //! Before a message is published, its packet identifier gets a *serial*, which is recorded in the session's queue. If
 //! the client repeats the message, on any node, it finds the same serial there. Each receiver ignores a serial that it
 //! has [`Seen`], so the repetition completes what the first attempt has left undone.
+//!
+//! Most clients count their identifiers upwards. So with each release the next identifier is *reserved*: it gets its
+//! serial ahead of its message, which then waits for one commit less.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,6 +83,12 @@ pub struct Numbering {
     /// Those that the record may have as unreleased.
     open: BTreeSet<u64>,
     recorded_below: u64,
+    /// The identifiers that this connection has reserved, and the client has not used.
+    reserved: BTreeSet<u16>,
+    /// The last that got a serial.
+    last: Option<u16>,
+    /// Whether the client has passed over a reserved one. No more are reserved then.
+    is_erratic: bool,
 }
 
 /// What is known of a packet identifier.
@@ -99,11 +108,12 @@ impl Numbering {
     pub fn new(mut serials: Serials, now_us: u64) -> Self {
         let (open, recorded_below) = (serials.unreleased.values().copied().collect(), serials.next);
         serials.next = serials.next.max(now_us);
-        Self { serials, open, recorded_below }
+        Self { serials, open, recorded_below, reserved: BTreeSet::new(), last: None, is_erratic: false }
     }
 
-    /// What is known of a packet identifier.
-    pub fn find(&self, identifier: u16) -> Numbered {
+    /// What is known of the packet identifier of a message that has come.
+    pub fn find(&mut self, identifier: u16) -> Numbered {
+        self.reserved.remove(&identifier);
         match self.serials.unreleased.get(&identifier) {
             None => Numbered::No,
             Some(serial) if *serial >= self.recorded_below => Numbered::Soon,
@@ -115,13 +125,31 @@ impl Numbering {
     pub fn number(&mut self, identifiers: impl Iterator<Item = u16>) -> (u64, Vec<u16>) {
         let (first, mut new) = (self.serials.next, Vec::new());
         for identifier in identifiers {
+            self.reserved.remove(&identifier);
             if !self.serials.unreleased.contains_key(&identifier) {
                 self.open.insert(self.serials.next);
                 self.serials.receive(self.serials.next, &[identifier]);
+                self.last = Some(identifier);
                 new.push(identifier);
             }
         }
         (first, new)
+    }
+
+    /// Gives a serial to the identifier that the client is likely to use next, and returns both.
+    pub fn reserve(&mut self) -> Option<(u64, u16)> {
+        let next = self.last.filter(|_| !self.is_erratic)? % u16::MAX + 1;
+        let free = (!self.serials.unreleased.contains_key(&next)).then_some(next);
+        let (serial, new) = self.number(free.into_iter());
+        self.reserved.extend(&new);
+        Some((serial, *new.first()?))
+    }
+
+    /// Ends the reservations, because the client has passed them over or is gone. Left on record they would keep the
+    /// lowest serial from rising. Returns their identifiers, for [`Self::refuse`].
+    pub fn take_unused(&mut self) -> BTreeSet<u16> {
+        self.is_erratic |= !self.reserved.is_empty();
+        std::mem::take(&mut self.reserved)
     }
 
     /// The serials below `end` are on record.
@@ -131,7 +159,8 @@ impl Numbering {
 
     /// Takes a PUBREL. Returns whether the record has to be told.
     pub fn release(&mut self, identifier: u16) -> bool {
-        self.serials.unreleased.remove(&identifier).is_some_and(|serial| self.open.remove(&serial))
+        !self.reserved.contains(&identifier)
+            && self.serials.unreleased.remove(&identifier).is_some_and(|serial| self.open.remove(&serial))
     }
 
     /// A message is refused, so the client may use its identifier again at once. Its serial is returned, and counts for
@@ -171,6 +200,19 @@ mod tests {
         (1..=SEEN_RUNS_MAX as u64 + 9).for_each(|run| assert!(seen.insert(&tag(2 * run, 1))));
         assert_eq!(seen.serials.len(), SEEN_RUNS_MAX);
         assert!(seen.insert(&tag(1, 1)));
+    }
+
+    #[test]
+    fn the_next_identifier_is_reserved_until_the_client_passes_one_over() {
+        let mut numbering = Numbering::new(Serials::default(), 0);
+        assert_eq!(numbering.reserve(), None);
+        numbering.number([u16::MAX].into_iter());
+        assert_eq!([numbering.reserve(), numbering.reserve()], [Some((1, 1)), Some((2, 2))]);
+        numbering.recorded(3);
+        assert!(numbering.release(u16::MAX) && !numbering.release(2));
+        assert_eq!(numbering.find(1), Numbered::As(1, 1));
+        assert_eq!(numbering.number([3].into_iter()), (3, vec![3]));
+        assert_eq!((numbering.take_unused(), numbering.reserve()), (BTreeSet::from([2]), None));
     }
 
     #[test]

@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
+use rangemap::RangeSet;
+
 use super::command::{Backfill, NewHead, QueueChange, TrimReason};
 use super::exchanges::Exchanges;
 use super::message::QueuedMessage;
@@ -86,10 +88,15 @@ impl QueueState {
         self.sent.max(ahead)
     }
 
-    fn note_acknowledged(&mut self, ranges: Vec<Range<QueuePosition>>) {
+    /// Adds the messages of `ranges` that are in the queue to one set of its exchanges.
+    fn note(
+        &mut self,
+        ranges: Vec<Range<QueuePosition>>,
+        set: fn(&mut Exchanges) -> &mut RangeSet<QueuePosition>,
+    ) {
         let within = ranges.into_iter().map(|range| range.start.max(self.head)..range.end.min(self.end));
         for range in within.filter(|range| range.start.number < range.end.number) {
-            self.exchanges.get_or_insert_default().acknowledged.insert(range);
+            set(self.exchanges.get_or_insert_default()).insert(range);
         }
     }
 
@@ -131,6 +138,7 @@ impl Queue {
         self.unsaved.drain(..position.number.saturating_sub(self.first_unsaved()) as usize);
         if let Some(exchanges) = &mut self.state.exchanges {
             exchanges.acknowledged.remove(QueuePosition::default()..position);
+            exchanges.received.remove(QueuePosition::default()..position);
         }
         self.state.head = position;
         self.state.oldest_at = self.state.oldest_at.max(oldest_at);
@@ -184,9 +192,12 @@ impl Queue {
                 state.exchanges.iter_mut().for_each(|it| it.complete(head.position.number));
                 self.move_head(head);
             }
-            QueueChange::Receipt(ranges) => state.note_acknowledged(ranges),
+            QueueChange::Receipt { acknowledged, received } => {
+                state.note(acknowledged, |it| &mut it.acknowledged);
+                state.note(received, |it| &mut it.received);
+            }
             QueueChange::Acknowledge(ranges, oldest_at) => {
-                state.note_acknowledged(ranges);
+                state.note(ranges, |it| &mut it.acknowledged);
                 self.skip_acknowledged(oldest_at);
             }
             QueueChange::Receive { connection, first_serial, identifiers }

@@ -66,9 +66,10 @@ pub(super) fn seen_from_wire(seen: pb::SeenSerials) -> Result<Seen, WireError> {
 }
 
 pub(super) fn exchanges_to_wire(exchanges: &Exchanges) -> pb::QueueExchanges {
-    let Exchanges { acknowledged, has_exactly_once, abandoned, serials, seen, home } = exchanges;
+    let Exchanges { acknowledged, received, has_exactly_once, abandoned, serials, seen, home } = exchanges;
     pb::QueueExchanges {
         acknowledged: acknowledged.iter().map(range_to_wire).collect(),
+        received: received.iter().map(range_to_wire).collect(),
         has_exactly_once: *has_exactly_once,
         abandoned: Some(numbers_to_wire(abandoned)),
         identifiers: serials.unreleased.keys().copied().map(u32::from).collect(),
@@ -84,6 +85,7 @@ pub(super) fn exchanges_from_wire(stored: pb::QueueExchanges) -> Result<Box<Exch
     let unreleased = identifiers_from_wire(stored.identifiers)?.into_iter().zip(stored.serials).collect();
     Ok(Box::new(Exchanges {
         acknowledged: ranges_from_wire(stored.acknowledged)?.into_iter().collect(),
+        received: ranges_from_wire(stored.received)?.into_iter().collect(),
         has_exactly_once: stored.has_exactly_once,
         abandoned: abandoned.start..abandoned.end,
         serials: Serials { unreleased, next: stored.next_serial },

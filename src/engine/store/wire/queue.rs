@@ -77,13 +77,15 @@ fn change_to_wire(change: &QueueChange) -> Body {
             }),
             at: at.nanoseconds,
         }),
-        QueueChange::Receipt(ranges) => Body::Acknowledge(command::Acknowledge {
-            ranges: ranges.iter().map(range_to_wire).collect(),
+        QueueChange::Receipt { acknowledged, received } => Body::Acknowledge(command::Acknowledge {
+            ranges: acknowledged.iter().map(range_to_wire).collect(),
             oldest_at: None,
+            received: received.iter().map(range_to_wire).collect(),
         }),
         QueueChange::Acknowledge(ranges, oldest_at) => Body::Acknowledge(command::Acknowledge {
             ranges: ranges.iter().map(range_to_wire).collect(),
             oldest_at: Some(oldest_at.nanoseconds),
+            received: Vec::new(),
         }),
         QueueChange::Receive { connection, first_serial, identifiers } => Body::Receive(command::Receive {
             connection: Some(stamp_to_wire(*connection)),
@@ -166,7 +168,10 @@ fn command_from_wire(
         }
         Body::Acknowledge(it) => match it.oldest_at {
             Some(oldest_at) => QueueChange::Acknowledge(ranges_from_wire(it.ranges)?, time(oldest_at)),
-            None => QueueChange::Receipt(ranges_from_wire(it.ranges)?),
+            None => QueueChange::Receipt {
+                acknowledged: ranges_from_wire(it.ranges)?,
+                received: ranges_from_wire(it.received)?,
+            },
         },
         Body::Receive(it) if it.first_serial > u64::MAX / 2 => {
             return Err(WireError::Malformed { field: "serial" });

@@ -15,7 +15,7 @@ use crate::domain::queue::once::{Numbered, Numbering, PublishTag};
 use crate::domain::queue::{QueueAddress, QueuedMessage};
 use crate::mqtt::qos::QoS;
 
-const IDENTIFIERS: u16 = 3;
+const IDENTIFIERS: u16 = 4;
 
 /// What the node does next for a message.
 enum Stage {
@@ -24,7 +24,7 @@ enum Stage {
     Numbering(u64, Applied),
     /// One entry for each partition that was given the message.
     Appending(Vec<Applied>),
-    Releasing(Applied),
+    Releasing(u64, Applied),
 }
 
 struct Exchange {
@@ -70,7 +70,9 @@ impl Meter {
             self.numbering =
                 connection.fetch().map(|page| Numbering::new(page.exchanges.unwrap_or_default().serials, 0));
         }
-        let free = (1..=IDENTIFIERS).find(|free| self.exchanges.iter().all(|it| it.identifier != *free));
+        // Upwards and then from 1 again, so that some reserved identifiers are used and others never.
+        let next = (self.published % u32::from(IDENTIFIERS)) as u16 + 1;
+        let free = Some(next).filter(|free| self.exchanges.iter().all(|it| it.identifier != *free));
         if let Some(identifier) = free.filter(|_| is_busy && world.chance.random_ratio(1, 10)) {
             self.published += 1;
             let name = (self.author, self.published);
@@ -104,11 +106,19 @@ impl Exchange {
         receivers: &Receivers,
     ) -> bool {
         let (identifier, attached) = (self.identifier, connection.attached);
-        match (&mut self.stage, numbering.find(identifier)) {
+        let numbered = if self.is_received { Numbered::No } else { numbering.find(identifier) };
+        match (&mut self.stage, numbered) {
             (Stage::Sent, _) if self.is_received => {
                 let release = QueueChange::Release { connection: attached, identifiers: vec![identifier] };
-                let changes = numbering.release(identifier).then_some(release).into_iter().collect();
-                self.stage = Stage::Releasing(connection.change(changes));
+                let release = numbering.release(identifier).then_some(release);
+                let reserved = numbering.reserve();
+                let reservation = reserved.map(|(first_serial, next)| QueueChange::Receive {
+                    connection: attached,
+                    first_serial,
+                    identifiers: vec![next],
+                });
+                let applied = connection.change(release.into_iter().chain(reservation).collect());
+                self.stage = Stage::Releasing(reserved.map_or(0, |(serial, _)| serial + 1), applied);
             }
             (Stage::Sent, Numbered::No) => {
                 let (first_serial, identifiers) = numbering.number([identifier].into_iter());
@@ -119,6 +129,7 @@ impl Exchange {
                 numbering.recorded(*end);
                 self.stage = Stage::Sent;
             }
+            (Stage::Sent, Numbered::Soon) => {}
             (Stage::Sent, _) => self.stage = Stage::Appending(Vec::new()),
             (Stage::Appending(given), Numbered::As(serial, lowest))
                 if given.len() < usize::from(PARTITIONS) =>
@@ -136,8 +147,11 @@ impl Exchange {
             (Stage::Appending(given), _) if given.iter().all(Applied::is_done) => {
                 (self.is_received, self.stage) = (true, Stage::Sent);
             }
-            (Stage::Releasing(applied), _) => return !applied.is_done(),
-            (Stage::Numbering(..) | Stage::Appending(_), _) => {}
+            (Stage::Releasing(end, applied), _) if applied.is_done() => {
+                numbering.recorded(*end);
+                return false;
+            }
+            (Stage::Numbering(..) | Stage::Appending(_) | Stage::Releasing(..), _) => {}
         }
         true
     }

@@ -1,0 +1,120 @@
+//! Work that comes by the thousand when a fleet wakes: CONNECTs, and the pages of queues.
+//!
+//! A thread runs its tasks in the order in which they become ready, so all its other clients would wait behind that
+//! work. Therefore only a little of it is done in each *round*, that is between two looks at the sockets. The allowance
+//! grows with the time that a round takes, so that a busy thread still lets everybody in.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::batches::Paced;
+use super::inbox::Control;
+use super::link::ReadTurn;
+use super::state::ShardState;
+use crate::actors::address::slot::LocalSlot;
+use crate::clock;
+use crate::domain::queue::feed::QueuePage;
+
+/// About what a step of a CONNECT takes, or a write to a socket, and what a queued message adds.
+const STEP: Duration = Duration::from_micros(25);
+const MESSAGE: Duration = Duration::from_micros(1);
+/// The least allowance of a round, and what part of the last round's time it is otherwise.
+const ALLOWANCE_MIN: Duration = Duration::from_micros(300);
+const ALLOWANCE_DIVISOR: u32 = 4;
+
+impl Paced {
+    fn cost(&self) -> Duration {
+        match self {
+            Self::Page(_, page) => STEP + MESSAGE * page.messages.len() as u32,
+            Self::Read(_) | Self::Step(_) => STEP,
+        }
+    }
+}
+
+impl ShardState {
+    /// Whether the round has an allowance left, of which `cost` is then taken. The round that uses it up ends soon.
+    fn spend(&mut self, cost: Duration) -> bool {
+        let pacing = &mut self.pacing;
+        if pacing.exhausted_at.is_some() {
+            return false;
+        }
+        pacing.allowance = pacing.allowance.saturating_sub(cost);
+        if pacing.allowance.is_zero() {
+            pacing.exhausted_at = Some(clock::monotonic());
+            let handle = Arc::clone(&self.shards[usize::from(self.number)]);
+            actix_rt::spawn(async move {
+                tokio::task::yield_now().await;
+                handle.control(Control::NextRound);
+            });
+        }
+        true
+    }
+
+    /// A page has come for a connection.
+    pub(super) fn fed(&mut self, target: LocalSlot, page: QueuePage) {
+        let work = Paced::Page(target, page);
+        if self.spend(work.cost()) { self.perform(work) } else { self.pacing.waiting.push_back(work) }
+    }
+
+    /// Whether a connection without a session may read now. If not, it is woken when it may.
+    #[inline(never)]
+    pub fn may_read_early(&mut self, target: LocalSlot) -> bool {
+        let Some(link) = self.get(target).and_then(|outbox| outbox.link.clone()) else { return true };
+        match link.read_turn.get() {
+            ReadTurn::Awaited => false,
+            ReadTurn::Given => {
+                link.read_turn.set(ReadTurn::None);
+                true
+            }
+            ReadTurn::None if self.spend(STEP) => true,
+            ReadTurn::None => {
+                link.read_turn.set(ReadTurn::Awaited);
+                self.pacing.newcomers.push_back(target);
+                false
+            }
+        }
+    }
+
+    /// What a step of a CONNECT has to wait for, if anything.
+    pub fn await_turn(&mut self) -> Option<oneshot::Receiver<()>> {
+        (!self.spend(STEP)).then(|| {
+            let (sender, receiver) = oneshot::channel();
+            self.pacing.waiting.push_back(Paced::Step(sender));
+            receiver
+        })
+    }
+
+    /// The thread has looked at its sockets.
+    pub(super) fn next_round(&mut self) {
+        let round = self.pacing.exhausted_at.take().map(|at| at.elapsed()).unwrap_or_default();
+        self.pacing.allowance = ALLOWANCE_MIN.max(round / ALLOWANCE_DIVISOR);
+        // Those who are in already go twice as fast as new ones come, who still never wait behind all backlogs.
+        while self.pacing.exhausted_at.is_none() {
+            let newcomer = self.pacing.newcomers.pop_front().map(Paced::Read);
+            let next = [newcomer, self.pacing.waiting.pop_front(), self.pacing.waiting.pop_front()];
+            if next.iter().all(Option::is_none) {
+                return;
+            }
+            for work in next.into_iter().flatten() {
+                self.spend(work.cost());
+                self.perform(work);
+            }
+        }
+    }
+
+    fn perform(&mut self, work: Paced) {
+        match work {
+            Paced::Page(target, page) => self.take_page(target, page),
+            // Its connection may have ended.
+            Paced::Step(sender) => sender.send(()).unwrap_or_default(),
+            Paced::Read(target) => {
+                if let Some(link) = self.get(target).and_then(|outbox| outbox.link.as_ref()) {
+                    link.read_turn.set(ReadTurn::Given);
+                    link.wake();
+                }
+            }
+        }
+    }
+}
