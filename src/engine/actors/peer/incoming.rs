@@ -59,19 +59,15 @@ impl ChunkRouter {
             Unpacked { batches: (0..shards).map(|_| ShardBatch::default()).collect(), messages: 0 };
         // For each topic of the chunk: the index of its route.
         let mut topics: Vec<Option<usize>> = Vec::new();
-        let mut space = None;
-        let mut frames = ChunkReader::new(chunk)?;
-        while let Some(frame) = frames.next() {
+        let (mut space, mut is_repeated) = (None, false);
+        for frame in ChunkReader::new(chunk)? {
             match frame? {
                 ChunkFrame::Space(id) => space = spaces.find(&id),
                 ChunkFrame::Topic(topic) => {
                     topics.push(space.as_deref().and_then(|space| self.position(space, topic, catalog)));
                 }
-                ChunkFrame::Tag(tag) => {
-                    if !spaces.seen.insert(&tag, catalog) {
-                        frames.next().transpose()?;
-                    }
-                }
+                ChunkFrame::Tag(tag) => is_repeated = !spaces.seen.insert(&tag, catalog),
+                ChunkFrame::Message { .. } if is_repeated => is_repeated = false,
                 ChunkFrame::Dealt(frame) => self.deal(&frame, spaces, &mut unpacked),
                 ChunkFrame::Message { topic, qos, properties, payload } => {
                     unpacked.messages += 1;
