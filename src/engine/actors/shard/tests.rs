@@ -1,7 +1,7 @@
 //! One shard alone, without a node around it.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -412,4 +412,20 @@ fn a_will_for_a_shard_that_is_behind_is_waited_for_until_it_is_handed_over() {
     shard.congested = false;
     taken_by(&mut shard, &[]);
     assert!(has_left.get());
+}
+
+/// When a fleet connected at once, the other clients of the thread waited behind all its CONNECTs.
+#[actix_rt::test]
+async fn connects_wait_for_the_next_round_and_then_all_get_their_turn_in_order() {
+    let (mut shard, _, slot) = shard_with_one();
+    let mut waiting: VecDeque<_> = (0..1000).filter_map(|_| shard.await_turn()).collect();
+    assert!(waiting.len() > 900 && !shard.may_read_early(slot.into()));
+    shard.next_round();
+    assert!(shard.may_read_early(slot.into()), "a newcomer does not wait behind all others");
+    while !waiting.is_empty() {
+        let before = waiting.len();
+        while waiting.pop_front_if(|turn| turn.try_recv().is_ok()).is_some() {}
+        assert!(waiting.len() < before);
+        shard.next_round();
+    }
 }
