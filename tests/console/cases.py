@@ -208,7 +208,7 @@ def long_list():
         browser.says("Page 2 of 2")
         browser.says("meter-109")
         # The focus was lost with the button that had it.
-        assert browser.driver.switch_to.active_element.text == "meter-099"
+        browser.wait(lambda: browser.driver.switch_to.active_element.text == "meter-099", "focus on the first row")
         browser.press("Previous")
         browser.says("Page 1 of 2")
         browser.write("Name, id or label=value", "meter-10")
@@ -471,7 +471,8 @@ def group_of_workers():
     login = ["-h", "localhost", "-p", str(PLAN["mqtts"]), "--cafile", PLAN["ca"], "-u", registry["id"], "-P", password]
     member = ["mosquitto_sub", *login, "-q", "1", "-t", f"$share/{HOSTILE}/$devices/+/events/#"]
     subprocess.run([*member, "-c", "-i", HOSTILE + "away", "-E"], check=True, timeout=60)
-    with subprocess.Popen([*member, "-i", "stuck"]) as stuck, contextlib.ExitStack() as later:
+    # The keep-alive is long, so that the stopped client stays connected however slow the browser is.
+    with subprocess.Popen([*member, "-i", "stuck", "-k", "1200"]) as stuck, contextlib.ExitStack() as later:
         later.callback(stuck.kill)
         browser = later.enter_context(Browser(PLAN["url"]))
         listed = lambda: call("GET", "/rookery/v1/groups")["groups"][0]

@@ -81,7 +81,9 @@ class Answers(ApiTest):
         request, metadata = devices.DeleteDeviceRequest(device_id="none"), [("x-client-request-id", self.folder)]
         error = self.refused(grpc.StatusCode.NOT_FOUND, self.api.devices.Delete, request, metadata=metadata)
         self.assertEqual(dict(error.initial_metadata())["x-request-id"], self.folder)
-        [record] = self.call("GET", f"/rookery/v1/auditRecords?requestId={self.folder}")["records"]
+        # A query waits only a second for the log's writer, which a busy machine may hold up for longer.
+        answers = (self.call("GET", f"/rookery/v1/auditRecords?requestId={self.folder}")["records"] for _ in range(30))
+        [record] = next(filter(None, answers), [])
         self.assertEqual(record["resourceId"], "none")
         request, metadata = devices.GetDeviceRequest(device_id="none"), [("x-request-id", "failed-read")]
         self.refused(grpc.StatusCode.NOT_FOUND, self.api.devices.Get, request, metadata=metadata)
