@@ -3,6 +3,7 @@
 import http.client
 import json
 import os
+import time
 import urllib.request
 
 import grpc
@@ -79,11 +80,14 @@ class Answers(ApiTest):
     def test_an_error_of_grpc_has_its_id_in_the_headers_and_in_the_audit_log(self):
         """The official clients look for it in the headers, and not in the trailers."""
         request, metadata = devices.DeleteDeviceRequest(device_id="none"), [("x-client-request-id", self.folder)]
-        error = self.refused(grpc.StatusCode.NOT_FOUND, self.api.devices.Delete, request, metadata=metadata)
-        self.assertEqual(dict(error.initial_metadata())["x-request-id"], self.folder)
-        # A query waits only a second for the log's writer, which a busy machine may hold up for longer.
-        answers = (self.call("GET", f"/rookery/v1/auditRecords?requestId={self.folder}")["records"] for _ in range(30))
-        [record] = next(filter(None, answers), [])
+        # Only so many refusals a minute get a record, and the other tests of this node may have used them up.
+        for _ in range(90):
+            error = self.refused(grpc.StatusCode.NOT_FOUND, self.api.devices.Delete, request, metadata=metadata)
+            self.assertEqual(dict(error.initial_metadata())["x-request-id"], self.folder)
+            if records := self.call("GET", f"/rookery/v1/auditRecords?requestId={self.folder}")["records"]:
+                break
+            time.sleep(1)
+        [record] = records
         self.assertEqual(record["resourceId"], "none")
         request, metadata = devices.GetDeviceRequest(device_id="none"), [("x-request-id", "failed-read")]
         self.refused(grpc.StatusCode.NOT_FOUND, self.api.devices.Get, request, metadata=metadata)
