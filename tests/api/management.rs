@@ -18,7 +18,10 @@ fn run(module: &str) {
 }
 
 fn run_over(transport: &str, module: &str) {
-    let node = node();
+    run_on(node(), transport, module);
+}
+
+fn run_on(node: &Node, transport: &str, module: &str) {
     let descriptors = tempfile::NamedTempFile::new().expect("temporary file");
     fs::write(&descriptors, rookery_proto::FILE_DESCRIPTOR_SET).expect("descriptor file");
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -86,8 +89,10 @@ fn iam_tokens() {
 
 #[test]
 fn answers() {
-    run_over("grpc", "test_answers");
-    node().wait_for_log(|line| line.contains("failed-read"), "the id of a call that failed");
+    // A node logs only 100 refusals a minute, and the other tests use those of the shared node up.
+    let node = Node::start(env!("CARGO_BIN_EXE_rookery"));
+    run_on(&node, "grpc", "test_answers");
+    node.wait_for_log(|line| line.contains("failed-read"), "the id of a call that failed");
 }
 
 #[test]

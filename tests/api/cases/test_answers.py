@@ -3,7 +3,6 @@
 import http.client
 import json
 import os
-import time
 import urllib.request
 
 import grpc
@@ -80,14 +79,9 @@ class Answers(ApiTest):
     def test_an_error_of_grpc_has_its_id_in_the_headers_and_in_the_audit_log(self):
         """The official clients look for it in the headers, and not in the trailers."""
         request, metadata = devices.DeleteDeviceRequest(device_id="none"), [("x-client-request-id", self.folder)]
-        # Only so many refusals a minute get a record, and the other tests of this node may have used them up.
-        for _ in range(90):
-            error = self.refused(grpc.StatusCode.NOT_FOUND, self.api.devices.Delete, request, metadata=metadata)
-            self.assertEqual(dict(error.initial_metadata())["x-request-id"], self.folder)
-            if records := self.call("GET", f"/rookery/v1/auditRecords?requestId={self.folder}")["records"]:
-                break
-            time.sleep(1)
-        [record] = records
+        error = self.refused(grpc.StatusCode.NOT_FOUND, self.api.devices.Delete, request, metadata=metadata)
+        self.assertEqual(dict(error.initial_metadata())["x-request-id"], self.folder)
+        [record] = self.call("GET", f"/rookery/v1/auditRecords?requestId={self.folder}")["records"]
         self.assertEqual(record["resourceId"], "none")
         request, metadata = devices.GetDeviceRequest(device_id="none"), [("x-request-id", "failed-read")]
         self.refused(grpc.StatusCode.NOT_FOUND, self.api.devices.Get, request, metadata=metadata)
