@@ -11,6 +11,8 @@ from selenium.webdriver.common.keys import Keys
 
 # Long enough for the slowest machine; nothing takes so long unless it is broken.
 PATIENCE_S = 60
+# Between two looks at the page. Without it the looking takes the core that the page needs.
+PAUSE_S = 0.1
 
 # Chromium looks for its maker's servers otherwise.
 FLAGS = (
@@ -19,6 +21,14 @@ FLAGS = (
 )
 
 VISIBLE = "return [...document.querySelectorAll(arguments[0])].filter((each) => each.checkVisibility())"
+
+# The browser tells one accessible name per call. This spares the calls for what has the name in none of its texts.
+MIGHT_BE_NAMED = VISIBLE + """.filter((each) => {
+  const squeezed = (text) => text.replace(/\\s/g, '');
+  const sources = [each, ...(each.labels ?? []), ...(each.ariaLabelledByElements ?? [])];
+  const texts = [...sources.map((source) => source.innerText), each.ariaLabel, each.title, each.placeholder];
+  return squeezed(texts.join('')).includes(squeezed(arguments[1]));
+})"""
 
 
 class Browser:
@@ -56,6 +66,7 @@ class Browser:
                     return found
             except StaleElementReferenceException:
                 pass
+            time.sleep(PAUSE_S)
         raise AssertionError(f"no {what}; the page says:\n{self.text()}\n{self.complaints()}")
 
     def text(self):
@@ -70,22 +81,32 @@ class Browser:
     def says(self, text):
         self.wait(lambda: text in self.text(), f"text {text!r}")
 
-    def named(self, selector, name):
-        """The last one of that name: those of a dialog come behind those of the page."""
-        named = lambda: [each for each in self.visible(selector) if each.accessible_name == name]
-        return self.wait(named, f"{selector} {name!r}")[-1]
+    def named(self, selector, name, use=lambda element: None):
+        """The last one of that name: those of a dialog come behind those of the page. A live page may draw it anew at
+        any moment, so `use` is part of the search."""
+
+        def found():
+            for each in reversed(self.script(MIGHT_BE_NAMED, selector, name)):
+                if each.accessible_name == name:
+                    use(each)
+                    return each
+
+        return self.wait(found, f"{selector} {name!r}")
 
     def all_named(self):
         """Whether whatever can be used has a name for those who cannot see it."""
         return all(each.accessible_name for each in self.visible("button, a, input, select, textarea, summary"))
 
     def press(self, name):
-        self.named("button, a, summary", name).click()
+        self.named("button, a, summary", name, lambda element: element.click())
+
+    def click(self, selector, position=0):
+        """For what has no name that is known beforehand."""
+        chosen = lambda: self.visible(selector)[position : position + 1]
+        self.wait(lambda: [each.click() for each in chosen()], f"{selector} number {position + 1}")
 
     def write(self, label, text):
-        field = self.named("input, textarea, select", label)
-        field.send_keys(Keys.CONTROL, "a")
-        field.send_keys(text)
+        self.named("input, textarea, select", label, lambda field: field.send_keys(Keys.CONTROL, "a", Keys.NULL, text))
 
     def heading(self, text):
         self.wait(lambda: [each for each in self.visible("h1") if each.text == text], f"heading {text!r}")

@@ -272,7 +272,7 @@ def live_messages():
         browser.says("Waiting for messages")
         # The view begins a moment after the page, and what was before it is not sent.
         browser.wait(lambda: publish('{"on":true}') or browser.visible(".feed summary"), "message")
-        browser.visible(".feed summary")[0].click()
+        browser.click(".feed summary")
         browser.says('"on": true')
         browser.says("application/json")
         browser.says("paused")
@@ -325,7 +325,7 @@ def edits_and_commands():
 
         browser.open(f"registries/{registry['id']}")
         browser.heading("edits")
-        browser.visible(".numbered button")[0].click()
+        browser.click(".numbered button")
         browser.write("Note", "mine")
         known = call("GET", rules)
         call("PUT", rules, known | {"rules": [{"subscribe": ["cmd/#"], "note": "theirs"}, *known["rules"]]})
@@ -442,7 +442,7 @@ def sleeping_device():
         browser.says("2 messages · 1 dropped · the session expires")
         browser.press("Show")
         browser.wait(lambda: len(browser.visible("dialog summary")) == 2, "two messages")
-        browser.visible("dialog summary")[1].click()
+        browser.click("dialog summary", 1)
         assert browser.wait(lambda: browser.visible("dialog pre"), "payload")[0].text == HOSTILE + "!"
         browser.open("cluster")
         browser.says("The loss of one node may stop the queues.")
@@ -493,7 +493,8 @@ def group_of_workers():
         browser.says("1 of 2 connected, 1 slow")
         browser.press(HOSTILE)
         browser.heading(HOSTILE)
-        rows = [[cell.text for cell in row.find_elements(By.TAG_NAME, "td")[:3]] for row in browser.visible("tbody tr")]
+        cells = lambda row: [cell.text for cell in row.find_elements(By.TAG_NAME, "td")[:3]]
+        rows = browser.wait(lambda: [cells(row) for row in browser.visible("tbody tr")], "members")
         assert rows == [["stuck", "slow", "1"], [HOSTILE + "away", "offline", "–"]], rows
 
         with Browser(PLAN["url"], "ru", 400) as narrow:
