@@ -10,7 +10,8 @@ use rookery_engine::domain::resolve::TopicOptions;
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::mqtt::qos::QoS;
-use rookery_engine::store::{ClusterMember, MembershipError};
+use rookery_engine::store::backup::QueueBackup;
+use rookery_engine::store::{ClusterMember, Evacuation, MembershipError, PartitionRecovery};
 use rookery_proto::rookery::admin::v1::ClusterEvent;
 use rookery_proto::rookery::node::v1::{Answer, answer, question};
 use tokio::sync::broadcast;
@@ -58,6 +59,8 @@ pub enum MemberChange {
     TransferLeadership(u64),
     /// Sets the duration of leases, in milliseconds.
     SetLease(u32),
+    /// Moves the node's replicas to others, or ends that.
+    Evacuate(u64, Evacuation),
 }
 
 /// The node and, through it, the cluster.
@@ -104,6 +107,18 @@ pub trait Operators: Send + Sync + 'static {
     /// # Errors
     /// Why there is none.
     fn backup(&self) -> BoxFuture<'_, Result<(u64, std::fs::File), String>>;
+
+    /// What follows that file in a backup with queues.
+    fn queue_backup(&self) -> QueueBackup;
+
+    /// Recovers the partitions that have lost their majority, or with `is_dry` says what that would do.
+    ///
+    /// # Errors
+    /// Why it could not be done.
+    fn recover_partitions(
+        &self,
+        is_dry: bool,
+    ) -> BoxFuture<'_, Result<Vec<PartitionRecovery>, MembershipError>>;
 
     /// The last events, and those to come. A slow reader misses some.
     fn events(&self) -> (Vec<ClusterEvent>, broadcast::Receiver<ClusterEvent>);

@@ -1,10 +1,12 @@
 //! The condition of the partitions: the catalog's placement, joined with the leaders that this node hears.
 
 use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::placement::plan::ReplicaHost;
 use rookery_engine::domain::placement::{Placement, node_of};
-use rookery_engine::store::ClusterMember;
 use rookery_engine::store::queues::Queues;
+use rookery_engine::store::{ClusterMember, replica_hosts};
 use rookery_proto::rookery::admin::v1 as pb;
+use smol_str::SmolStr;
 
 use super::operators::{Overview, member_name};
 
@@ -16,6 +18,10 @@ pub struct PartitionCondition {
     voters: Vec<u64>,
     /// The voters that do not serve.
     missing: Vec<u64>,
+    /// The voters that serve, and are catching up.
+    behind: Vec<u64>,
+    /// The zones of the voters that serve; `None` if one has none.
+    zones: Option<Vec<SmolStr>>,
     wanted: Vec<u64>,
     is_settled: bool,
     is_full: bool,
@@ -32,10 +38,15 @@ pub fn conditions(
         let is_registered = members.iter().any(|member| member.node_id == node && member.epoch.is_some());
         is_registered && !silent_nodes.contains(&node)
     };
-    let heard = queues.partitions();
+    let (heard, behind) = (queues.partitions(), queues.behind());
     let condition = |(number, placement): (usize, &Placement)| {
         let (leader, is_full) = heard.get(number).map_or((None, false), |it| (it.leader_node, it.is_full));
-        PartitionCondition { is_full, ..PartitionCondition::new(placement, leader, serves) }
+        let serving = || placement.voters.iter().filter(|voter| serves(node_of(**voter).into()));
+        let behind = serving().filter(|voter| behind.contains(voter)).map(|it| node_of(*it).into()).collect();
+        let zone =
+            |voter: &u64| Some(catalog.storage_of(node_of(*voter))?.zone.clone()).filter(|it| !it.is_empty());
+        let zones = serving().map(zone).collect::<Option<Vec<_>>>().filter(|zones| !zones.is_empty());
+        PartitionCondition { is_full, behind, zones, ..PartitionCondition::new(placement, leader, serves) }
     };
     catalog.placements().iter().enumerate().map(condition).collect()
 }
@@ -52,9 +63,38 @@ pub fn summary(partitions: &[PartitionCondition]) -> pb::QueueHealth {
         under_replicated: count(PartitionCondition::is_under_replicated),
         moving: count(|it| it.is_founded() && !it.is_settled),
         full: count(|it| it.is_full),
-        survives_node_losses: founded.map(PartitionCondition::spare).min().unwrap_or(0) as u32,
+        survives_node_losses: founded.clone().map(PartitionCondition::spare).min().unwrap_or(0) as u32,
+        survives_zone_losses: founded.map(PartitionCondition::spare_zones).min().flatten(),
         offline_sessions: 0,
     }
+}
+
+/// What each member does for the partitions, by name.
+pub fn nodes(
+    catalog: &Catalog,
+    partitions: &[PartitionCondition],
+    overview: &Overview,
+) -> Vec<pb::PartitionNode> {
+    let node = |host: ReplicaHost| {
+        let id = u64::from(host.node);
+        let role = match catalog.evacuated_until(host.node) {
+            Some(_) => "evacuated",
+            None if host.is_candidate => "stores",
+            None => "none",
+        };
+        pb::PartitionNode {
+            name: member_name(overview, id),
+            zone: host.zone.to_string(),
+            role: role.to_owned(),
+            replicas: catalog.placements().iter().filter_map(|it| it.replica_on(host.node)).count() as u32,
+            wanted: partitions.iter().filter(|it| it.wanted.contains(&id)).count() as u32,
+            leads: partitions.iter().filter(|it| it.leader == Some(id)).count() as u32,
+        }
+    };
+    let hosts = replica_hosts(catalog, &overview.members).into_iter().filter(|_| !partitions.is_empty());
+    let mut nodes: Vec<_> = hosts.map(node).collect();
+    nodes.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    nodes
 }
 
 impl PartitionCondition {
@@ -68,6 +108,8 @@ impl PartitionCondition {
             leader: leader.filter(|node| serves(*node)),
             missing: voters.iter().copied().filter(|node| !serves(*node)).collect(),
             voters,
+            behind: Vec::new(),
+            zones: None,
             wanted: nodes(&placement.wanted),
             is_settled: placement.is_settled,
             is_full: false,
@@ -89,6 +131,19 @@ impl PartitionCondition {
     /// How many more of its voters may be lost.
     fn spare(&self) -> usize {
         (self.voters.len() - self.missing.len()).saturating_sub(self.voters.len() / 2 + 1)
+    }
+
+    /// How many more zones may be lost, whichever they are.
+    fn spare_zones(&self) -> Option<u32> {
+        let mut zones = self.zones.clone()?;
+        zones.sort_unstable();
+        let mut sizes: Vec<usize> = zones.chunk_by(PartialEq::eq).map(<[_]>::len).collect();
+        sizes.sort_unstable();
+        let lost = sizes.iter().rev().scan(0, |lost, size| {
+            *lost += size;
+            Some(*lost)
+        });
+        Some(lost.take_while(|lost| *lost <= self.spare()).count() as u32)
     }
 
     fn state(&self) -> &'static str {
@@ -116,6 +171,7 @@ impl PartitionCondition {
             wanted: names(&self.wanted),
             state: self.state().to_owned(),
             full: self.is_full,
+            behind: names(&self.behind),
         }
     }
 }
@@ -133,8 +189,25 @@ mod tests {
             voters: replicas(voters),
             replicas: Vec::new(),
             is_settled: voters == wanted,
+            survivor: None,
         };
         PartitionCondition::new(&placement, leader, |node| node < 8)
+    }
+
+    #[test]
+    fn a_zone_may_be_lost_if_the_others_have_a_majority_of_every_partition() {
+        let survives = |zones: &[&str]| {
+            let nodes: Vec<u64> = (1..=zones.len() as u64).collect();
+            let zones = Some(zones.iter().map(SmolStr::new).collect());
+            summary(&[PartitionCondition { zones, ..partition(&nodes, &nodes, Some(1)) }])
+                .survives_zone_losses
+        };
+        assert_eq!([survives(&["a", "b", "c"]), survives(&["a", "b", "a"])], [Some(1), Some(0)]);
+        assert_eq!(
+            [survives(&["a", "b", "c", "a", "b"]), survives(&["a", "b", "c", "d", "e"])],
+            [Some(1), Some(2)]
+        );
+        assert_eq!(summary(&[partition(&[1], &[1], Some(1))]).survives_zone_losses, None);
     }
 
     #[test]

@@ -199,7 +199,7 @@ pub async fn start(config: &Config, release: &Release) -> Result<RunningNode, No
         foundation,
         StorageHandles { catalog, lease: store.lease(), barrier: store.barrier(), queues: store.queues() },
         authenticator,
-        connection_settings(&config.limits, config.partitions),
+        connection_settings(&config.limits, config.queues.partitions),
         subscriptions,
         connection_log,
     ));
@@ -251,6 +251,8 @@ fn store_options(
     let mut options = store::StoreOptions::new(path, name);
     options.node.keeps_name = keeps_name;
     options.limits = config.quotas.clone();
+    options.storage = config.queues.storage.clone();
+    options.move_bytes_per_second = config.queues.move_bytes_per_second;
     options.node.release = release.clone();
     options.node.peers = peers::options(config)?;
     Ok(options)

@@ -15,7 +15,8 @@ use rookery_engine::domain::resolve::TopicOptions;
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::domain::subscription::Grant;
 use rookery_engine::domain::timestamp::Timestamp;
-use rookery_engine::store::{self, ClusterMember, MembershipError, Store};
+use rookery_engine::store::backup::QueueBackup;
+use rookery_engine::store::{self, ClusterMember, MembershipError, PartitionRecovery, Store};
 use rookery_proto::rookery::admin::v1::ClusterEvent;
 use rookery_proto::rookery::node::v1::{Answer, Question, question};
 use tokio::sync::broadcast;
@@ -149,6 +150,17 @@ impl Operators for ClusterOperators {
         Box::pin(async move { self.store.backup().await.map_err(|error| error.to_string()) })
     }
 
+    fn queue_backup(&self) -> QueueBackup {
+        self.store.queue_backup()
+    }
+
+    fn recover_partitions(
+        &self,
+        is_dry: bool,
+    ) -> BoxFuture<'_, Result<Vec<PartitionRecovery>, MembershipError>> {
+        Box::pin(self.store.recover_partitions(is_dry))
+    }
+
     fn change(&self, change: MemberChange) -> BoxFuture<'_, Result<(), MembershipError>> {
         Box::pin(async move {
             let changed = match change {
@@ -156,6 +168,7 @@ impl Operators for ClusterOperators {
                 MemberChange::Promote(node_id) => self.store.promote_node(node_id).await,
                 MemberChange::TransferLeadership(node_id) => self.store.transfer_leader(node_id).await,
                 MemberChange::SetLease(lease_ms) => self.store.set_lease(lease_ms).await,
+                MemberChange::Evacuate(node_id, until) => return self.store.evacuate(node_id, until).await,
             };
             changed.map(drop)
         })

@@ -18,6 +18,9 @@ pub fn run(arguments: &RecoverArguments) -> Result<(), CliError> {
         "the directory is a cluster of one node now: cluster {}, node {}, log index {}",
         recovered.cluster_id, recovered.node_id, recovered.last_log_index
     ));
+    note(
+        "its queues go on as it had them; sessions whose partitions it has no replica of end, and its log says how many",
+    );
     note("start it, then start the other nodes with empty data directories and --join");
     Ok(())
 }

@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 pub use raw::{Flags, Sources};
+use rookery_engine::domain::placement::StorageSettings;
 use rookery_engine::domain::quota::CatalogLimits;
 pub use settings::Limits;
 
@@ -90,8 +91,8 @@ pub struct Config {
     pub cluster: Cluster,
     /// Limits of the catalog; replicated, so that every node decides alike.
     pub quotas: CatalogLimits,
-    /// The number of partitions, if a client of this node opens the first persistent session of the cluster.
-    pub partitions: u16,
+    /// What it does for the queues of persistent sessions.
+    pub queues: QueueConfig,
     /// How it logs.
     pub log: Log,
     /// Probable mistakes, for the log.
@@ -167,6 +168,17 @@ impl Cluster {
     pub fn founds_alone(&self) -> bool {
         self.vote && self.join.is_empty() && self.expect_voters.is_none_or(|voters| voters == 1)
     }
+}
+
+/// What the node does for the queues of persistent sessions.
+#[derive(Debug, Clone)]
+pub struct QueueConfig {
+    /// The number of partitions, if a client of this node opens the first persistent session of the cluster.
+    pub partitions: u16,
+    /// Which replicas it is to hold.
+    pub storage: StorageSettings,
+    /// The rate at which they arrive.
+    pub move_bytes_per_second: u64,
 }
 
 /// Certificates and tokens.

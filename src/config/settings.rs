@@ -6,7 +6,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use rookery_engine::domain::placement::{PARTITIONS, PARTITIONS_MAX};
+use rookery_engine::domain::placement::{PARTITIONS, PARTITIONS_MAX, StorageSettings};
 use rookery_engine::domain::quota::CatalogLimits;
 use rookery_engine::domain::rate::Rate;
 use serde::{Deserialize, Serialize};
@@ -201,6 +201,16 @@ settings! {
 
     /// The queues of persistent sessions.
     RawQueues "queues" {
+        /// Whether the node holds replicas. None: if it may vote.
+        store: Option<bool> = None;
+        /// What fails together with the node. Replicas of a partition avoid sharing one.
+        zone: String = String::new();
+        /// Replicas of a partition, 3 or 5. The highest of all nodes counts.
+        replicas: u8 = StorageSettings::default().replicas, 3..=5;
+        /// When the node has been away for so long, its replicas are rebuilt elsewhere; 0: never.
+        replace_after_s: u64 = StorageSettings::default().replace_after_s, ANY;
+        /// The rate at which replicas arrive at the node. A piece must get through before its call is given up.
+        move_bytes_per_second_max: u64 = 50 * 1024 * 1024, 1024 * 1024..=u64::MAX;
         /// Their number, for tests and measurements. Counts for the first persistent session of a cluster only.
         partitions: u16 = PARTITIONS, 1..=PARTITIONS_MAX as u64;
     }

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rookery_engine::domain::placement::StorageSettings;
 use rookery_engine::domain::quota::CatalogLimits;
 use rookery_engine::input::file::expand;
 use rookery_engine::input::host::hosts;
@@ -11,7 +12,10 @@ use rookery_engine::input::log_filter::{Understood, understand};
 use tracing_subscriber::EnvFilter;
 
 use super::settings::{Limits, Raw, RawCluster, RawQuotas};
-use super::{Cluster, Config, Log, LogFormat, NODE_NAME_BYTES_MAX, NodeConfig, Problem, Problems, Security};
+use super::{
+    Cluster, Config, Log, LogFormat, NODE_NAME_BYTES_MAX, NodeConfig, Problem, Problems, QueueConfig,
+    Security,
+};
 
 /// Turns the tree as read into the typed one, or reports everything that is wrong with it.
 pub fn validate(raw: &Raw) -> Result<Config, Problems> {
@@ -29,7 +33,7 @@ pub fn validate(raw: &Raw) -> Result<Config, Problems> {
         security: found.security(raw),
         limits: found.limits(&raw.limits),
         quotas: quotas(&raw.quotas),
-        partitions: raw.queues.partitions,
+        queues: found.queues(raw),
         log: Log { format: found.log_format(&raw.log.format), filter: found.log_filter(&raw.log.filter) },
         notes: Vec::new(),
     };
@@ -48,6 +52,12 @@ fn connection_threads(configured: u16) -> u16 {
     u16::try_from(cores).unwrap_or(u16::MAX).saturating_sub(1).max(1)
 }
 
+/// Whether a text can name a node or a zone.
+fn is_label(text: &str) -> bool {
+    let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+    text.len() <= NODE_NAME_BYTES_MAX && text.chars().all(fits)
+}
+
 pub(super) struct ProblemList {
     problems: Vec<Problem>,
     notes: Vec<String>,
@@ -59,11 +69,27 @@ impl ProblemList {
     }
 
     fn node_name(&mut self, name: &str) -> String {
-        let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-        if name.is_empty() || name.len() > NODE_NAME_BYTES_MAX || !name.chars().all(fits) {
+        if name.is_empty() || !is_label(name) {
             self.add("node.name", name, "must have 1 to 63 characters of [a-zA-Z0-9._-]");
         }
         name.into()
+    }
+
+    fn queues(&mut self, Raw { queues, cluster, .. }: &Raw) -> QueueConfig {
+        if queues.replicas == 4 {
+            self.add("queues.replicas", 4, "must be 3 or 5");
+        }
+        if !is_label(&queues.zone) {
+            self.add("queues.zone", &queues.zone, "must have at most 63 characters of [a-zA-Z0-9._-]");
+        }
+        let storage = StorageSettings {
+            stores: queues.store.unwrap_or(cluster.vote),
+            zone: queues.zone.as_str().into(),
+            replicas: queues.replicas,
+            replace_after_s: queues.replace_after_s,
+        };
+        let move_bytes_per_second = queues.move_bytes_per_second_max;
+        QueueConfig { partitions: queues.partitions, storage, move_bytes_per_second }
     }
 
     fn path(&mut self, key: &str, value: &str) -> PathBuf {

@@ -11,6 +11,7 @@ mod kubernetes;
 mod messages;
 mod operators;
 mod parallel;
+mod queue_backups;
 mod queues;
 mod reference;
 mod refusals;

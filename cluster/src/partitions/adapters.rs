@@ -18,13 +18,12 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::environment::Scan;
 use super::raft::{self, GroupEntry, GroupSnapshotMeta, GroupTypes, StoredMembers};
+use super::records;
 use crate::entries::convert;
 use crate::entries::raft::{LogId, StorageError, Vote};
 
 /// The pause after a failed call; the library would repeat it at once.
 const AFTER_FAILURE: Duration = Duration::from_millis(100);
-/// Bytes of records in one piece of a snapshot.
-const PIECE_BYTES: usize = 512 * 1024;
 
 /// What a Raft core, or a task that waits for it, tells the loop.
 pub(super) enum GroupEvent {
@@ -117,15 +116,10 @@ impl GroupClient {
         let (replica, scan, transfer) = self.events.ask(GroupEvent::Export).await.ok()?;
         let (vote, mut scan) = (Some(convert::vote_message(&vote)), scan.peekable());
         for number in 0.. {
-            let (mut records, mut bytes) = (Vec::new(), 0);
-            while let Some(found) = scan.next_if(|_| bytes < PIECE_BYTES) {
-                let unread =
-                    |error: &io::Error| tracing::error!(%error, "a snapshot of a partition cannot be read");
-                let (key, value) = found.inspect_err(unread).ok()?;
-                bytes += key.len() + value.len();
-                records.push(pb::TreeRecord { key, value });
-            }
-            let (replica, is_last) = (Some(replica.clone()), scan.peek().is_none());
+            let unread =
+                |error: &io::Error| tracing::error!(%error, "a snapshot of a partition cannot be read");
+            let (records, is_last) = records::next_piece(&mut scan).inspect_err(unread).ok()?;
+            let replica = Some(replica.clone());
             let piece = pb::SnapshotPiece { vote, transfer, number, replica, records, is_last };
             match self.call(Body::Piece(piece)).await.ok()? {
                 Body::PieceTaken(pb::PieceTaken { vote: None }) if !is_last => {}

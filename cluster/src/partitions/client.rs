@@ -126,7 +126,7 @@ impl PartitionClient {
             let Some(node_id) = leader.map(|leader| node_of(leader.replica)) else { continue };
             for (&call, request) in lane.requests.range(lane.sent_below..) {
                 if request.is_wanted.strong_count() > 0 {
-                    peers.send(node_id, item(partition, call, Body::Request(request.request.clone())));
+                    peers.send(node_id, item(partition, call, request.request.body()));
                 }
             }
             lane.sent_below = self.next_call + 1;

@@ -7,19 +7,24 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
-use rookery_proto::rookery::cluster::v1::{Empty, FrameItem, Lead, ReplicaRecord};
+use rookery_proto::rookery::cluster::v1::{
+    Empty, ExportRequest, FrameItem, HeldReplica, Lead, NodeHeartbeat,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::adapters::{CallingReplica, GroupEvent, GroupSender};
 use super::checkpoint::{Checkpoints, JobDone, Jobs};
 use super::core::{GroupCore, Surroundings};
-use super::environment::{PartitionEnvironment, Tree};
+use super::export::Exports;
 use super::group::Group;
+use super::intake::SnapshotIntake;
 use super::leadership::Leadership;
-use super::log::SharedLog;
-use super::owner::node_of;
-use super::records::{self, ARRIVING, REPLICA};
+use super::options::PartitionOptions;
+use super::owner::{Asker, node_of};
+use super::peers::item;
+use super::storage::OpenedStorage;
+use super::survivor::Survivor;
 use crate::entries::convert;
 use crate::interface::options::SyncObserver;
 
@@ -30,39 +35,6 @@ const KEPT_BYTES_MAX: u64 = 4 << 30;
 const KEPT_ENTRIES_MAX: usize = 500_000;
 /// Calls that wait for a checkpoint. A replica makes one at a time, so only a long wait brings more.
 const DEFERRED_MAX: usize = 256;
-
-/// The files of the partitions, read.
-pub(super) struct OpenedStorage {
-    log: SharedLog,
-    tree: Arc<dyn Tree>,
-    records: BTreeMap<u64, ReplicaRecord>,
-}
-
-impl OpenedStorage {
-    /// Blocks.
-    pub(super) fn open(
-        environment: &dyn PartitionEnvironment,
-        segment_bytes: u64,
-    ) -> io::Result<OpenedStorage> {
-        let (files, tree) = environment.open()?;
-        let log = SharedLog::open(files, segment_bytes)?;
-        let mut records: BTreeMap<_, _> = records::replica_records(&*tree, REPLICA)?.into_iter().collect();
-        // A snapshot that is whole may have been confirmed. It holds only what was committed.
-        for (replica, arrived) in records::replica_records(&*tree, ARRIVING)? {
-            let applied = |record: &ReplicaRecord| record.applied.map(convert::log_id);
-            let mut writes = vec![records::replica_record(ARRIVING, replica, None)];
-            let unused = if applied(&arrived) > records.get(&replica).and_then(applied) {
-                writes.push(records::replica_record(REPLICA, replica, Some(&arrived)));
-                records.insert(replica, arrived)
-            } else {
-                Some(arrived)
-            };
-            writes.extend(unused.map(|unused| records::discard(unused.prefix)));
-            tree.write(writes);
-        }
-        Ok(OpenedStorage { log, tree, records })
-    }
-}
 
 /// What the storage and the Raft cores tell the loop.
 #[expect(
@@ -94,19 +66,25 @@ pub(super) struct Groups {
     /// Numbers calls and Raft cores.
     serial: u64,
     deferred: VecDeque<FrameItem>,
+    intake: SnapshotIntake,
+    exports: Exports,
 }
 
 impl Groups {
     pub(super) fn new(
         storage: OpenedStorage,
         around: &Surroundings,
-        (checkpoint_bytes, sync_observer): (u64, SyncObserver),
+        options: &PartitionOptions,
         token: Arc<()>,
     ) -> Groups {
         let ((sender, events), (done, jobs_done)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
         let environment = Arc::clone(&around.peers.environment);
         Groups {
-            checkpoints: Checkpoints::new(Arc::clone(&storage.tree), checkpoint_bytes, around.peers.now),
+            checkpoints: Checkpoints::new(
+                Arc::clone(&storage.tree),
+                options.checkpoint_bytes,
+                around.peers.now,
+            ),
             storage,
             groups: BTreeMap::new(),
             events,
@@ -115,9 +93,11 @@ impl Groups {
             jobs: Jobs { environment, done, token },
             jobs_done,
             is_writing: false,
-            sync_observer,
+            sync_observer: Arc::clone(&options.sync_observer),
             calls: BTreeMap::new(),
             deferred: VecDeque::new(),
+            intake: SnapshotIntake::new(options.move_bytes_per_second, around.peers.now),
+            exports: Exports::default(),
         }
     }
 
@@ -132,6 +112,7 @@ impl Groups {
             let own = set.replicas.iter().find(|replica| node_of(**replica) == own_id);
             placed.extend(own.map(|replica| (partition, (*replica, set.clone()))));
         }
+        self.continue_survivors(around)?;
         let is_placed = |replica: u64| placed.values().any(|(own, _)| *own == replica);
         for (_, group) in
             self.groups.extract_if(.., |_, group| !is_placed(group.core.replica) || group.has_diverged)
@@ -147,20 +128,16 @@ impl Groups {
             group.delete(around);
             self.checkpoints.is_dirty = true;
         }
-        for (replica, record) in self.storage.records.extract_if(.., |replica, _| !is_placed(*replica)) {
-            let forgotten = records::replica_record(REPLICA, replica, None);
-            self.storage.tree.write(vec![forgotten, records::discard(record.prefix)]);
-        }
-        self.storage.log.retain(is_placed);
+        // A node that has become a new cluster has another identifier. Its replicas rest until they are continued.
+        self.storage
+            .retain(|replica| around.layout.partitions.iter().any(|set| set.replicas.contains(&replica)));
         for (partition, (replica, set)) in placed {
             if let Some(group) = self.groups.get_mut(&partition) {
                 group.core.placed = set;
                 group.announce(around);
                 continue;
             }
-            let prefix = records::new_prefix(around.peers.environment.random());
-            let record = self.storage.records.remove(&replica);
-            let record = record.unwrap_or(ReplicaRecord { prefix, ..ReplicaRecord::default() });
+            let record = self.storage.take_record(replica, around.peers.environment.random());
             self.serial += 1;
             let events = GroupSender { partition, serial: self.serial, events: self.sender.clone() };
             let core =
@@ -168,6 +145,33 @@ impl Groups {
             self.groups.insert(partition, Group::new(core, around)?);
         }
         Ok(())
+    }
+
+    /// Gives the machines of this node's survivors to their heirs.
+    fn continue_survivors(&mut self, around: &mut Surroundings) -> io::Result<()> {
+        let (own_id, ends, mut has_heirs) = (around.peers.own_id, self.storage.ends(), false);
+        for (partition, set) in (0..).zip(around.layout.partitions.clone()) {
+            let Some(((replica, point), &heir)) = set.survivor.zip(set.replicas.first()) else { continue };
+            if node_of(heir) != own_id || ends.contains_key(&heir) || !ends.contains_key(&replica) {
+                continue;
+            }
+            let record = match self.groups.extract_if(.., |_, group| group.core.replica == replica).next() {
+                Some((_, mut group)) => {
+                    group.core.save(&mut *around.owner)?;
+                    group.receiver.discard(&group.core);
+                    group.close(around);
+                    group.core.record.clone()
+                }
+                None => self.storage.take_record(replica, around.peers.environment.random()),
+            };
+            // An empty replica that was meant to join the old group.
+            self.groups.remove(&partition).into_iter().for_each(|group| group.delete(around));
+            let survivor = Survivor { partition, replica, record, heir, point };
+            let record = survivor.bequeath((&self.storage.log, &self.storage.tree), &mut *around.owner)?;
+            self.storage.records.insert(heir, record);
+            has_heirs = true;
+        }
+        if has_heirs { self.storage.tree.flush() } else { Ok(()) }
     }
 
     pub(super) fn poll_event(&mut self, task: &mut Context<'_>) -> Poll<StorageEvent> {
@@ -219,10 +223,19 @@ impl Groups {
 
     /// Takes an item that is for a replica.
     pub(super) fn receive(&mut self, item: FrameItem, around: &mut Surroundings) {
-        let adds = matches!(item.body, Some(Body::Append(_) | Body::Piece(_)));
-        if adds && self.checkpoints.is_congested && self.deferred.len() < DEFERRED_MAX {
-            return self.deferred.push_back(item);
+        match item.body {
+            Some(Body::Piece(_)) if self.groups.contains_key(&(item.partition as u16)) => {
+                self.intake.offer(item)
+            }
+            Some(Body::Append(_)) if self.checkpoints.is_congested => match self.deferred.len() {
+                DEFERRED_MAX.. => refuse(&item, around),
+                _ => self.deferred.push_back(item),
+            },
+            _ => self.deliver(item, around),
         }
+    }
+
+    fn deliver(&mut self, item: FrameItem, around: &mut Surroundings) {
         if let Some(body @ (Body::Appended(_) | Body::Voted(_) | Body::PieceTaken(_) | Body::Refused(_))) =
             item.body
         {
@@ -233,7 +246,7 @@ impl Groups {
         }
         let group =
             self.groups.get_mut(&(item.partition as u16)).filter(|group| group.core.replica == item.to);
-        match group.filter(|_| !adds || !self.checkpoints.is_congested) {
+        match group {
             Some(group) if let Some(body) = item.body => {
                 let bytes =
                     group.receive(CallingReplica { replica: item.from, call: item.call }, body, around);
@@ -259,13 +272,38 @@ impl Groups {
         self.groups.get_mut(&partition)?.announced()
     }
 
-    /// What this node's heartbeat says.
-    pub(super) fn leads(&self, around: &Surroundings) -> Vec<Lead> {
-        let lead = |group: &Group| {
-            let leadership = group.leadership.as_ref().filter(|leadership| leadership.is_announced)?;
-            Some(leadership.lead(&group.core, &around.peers))
-        };
-        self.groups.values().filter_map(lead).collect()
+    /// What this node's heartbeat says of its replicas.
+    pub(super) fn heartbeat(&self, around: &Surroundings) -> NodeHeartbeat {
+        let mut heartbeat = NodeHeartbeat { knows_held: true, ..NodeHeartbeat::default() };
+        for group in self.groups.values() {
+            if let Some(leadership) = group.leadership.as_ref().filter(|leadership| leadership.is_announced) {
+                heartbeat.leads.push(leadership.lead(&group.core, &around.peers));
+                heartbeat.behind.extend(Leadership::behind(&group.core));
+            }
+        }
+        let ends = self.storage.ends();
+        for (partition, set) in (0..).zip(&around.layout.partitions) {
+            heartbeat.held.extend(set.replicas.iter().filter_map(|&replica| {
+                let last = Some(convert::log_id_message(ends.get(&replica)?));
+                Some(HeldReplica { partition, replica, last })
+            }));
+        }
+        heartbeat
+    }
+
+    /// Answers with a piece of a partition, if this node leads it.
+    pub(super) fn export(
+        &mut self,
+        asker: Asker,
+        request: ExportRequest,
+        around: &mut Surroundings,
+    ) -> io::Result<()> {
+        let led = self.groups.get_mut(&asker.partition).filter(|group| group.leadership.is_some());
+        let Some(Group { core, .. }) = led else { return Ok(()) };
+        let begin = || core.save(&mut *around.owner).and_then(|()| core.records().all());
+        let piece = self.exports.answer((asker.partition, request), around.peers.now, begin)?;
+        around.peers.send(asker.node_id, item(asker.partition, asker.call, Body::Answer(piece)));
+        Ok(())
     }
 
     /// Whether this node leads a partition that another could.
@@ -295,10 +333,15 @@ impl Groups {
                 work.perform().map(|written| JobDone::Written(written, begun.elapsed()))
             });
         }
+        while !self.checkpoints.is_congested
+            && let Some(piece) = self.intake.next(around.peers.now)
+        {
+            self.deliver(piece, around);
+        }
         let log_bytes = self.storage.log.appended_bytes();
         let goes_on = self.checkpoints.step(&mut self.groups, around, (log_bytes, &self.jobs))?;
         while let Some(item) = self.deferred.pop_front_if(|_| !self.checkpoints.is_congested) {
-            self.receive(item, around);
+            self.deliver(item, around);
         }
         Ok(goes_on)
     }
@@ -315,6 +358,7 @@ impl Groups {
     pub(super) fn tidy(&mut self, around: &Surroundings, disk_bytes: u64) -> io::Result<()> {
         let now = around.peers.now;
         self.calls.retain(|_, call| now - call.since < CALL_TIMEOUT && !call.answer.is_closed());
+        self.exports.tidy(now);
         self.storage.log.drop_unneeded();
         let (bytes, entries) = self.storage.log.size();
         let is_tight = bytes > KEPT_BYTES_MAX.min(disk_bytes / 10)

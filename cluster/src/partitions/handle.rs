@@ -5,8 +5,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_proto::rookery::cluster::v1::PartitionFrame;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
+use prost::Message as _;
+use rookery_proto::rookery::cluster::v1::frame_item::Body;
+use rookery_proto::rookery::cluster::v1::{BackupPiece, ExportRequest, PartitionFrame};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
 /// A set of partitions fits into one number.
 pub const PARTITIONS_MAX: usize = u64::BITS as usize;
@@ -50,10 +52,27 @@ pub enum PartitionLoad {
 pub struct PartitionStatus {
     /// By partition, the node of the leader that is heard.
     pub leaders: Vec<Option<u64>>,
+    /// The voters that are catching up, as their leaders say.
+    pub behind: Vec<u64>,
+    /// The replicas that have entries, on the nodes that are heard. Of each partition the longest comes first.
+    pub held: Vec<HeldReplica>,
+    /// The nodes that are heard and have told of all their replicas.
+    pub searched: Vec<u64>,
     /// Why this node's replicas do not run.
     pub failure: Option<String>,
     /// Whether commands wait, or this node leads a partition that another could.
     pub is_needed: bool,
+}
+
+/// A replica that has entries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HeldReplica {
+    /// Its partition.
+    pub partition: u16,
+    /// Its Raft identifier.
+    pub replica: u64,
+    /// The node that has it, which is another than the identifier says if that node has become a new cluster.
+    pub node_id: u64,
 }
 
 /// A request that has had no answer. It is repeated to each new leader until this is dropped.
@@ -88,9 +107,24 @@ impl Drop for Submission {
 
 pub(super) struct LeaderRequest {
     pub(super) partition: u16,
-    pub(super) request: Bytes,
+    pub(super) request: Asked,
     pub(super) on_answer: Box<dyn FnOnce(Bytes) + Send>,
     pub(super) is_wanted: Weak<()>,
+}
+
+/// What a leader is asked. Not a [`Body`], which is large: each connection has a request waiting.
+pub(super) enum Asked {
+    Owner(Bytes),
+    Export(ExportRequest),
+}
+
+impl Asked {
+    pub(super) fn body(&self) -> Body {
+        match self {
+            Asked::Owner(request) => Body::Request(request.clone()),
+            Asked::Export(request) => Body::Export(*request),
+        }
+    }
 }
 
 impl Partitions {
@@ -132,8 +166,26 @@ impl Partitions {
         request: Bytes,
         on_answer: impl FnOnce(Bytes) + Send + 'static,
     ) -> PendingRequest {
+        self.ask(partition, Asked::Owner(request), Box::new(on_answer))
+    }
+
+    /// Asks the leader of a partition for a piece of the copy that the random number `transfer` names. The answer may
+    /// be the first piece of a new copy instead. Waits for as long as there is no leader; `None` after the end.
+    pub async fn export(&self, partition: u16, transfer: u64, number: u64) -> Option<BackupPiece> {
+        let (sender, answer) = oneshot::channel();
+        let request = Asked::Export(ExportRequest { transfer, number });
+        let _pending = self.ask(partition, request, Box::new(|piece| drop(sender.send(piece))));
+        BackupPiece::decode(answer.await.ok()?).ok()
+    }
+
+    fn ask(
+        &self,
+        partition: u16,
+        request: Asked,
+        on_answer: Box<dyn FnOnce(Bytes) + Send>,
+    ) -> PendingRequest {
         let wanted = Arc::new(());
-        let (on_answer, is_wanted) = (Box::new(on_answer), Arc::downgrade(&wanted));
+        let is_wanted = Arc::downgrade(&wanted);
         self.call(HostCall::Request(LeaderRequest { partition, request, on_answer, is_wanted }));
         PendingRequest { _is_wanted: wanted }
     }

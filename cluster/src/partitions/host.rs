@@ -3,6 +3,7 @@
 //! A *turn* takes all events, lets the Raft cores run until they have nothing more to say, and only then sends frames
 //! and starts a write. That is how the groups share both.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::io;
@@ -22,12 +23,14 @@ use tokio::time::{Instant, Sleep};
 use super::client::PartitionClient;
 use super::core::Surroundings;
 use super::environment::PartitionEnvironment;
-use super::groups::{self, Groups, OpenedStorage, StorageEvent};
-use super::handle::{HostCall, PartitionInbox, PartitionStatus};
+use super::groups::{self, Groups, StorageEvent};
+use super::handle::{HeldReplica, HostCall, PartitionInbox, PartitionStatus};
+use super::options::PartitionOptions;
 use super::owner::{Asker, PartitionActions, PartitionLayout, PartitionOwner, node_of};
 use super::peers::{PartitionPeers, item};
+use super::storage::OpenedStorage;
+use crate::entries::convert;
 use crate::interface::disk_space::DiskSpace;
-use crate::interface::options::SyncObserver;
 
 const TICK: Duration = Duration::from_millis(100);
 const TICKS_PER_HEARTBEAT: u64 = 2;
@@ -44,27 +47,6 @@ const ROUNDS_MAX: usize = 8;
 const REOPEN_AFTER: Duration = Duration::from_secs(2);
 /// A disk is full below this much room, or 15 % if that is less. The rest is for acknowledgements and compaction.
 const ROOM_BYTES: u64 = 4 << 30;
-
-/// The settings of a node's partitions.
-#[derive(Clone)]
-pub struct PartitionOptions {
-    /// A segment of the log ends after this many bytes. Default 8 MiB.
-    pub segment_bytes: u64,
-    /// A checkpoint begins after this many bytes. Default 32 MiB.
-    pub checkpoint_bytes: u64,
-    /// Is told how long each write of the log has taken.
-    pub sync_observer: SyncObserver,
-}
-
-impl Default for PartitionOptions {
-    fn default() -> PartitionOptions {
-        PartitionOptions {
-            segment_bytes: 8 << 20,
-            checkpoint_bytes: 32 << 20,
-            sync_observer: Arc::new(|_| {}),
-        }
-    }
-}
 
 enum Storage {
     /// To be opened at this time, if it is needed.
@@ -249,8 +231,7 @@ impl Host {
             Event::Call(HostCall::Stop) => self.has_stopped = true,
             Event::Opened(Err(error)) => self.fail(error),
             Event::Opened(Ok(storage)) => {
-                let settings = (self.options.checkpoint_bytes, Arc::clone(&self.options.sync_observer));
-                let groups = Groups::new(storage, &self.around, settings, Arc::clone(&self.jobs));
+                let groups = Groups::new(storage, &self.around, &self.options, Arc::clone(&self.jobs));
                 self.storage = Storage::Open(Box::new(groups));
                 if self.with_groups(Groups::place).is_some() && self.failure.take().is_some() {
                     tracing::info!("the storage of the queues is open again");
@@ -276,8 +257,8 @@ impl Host {
         };
         match item.body {
             Some(Body::Heartbeat(heartbeat)) => {
-                around.peers.note_heartbeat(node_id, &heartbeat, &around.layout);
                 groups.into_iter().for_each(|groups| groups.follow(&heartbeat.leads));
+                around.peers.note_heartbeat(node_id, heartbeat, &around.layout);
             }
             Some(Body::Missed(_)) => self.repeat(node_id),
             Some(Body::Applied(progress)) => self.client.applied(partition, &progress),
@@ -292,6 +273,10 @@ impl Host {
                 if groups.and_then(|groups| groups.leadership(partition)).is_some() {
                     around.owner.request(partition, Asker { node_id, partition, call }, request);
                 }
+            }
+            Some(Body::Export(request)) => {
+                let asker = Asker { node_id, partition, call };
+                self.with_groups(|groups, around| groups.export(asker, request, around));
             }
             _ if node_of(item.from) != node_id => {}
             _ => match groups {
@@ -372,6 +357,10 @@ impl Host {
         sets.filter(move |(_, set)| set.replicas.iter().any(is_own)).map(|(partition, _)| partition)
     }
 
+    fn is_damaged(&self) -> bool {
+        self.failure.as_ref().is_some_and(|error| error.kind() == io::ErrorKind::InvalidData)
+    }
+
     fn open_if_needed(&mut self) {
         // Replicas that have moved away meanwhile are still to be deleted.
         let is_needed =
@@ -380,16 +369,15 @@ impl Host {
             return;
         }
         // Only while the others have a majority without these files. Else they may be all that is left.
-        let is_damaged =
-            self.failure.as_ref().is_some_and(|error| error.kind() == io::ErrorKind::InvalidData);
-        let sets_aside = is_damaged && self.own_partitions().all(|it| self.around.peers.leader(it).is_some());
+        let sets_aside =
+            self.is_damaged() && self.own_partitions().all(|it| self.around.peers.leader(it).is_some());
         let (sender, opened) = oneshot::channel();
         let (environment, segment_bytes) =
             (Arc::clone(&self.around.peers.environment), self.options.segment_bytes);
         self.around.peers.environment.run(Box::new(move || {
             let ready = if sets_aside { environment.set_aside() } else { Ok(()) };
             let _stopped =
-                sender.send(ready.and_then(|()| OpenedStorage::open(&*environment, segment_bytes)));
+                sender.send(ready.and_then(|()| OpenedStorage::read(environment.open()?, segment_bytes)));
         }));
         self.storage = Storage::Opening(opened);
     }
@@ -403,12 +391,15 @@ impl Host {
 
     fn send_heartbeat(&mut self) {
         self.around.has_news = false;
-        let leads = match &self.storage {
-            Storage::Open(groups) => groups.leads(&self.around),
-            _ => Vec::new(),
+        let said = match &self.storage {
+            Storage::Open(groups) => groups.heartbeat(&self.around),
+            _ => {
+                let knows_held = self.is_damaged() || !self.around.peers.environment.has_files();
+                NodeHeartbeat { knows_held, ..NodeHeartbeat::default() }
+            }
         };
         let is_full = self.space.is_some_and(|it| it.free_bytes < ROOM_BYTES.min(it.total_bytes / 100 * 15));
-        let heartbeat = item(0, 0, Body::Heartbeat(NodeHeartbeat { is_full, leads }));
+        let heartbeat = item(0, 0, Body::Heartbeat(NodeHeartbeat { is_full, ..said }));
         for node_id in self.nodes() {
             self.around.peers.send(node_id, heartbeat.clone());
         }
@@ -426,8 +417,25 @@ impl Host {
             || matches!(&self.storage, Storage::Open(it) if it.could_hand_over(&self.around));
         let is_needed = !self.around.is_leaving || self.client.has_commands() || could_hand_over();
         let failure = self.failure.as_ref().map(ToString::to_string);
-        self.inbox.gauges.status.send_replace(PartitionStatus { leaders, failure, is_needed });
+        let (behind, held, searched) = replicas_heard_of(peers);
+        let status = PartitionStatus { leaders, behind, held, searched, failure, is_needed };
+        self.inbox.gauges.status.send_replace(status);
     }
+}
+
+/// `behind`, `held` and `searched` of the status.
+fn replicas_heard_of(peers: &PartitionPeers) -> (Vec<u64>, Vec<HeldReplica>, Vec<u64>) {
+    let (mut behind, mut held, mut searched) = (Vec::new(), Vec::new(), Vec::new());
+    for (node_id, heartbeat) in peers.heartbeats() {
+        behind.extend(&heartbeat.behind);
+        searched.extend(heartbeat.knows_held.then_some(node_id));
+        held.extend(heartbeat.held.iter().map(|it| {
+            let replica = HeldReplica { partition: it.partition as u16, replica: it.replica, node_id };
+            (Reverse(it.last.map(convert::log_id)), replica)
+        }));
+    }
+    held.sort_by_key(|(last, _)| *last);
+    (behind, held.into_iter().map(|(_, replica)| replica).collect(), searched)
 }
 
 struct Actions<'a> {

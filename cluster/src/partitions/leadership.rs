@@ -64,6 +64,12 @@ fn needed(core: &GroupCore) -> BTreeMap<u64, u64> {
     matched.map(|(replica, matched)| (*replica, matched.map_or(0, |id| id.index + 1))).collect()
 }
 
+/// Whether a replica that needs the entries from here on has caught up.
+fn is_current(core: &GroupCore, needed: Option<&u64>) -> bool {
+    let end = core.applied().map_or(0, |applied| applied.index + 1);
+    needed.is_some_and(|from| *from > 0 && from + CAUGHT_UP_ENTRIES >= end)
+}
+
 impl Leadership {
     pub(super) fn new(vote: Vote, now: Instant) -> Leadership {
         Leadership {
@@ -170,12 +176,19 @@ impl Leadership {
         }
     }
 
+    /// The voters that lack more than the last few entries.
+    pub(super) fn behind(core: &GroupCore) -> Vec<u64> {
+        let needed = needed(core);
+        let is_behind = |voter: &u64| *voter != core.replica && !is_current(core, needed.get(voter));
+        core.voters().into_iter().flatten().filter(is_behind).collect()
+    }
+
     /// The replicas that could take a vote or the lead now, those that are preferred first.
     fn caught_up(core: &GroupCore, around: &Surroundings) -> Vec<u64> {
-        let (needed, end) = (needed(core), core.applied().map_or(0, |applied| applied.index + 1));
+        let needed = needed(core);
         let is_ready = |replica: &u64| {
             let node_id = node_of(*replica);
-            needed.get(replica).is_some_and(|from| *from > 0 && from + CAUGHT_UP_ENTRIES >= end)
+            is_current(core, needed.get(replica))
                 && around.peers.is_heard(node_id)
                 && around.layout.serving.contains(&node_id)
         };

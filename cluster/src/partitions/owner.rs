@@ -51,6 +51,9 @@ pub struct ReplicaSet {
     pub is_founded: bool,
     /// Whether the owner has it on record that the voters are the wanted ones.
     pub is_settled: bool,
+    /// The replica of a group that has lost its majority, which the first of `replicas` continues on the same node;
+    /// and the point at which that was decided.
+    pub survivor: Option<(u64, u128)>,
 }
 
 /// Who has submitted a command.
@@ -113,6 +116,13 @@ pub trait PartitionOwner: Send + 'static {
     /// # Errors
     /// Those of the records.
     fn save(&mut self, partition: u16) -> io::Result<RecordChanges>;
+
+    /// Prepares the records of a survivor for a new group, as was decided at `point`. They may lack commands that were
+    /// applied elsewhere, and may come from another cluster, whose points mean nothing here.
+    ///
+    /// # Errors
+    /// Those of the records.
+    fn inherit(&mut self, records: &MachineRecords, point: u128) -> io::Result<RecordChanges>;
 
     /// The memory that the next saves of all partitions free, in bytes.
     fn unsaved_bytes(&self) -> usize;

@@ -35,7 +35,8 @@ struct Peer {
     sent_serial: u64,
     received_serial: u64,
     heard_at: Option<Instant>,
-    is_full: bool,
+    /// Its last one.
+    heartbeat: NodeHeartbeat,
 }
 
 pub(super) struct PartitionPeers {
@@ -133,7 +134,7 @@ impl PartitionPeers {
     }
 
     pub(super) fn is_full(&self, node_id: u64) -> bool {
-        self.is_heard(node_id) && self.peers.get(&node_id).is_some_and(|peer| peer.is_full)
+        self.is_heard(node_id) && self.peers.get(&node_id).is_some_and(|peer| peer.heartbeat.is_full)
     }
 
     /// The leader of a partition, while its node is heard.
@@ -145,10 +146,9 @@ impl PartitionPeers {
     pub(super) fn note_heartbeat(
         &mut self,
         node_id: u64,
-        heartbeat: &NodeHeartbeat,
+        heartbeat: NodeHeartbeat,
         layout: &PartitionLayout,
     ) {
-        self.peer(node_id).is_full = heartbeat.is_full;
         let is_placed = |partition: u16, leader: &KnownLeader| {
             layout
                 .partitions
@@ -164,6 +164,13 @@ impl PartitionPeers {
                 self.leaders.insert(partition, leader);
             }
         }
+        self.peer(node_id).heartbeat = heartbeat;
+    }
+
+    /// The last heartbeats of the nodes that are heard.
+    pub(super) fn heartbeats(&self) -> impl Iterator<Item = (u64, &NodeHeartbeat)> {
+        let heard = self.peers.iter().filter(|(node_id, _)| self.is_heard(**node_id));
+        heard.map(|(node_id, peer)| (*node_id, &peer.heartbeat))
     }
 
     /// Forgets the other nodes.

@@ -11,11 +11,12 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::iter::Peekable;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
-use rookery_proto::rookery::cluster::v1::ReplicaRecord;
+use rookery_proto::rookery::cluster::v1::{ReplicaRecord, TreeRecord};
 
 use super::environment::{Scan, Tree, TreeWrite, damaged};
 
@@ -26,6 +27,8 @@ pub(super) const ARRIVING: u8 = b'a';
 const GARBAGE: u8 = b'g';
 
 const PREFIX_BYTES: usize = 8;
+/// Bytes of records in one piece of a snapshot or backup.
+const PIECE_BYTES: usize = 512 * 1024;
 /// Keys that are removed in one write, and between two flushes.
 const REMOVED_AT_ONCE: usize = 1024;
 const REMOVED_PER_FLUSH: usize = 256 * REMOVED_AT_ONCE;
@@ -94,6 +97,17 @@ impl MachineRecords {
 
 fn without_prefix(scan: Scan) -> Scan {
     Box::new(scan.map(|found| found.map(|(key, value)| (key.slice(PREFIX_BYTES..), value))))
+}
+
+/// The next records of a copy that is sent in pieces, and whether they are the last.
+pub(super) fn next_piece(scan: &mut Peekable<Scan>) -> io::Result<(Vec<TreeRecord>, bool)> {
+    let (mut records, mut bytes) = (Vec::new(), 0);
+    while let Some(found) = scan.next_if(|_| bytes < PIECE_BYTES) {
+        let (key, value) = found?;
+        bytes += key.len() + value.len();
+        records.push(TreeRecord { key, value });
+    }
+    Ok((records, scan.peek().is_none()))
 }
 
 /// A prefix from a random number.

@@ -1,11 +1,11 @@
 //! Backups: a snapshot of one node, kept outside of the cluster, and a new cluster made out of it.
 //!
-//! A snapshot file has everything that is replicated, at one log index, under a checksum, so a backup is just that
-//! file. What it says about nodes is of no use in another cluster: [`restore`] makes a directory that looks like one of
+//! A snapshot file has everything that is replicated, at one log index, under a checksum, so a backup is that
+//! file, perhaps with an attachment. What it says about nodes is of no use in another cluster: [`restore`] makes a directory that looks like one of
 //! a former member and lets it continue alone, see [`crate::recovery::recover`].
 
 use std::fs;
-use std::io::{self, Read};
+use std::io::{self, BufRead, Read};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,13 +17,14 @@ use crate::entries::raft::LogId;
 use crate::interface::disk_space::StatvfsProbe;
 use crate::interface::error::ClusterStartError;
 use crate::interface::replica::{RestoreError, SnapshotView};
+use crate::recovery::attachment::Attachment;
 use crate::recovery::recover::{Copied, Recovered, unsafe_new_cluster};
 use crate::storage::disk::DiskGuard;
 use crate::storage::files::{io_error, sync_parent};
 use crate::storage::identity::{DataDir, NodeIdentity};
 use crate::storage::log_store::OfflineLog;
 use crate::storage::ownership::FileOwner;
-use crate::storage::snapshot::format::Verified;
+use crate::storage::snapshot::format::{FormatError, Verified};
 use crate::storage::snapshot::store::SnapshotStore;
 
 /// Why a backup cannot be used.
@@ -64,16 +65,16 @@ pub struct BackupFacts {
     pub bytes: u64,
 }
 
-/// Reads a backup as a whole, compares its checksum, and lets `content` read what it holds.
+/// Reads a backup as a whole, compares its checksums, and lets `content` read its state and its attachment.
 ///
 /// # Errors
 /// [`BackupError`], which names the rule.
 pub fn verify(
     path: &Path,
-    content: impl FnOnce(&mut dyn Read) -> Result<(), RestoreError>,
+    content: impl FnOnce(&mut dyn Read, Option<&mut dyn BufRead>) -> Result<(), RestoreError>,
 ) -> Result<BackupFacts, BackupError> {
-    let verified = open(path)?;
-    read(path, &verified, content)?;
+    let (verified, attachment) = open(path)?;
+    read(path, (&verified, attachment.as_ref()), content)?;
     let log_index = verified.header.last_log_id.map_or(0, |id| LogId::from(id).index);
     let bytes = fs::metadata(path).map_err(io_error("read", path))?.len();
     Ok(BackupFacts { cluster_id: verified.header.cluster_id, log_index, bytes })
@@ -95,14 +96,19 @@ pub struct RestoreTarget<'a> {
 /// none of the nodes of the old cluster. If interrupted, it leaves the directory as it was; the partial result lies
 /// beside it, unreadable for other users, and the next attempt removes it.
 ///
-/// `content` reads what the backup holds, and may return a state that takes its place.
+/// `content` reads the state and the attachment, and may return a state that takes the place of the former. Then
+/// `unpack` is given the new directory, if there is an attachment.
 ///
 /// # Errors
 /// [`BackupError`]; the directory is as it was.
 pub fn restore(
     target: RestoreTarget<'_>,
     backup: &Path,
-    content: impl FnOnce(&mut dyn Read) -> Result<Option<Box<dyn SnapshotView>>, RestoreError>,
+    content: impl FnOnce(
+        &mut dyn Read,
+        Option<&mut dyn BufRead>,
+    ) -> Result<Option<Box<dyn SnapshotView>>, RestoreError>,
+    unpack: impl FnOnce(&Path, &mut dyn BufRead) -> io::Result<()>,
 ) -> Result<Recovered, BackupError> {
     let RestoreTarget { storage, owner, aside } = target;
     // It may be a link to a larger disk, and is to stay one.
@@ -121,12 +127,16 @@ pub fn restore(
     }
     // A node that runs must not lose its directory.
     let _old = aside.as_ref().map(|_| DataDir::lock(storage)).transpose()?;
-    let verified = open(backup)?;
-    let replaced = read(backup, &verified, content)?;
+    let (verified, attachment) = open(backup)?;
+    let replaced = read(backup, (&verified, attachment.as_ref()), content)?;
     let unfinished = storage.with_extension("restoring");
     remove(&unfinished)?;
     let made =
         imitate_member(&unfinished, backup, &verified, replaced.as_deref().unwrap_or(&Copied(&verified)))
+            .and_then(|()| {
+                let unpacked = attachment.map_or(Ok(()), |it| unpack(&unfinished, &mut it.read()?));
+                Ok(unpacked.map_err(io_error("write the queues to", &unfinished))?)
+            })
             .and_then(|()| Ok(unsafe_new_cluster(&unfinished, owner)?))
             .and_then(|recovered| {
                 put_in_place(&unfinished, storage, aside.as_deref())
@@ -166,18 +176,23 @@ fn put_in_place(new: &Path, storage: &Path, aside: Option<&Path>) -> io::Result<
     sync_parent(storage)
 }
 
-fn open(path: &Path) -> Result<Verified, BackupError> {
-    Verified::open(path)
-        .map_err(|error| BackupError::Invalid { path: path.to_owned(), rule: error.to_string() })
+fn open(path: &Path) -> Result<(Verified, Option<Attachment>), BackupError> {
+    let open = || -> Result<_, FormatError> {
+        let Some(attachment) = Attachment::find(path)? else { return Ok((Verified::open(path)?, None)) };
+        Ok((Verified::within(fs::File::open(path)?, attachment.offset)?, Some(attachment)))
+    };
+    open().map_err(|error| BackupError::Invalid { path: path.to_owned(), rule: error.to_string() })
 }
 
 fn read<T>(
     path: &Path,
-    verified: &Verified,
-    content: impl FnOnce(&mut dyn Read) -> Result<T, RestoreError>,
+    (verified, attachment): (&Verified, Option<&Attachment>),
+    content: impl FnOnce(&mut dyn Read, Option<&mut dyn BufRead>) -> Result<T, RestoreError>,
 ) -> Result<T, BackupError> {
     let mut body = verified.body().map_err(io_error("read", path))?;
-    content(&mut body).map_err(|error| BackupError::Content { path: path.to_owned(), error })
+    let mut attached = attachment.map(Attachment::read).transpose().map_err(io_error("read", path))?;
+    content(&mut body, attached.as_mut().map(|it| it as _))
+        .map_err(|error| BackupError::Content { path: path.to_owned(), error })
 }
 
 /// The directory of a member of the old cluster that has received the snapshot and nothing after it.

@@ -1145,7 +1145,12 @@ pub mod audit_service_server {
 }
 /// A backup of the asked node's state, which is the same on all nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CreateBackupRequest {}
+pub struct CreateBackupRequest {
+    /// Adds persistent sessions, groups and their queues, one partition after another. They hold every message that was
+    /// acknowledged before the call and still waited when it ended.
+    #[prost(bool, tag = "1")]
+    pub queues: bool,
+}
 impl ::prost::Name for CreateBackupRequest {
     const NAME: &'static str = "CreateBackupRequest";
     const PACKAGE: &'static str = "rookery.admin.v1";
@@ -1447,6 +1452,9 @@ pub struct QueueHealth {
     /// Not founded yet.
     #[prost(uint32, tag = "8")]
     pub starting: u32,
+    /// How many more zones may be lost; absent if a node with replicas has no `queues.zone`.
+    #[prost(uint32, optional, tag = "9")]
+    pub survives_zone_losses: ::core::option::Option<u32>,
 }
 impl ::prost::Name for QueueHealth {
     const NAME: &'static str = "QueueHealth";
@@ -4262,6 +4270,46 @@ impl ::prost::Name for UndrainNodeResponse {
         "type.googleapis.com/rookery.admin.v1.UndrainNodeResponse".into()
     }
 }
+/// Begins or ends an evacuation.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EvacuateNodeRequest {
+    /// Name or identifier; empty: the node that is asked.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// Ends the evacuation: the node gets its share again.
+    #[prost(bool, tag = "2")]
+    pub cancel: bool,
+    /// It ends by itself after so many seconds, unless an earlier call has asked for longer; 0: never.
+    #[prost(uint32, tag = "3")]
+    pub duration_s: u32,
+}
+impl ::prost::Name for EvacuateNodeRequest {
+    const NAME: &'static str = "EvacuateNodeRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.EvacuateNodeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.EvacuateNodeRequest".into()
+    }
+}
+/// It is on record.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EvacuateNodeResponse {
+    /// The node's name.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+}
+impl ::prost::Name for EvacuateNodeResponse {
+    const NAME: &'static str = "EvacuateNodeResponse";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.EvacuateNodeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.EvacuateNodeResponse".into()
+    }
+}
 /// How many sessions to end.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShedNodeRequest {
@@ -4535,6 +4583,32 @@ pub mod node_service_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.NodeService", "Undrain"));
             self.inner.unary(req, path, codec).await
         }
+        /// Moves the node's replicas of partitions to other nodes, and gives it no new ones. It answers at once;
+        /// `PartitionService.List` shows how many are left. The node goes on serving clients.
+        pub async fn evacuate(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EvacuateNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::EvacuateNodeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.NodeService/Evacuate",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.NodeService", "Evacuate"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Ends some of the node's sessions at a bounded rate while it stays in service, so that their clients connect anew and a
         /// load balancer gives them to nodes that have fewer. A call replaces the one before.
         pub async fn shed(
@@ -4645,6 +4719,13 @@ pub mod node_service_server {
         crate::server::UnaryCodec::new()
     }
     #[inline(never)]
+    fn evacuate_codec() -> crate::server::UnaryCodec<
+        super::EvacuateNodeRequest,
+        super::EvacuateNodeResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
     fn shed_codec() -> crate::server::UnaryCodec<
         super::ShedNodeRequest,
         super::ShedNodeResponse,
@@ -4686,6 +4767,14 @@ pub mod node_service_server {
             request: Request<super::UndrainNodeRequest>,
         ) -> impl Future<
             Output = Result<Response<super::UndrainNodeResponse>, Status>,
+        > + Send;
+        /// Moves the node's replicas of partitions to other nodes, and gives it no new ones. It answers at once;
+        /// `PartitionService.List` shows how many are left. The node goes on serving clients.
+        fn evacuate(
+            &self,
+            request: Request<super::EvacuateNodeRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::EvacuateNodeResponse>, Status>,
         > + Send;
         /// Ends some of the node's sessions at a bounded rate while it stays in service, so that their clients connect anew and a
         /// load balancer gives them to nodes that have fewer. A call replaces the one before.
@@ -4773,6 +4862,12 @@ pub mod node_service_server {
                     call.unary(
                         undrain_codec(),
                         |it, request| async move { it.undrain(request).await },
+                    )
+                }
+                "/rookery.admin.v1.NodeService/Evacuate" => {
+                    call.unary(
+                        evacuate_codec(),
+                        |it, request| async move { it.evacuate(request).await },
                     )
                 }
                 "/rookery.admin.v1.NodeService/Shed" => {
@@ -4935,6 +5030,9 @@ impl ::prost::Name for ListPartitionsRequest {
 pub struct ListPartitionsResponse {
     #[prost(message, repeated, tag = "1")]
     pub partitions: ::prost::alloc::vec::Vec<Partition>,
+    /// All members by name, once there are partitions.
+    #[prost(message, repeated, tag = "2")]
+    pub nodes: ::prost::alloc::vec::Vec<PartitionNode>,
 }
 impl ::prost::Name for ListPartitionsResponse {
     const NAME: &'static str = "ListPartitionsResponse";
@@ -4944,6 +5042,96 @@ impl ::prost::Name for ListPartitionsResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.admin.v1.ListPartitionsResponse".into()
+    }
+}
+/// What one node does for the queues.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PartitionNode {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Its setting `queues.zone`.
+    #[prost(string, tag = "2")]
+    pub zone: ::prost::alloc::string::String,
+    /// `stores`; `evacuated` while it is to hold no replicas; `none` if its configuration says so.
+    #[prost(string, tag = "3")]
+    pub role: ::prost::alloc::string::String,
+    /// The replicas that it has, also those that are arriving or leaving.
+    #[prost(uint32, tag = "4")]
+    pub replicas: u32,
+    /// The replicas that it is to have.
+    #[prost(uint32, tag = "5")]
+    pub wanted: u32,
+    /// The partitions that it leads.
+    #[prost(uint32, tag = "6")]
+    pub leads: u32,
+}
+impl ::prost::Name for PartitionNode {
+    const NAME: &'static str = "PartitionNode";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.PartitionNode".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.PartitionNode".into()
+    }
+}
+/// Asks to recover the partitions without a majority.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoverPartitionsRequest {
+    /// Only say what would be done.
+    #[prost(bool, tag = "1")]
+    pub dry_run: bool,
+}
+impl ::prost::Name for RecoverPartitionsRequest {
+    const NAME: &'static str = "RecoverPartitionsRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.RecoverPartitionsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.RecoverPartitionsRequest".into()
+    }
+}
+/// What was done.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecoverPartitionsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub partitions: ::prost::alloc::vec::Vec<RecoveredPartition>,
+}
+impl ::prost::Name for RecoverPartitionsResponse {
+    const NAME: &'static str = "RecoverPartitionsResponse";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.RecoverPartitionsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.RecoverPartitionsResponse".into()
+    }
+}
+/// A partition that had no majority.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoveredPartition {
+    #[prost(uint32, tag = "1")]
+    pub number: u32,
+    /// The node whose replica goes on. Messages that only the lost nodes had are gone, and acknowledged ones may come again.
+    /// Empty if no replica is left: all messages are gone.
+    #[prost(string, tag = "2")]
+    pub survivor: ::prost::alloc::string::String,
+    /// The nodes whose replicas are given up.
+    #[prost(string, repeated, tag = "3")]
+    pub lost: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Its persistent sessions. They end if there is no survivor.
+    #[prost(uint64, tag = "4")]
+    pub sessions: u64,
+}
+impl ::prost::Name for RecoveredPartition {
+    const NAME: &'static str = "RecoveredPartition";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.RecoveredPartition".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.RecoveredPartition".into()
     }
 }
 /// A replicated part of all queues. Nodes are given by their names.
@@ -4969,6 +5157,9 @@ pub struct Partition {
     /// Whether it refuses new messages because the disk of a replica is nearly full.
     #[prost(bool, tag = "7")]
     pub full: bool,
+    /// The serving nodes whose replicas vote and are still catching up.
+    #[prost(string, repeated, tag = "8")]
+    pub behind: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Partition {
     const NAME: &'static str = "Partition";
@@ -5287,7 +5478,7 @@ pub mod partition_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Where queues are kept. Needs the role VIEWER.
+    /// Where queues are kept. Reading needs the role VIEWER, changing ADMIN.
     #[derive(Debug, Clone)]
     pub struct PartitionServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -5393,6 +5584,32 @@ pub mod partition_service_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.PartitionService", "List"));
             self.inner.unary(req, path, codec).await
         }
+        /// The last resort for partitions whose majority is lost for good: each goes on from the longest replica that a serving
+        /// node has. Where there is none, its sessions end. Partitions that have a leader or a majority are left alone.
+        pub async fn recover(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RecoverPartitionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecoverPartitionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.PartitionService/Recover",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.PartitionService", "Recover"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 pub mod partition_service_server {
@@ -5410,7 +5627,14 @@ pub mod partition_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Where queues are kept. Needs the role VIEWER.
+    #[inline(never)]
+    fn recover_codec() -> crate::server::UnaryCodec<
+        super::RecoverPartitionsRequest,
+        super::RecoverPartitionsResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    /// Where queues are kept. Reading needs the role VIEWER, changing ADMIN.
     pub trait PartitionService: Send + Sync + 'static {
         /// All partitions by number, as the answering node knows them; none before the first persistent session.
         fn list(
@@ -5418,6 +5642,14 @@ pub mod partition_service_server {
             request: Request<super::ListPartitionsRequest>,
         ) -> impl Future<
             Output = Result<Response<super::ListPartitionsResponse>, Status>,
+        > + Send;
+        /// The last resort for partitions whose majority is lost for good: each goes on from the longest replica that a serving
+        /// node has. Where there is none, its sessions end. Partitions that have a leader or a majority are left alone.
+        fn recover(
+            &self,
+            request: Request<super::RecoverPartitionsRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::RecoverPartitionsResponse>, Status>,
         > + Send;
     }
     pub struct PartitionServiceServer<T> {
@@ -5472,6 +5704,12 @@ pub mod partition_service_server {
                     call.unary(
                         list_codec(),
                         |it, request| async move { it.list(request).await },
+                    )
+                }
+                "/rookery.admin.v1.PartitionService/Recover" => {
+                    call.unary(
+                        recover_codec(),
+                        |it, request| async move { it.recover(request).await },
                     )
                 }
                 _ => unknown_method(),

@@ -1901,7 +1901,7 @@ pub struct FrameItem {
     pub call: u64,
     #[prost(
         oneof = "frame_item::Body",
-        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21"
+        tags = "5, 6, 7, 8, 9, 10, 22, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21"
     )]
     pub body: ::core::option::Option<frame_item::Body>,
 }
@@ -1924,6 +1924,9 @@ pub mod frame_item {
         Request(::prost::bytes::Bytes),
         #[prost(bytes, tag = "10")]
         Answer(::prost::bytes::Bytes),
+        /// Its answer is a BackupPiece.
+        #[prost(message, tag = "22")]
+        Export(super::ExportRequest),
         /// Between replicas.
         #[prost(message, tag = "11")]
         Append(super::PartitionAppend),
@@ -1971,6 +1974,15 @@ pub struct NodeHeartbeat {
     /// All partitions that the sender leads.
     #[prost(message, repeated, tag = "2")]
     pub leads: ::prost::alloc::vec::Vec<Lead>,
+    /// All replicas of which the sender has entries, also those from before it became a new cluster.
+    #[prost(message, repeated, tag = "3")]
+    pub held: ::prost::alloc::vec::Vec<HeldReplica>,
+    /// Whether `held` is complete: the sender has read its files, or has none that can be read.
+    #[prost(bool, tag = "4")]
+    pub knows_held: bool,
+    /// The voters of the partitions in `leads` that lack more than the last few entries.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub behind: ::prost::alloc::vec::Vec<u64>,
 }
 impl ::prost::Name for NodeHeartbeat {
     const NAME: &'static str = "NodeHeartbeat";
@@ -1980,6 +1992,25 @@ impl ::prost::Name for NodeHeartbeat {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.cluster.v1.NodeHeartbeat".into()
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HeldReplica {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    #[prost(fixed64, tag = "2")]
+    pub replica: u64,
+    #[prost(message, optional, tag = "3")]
+    pub last: ::core::option::Option<LogId>,
+}
+impl ::prost::Name for HeldReplica {
+    const NAME: &'static str = "HeldReplica";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.HeldReplica".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.HeldReplica".into()
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2279,6 +2310,48 @@ impl ::prost::Name for PieceTaken {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.cluster.v1.PieceTaken".into()
+    }
+}
+/// Asks a leader for one piece of its partition.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportRequest {
+    /// Random; the same for all pieces of one copy.
+    #[prost(fixed64, tag = "1")]
+    pub transfer: u64,
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+}
+impl ::prost::Name for ExportRequest {
+    const NAME: &'static str = "ExportRequest";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.ExportRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.ExportRequest".into()
+    }
+}
+/// Consecutive records of a partition's machine, in a backup.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupPiece {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// Piece 0 begins the partition, and replaces the pieces of it that came before.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub records: ::prost::alloc::vec::Vec<TreeRecord>,
+    #[prost(bool, tag = "4")]
+    pub is_last: bool,
+}
+impl ::prost::Name for BackupPiece {
+    const NAME: &'static str = "BackupPiece";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.BackupPiece".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.BackupPiece".into()
     }
 }
 /// Generated client implementations.

@@ -1296,6 +1296,11 @@ pub mod partition_table {
         pub replicas: ::prost::alloc::vec::Vec<u64>,
         #[prost(bool, tag = "5")]
         pub is_settled: bool,
+        /// The replica that the only voter continues, if `continued` says since when.
+        #[prost(fixed64, tag = "6")]
+        pub survivor: u64,
+        #[prost(message, optional, tag = "7")]
+        pub continued: ::core::option::Option<super::CatalogStamp>,
     }
     impl ::prost::Name for Placement {
         const NAME: &'static str = "Placement";
@@ -1335,8 +1340,25 @@ pub mod placement_changes {
         pub replaces: ::core::option::Option<super::CatalogStamp>,
         #[prost(fixed64, repeated, tag = "3")]
         pub wanted: ::prost::alloc::vec::Vec<u64>,
-        #[prost(bool, tag = "4")]
-        pub begins_anew: bool,
+        /// Absent if the partition goes on as it is.
+        #[prost(oneof = "change::Kind", tags = "4, 5, 6")]
+        pub kind: ::core::option::Option<change::Kind>,
+    }
+    /// Nested message and enum types in `Change`.
+    pub mod change {
+        /// Absent if the partition goes on as it is.
+        #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+        pub enum Kind {
+            /// It is not founded yet.
+            #[prost(bool, tag = "4")]
+            Found(bool),
+            /// It begins without messages.
+            #[prost(bool, tag = "5")]
+            Restart(bool),
+            /// It continues from this replica.
+            #[prost(fixed64, tag = "6")]
+            Survivor(u64),
+        }
     }
     impl ::prost::Name for Change {
         const NAME: &'static str = "Change";
@@ -1378,6 +1400,50 @@ impl ::prost::Name for Evacuation {
         "type.googleapis.com/rookery.storage.v1.Evacuation".into()
     }
 }
+/// What the configuration of a node says about replicas.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeStorage {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    /// Absent in a command that forgets the node.
+    #[prost(message, optional, tag = "2")]
+    pub settings: ::core::option::Option<node_storage::Settings>,
+}
+/// Nested message and enum types in `NodeStorage`.
+pub mod node_storage {
+    /// The settings.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Settings {
+        #[prost(bool, tag = "1")]
+        pub stores: bool,
+        #[prost(string, tag = "2")]
+        pub zone: ::prost::alloc::string::String,
+        #[prost(uint32, tag = "3")]
+        pub replicas: u32,
+        #[prost(uint64, tag = "4")]
+        pub replace_after_s: u64,
+    }
+    impl ::prost::Name for Settings {
+        const NAME: &'static str = "Settings";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.NodeStorage.Settings".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.NodeStorage.Settings".into()
+        }
+    }
+}
+impl ::prost::Name for NodeStorage {
+    const NAME: &'static str = "NodeStorage";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.NodeStorage".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.NodeStorage".into()
+    }
+}
 /// One step of the catalog. A node that does not know the version or the body must not go on.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Command {
@@ -1385,7 +1451,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Body",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 40"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -1433,6 +1499,8 @@ pub mod command {
         SettlePartitions(super::PartitionStamps),
         #[prost(message, tag = "27")]
         Evacuate(super::Evacuation),
+        #[prost(message, tag = "40")]
+        SetStorage(super::NodeStorage),
     }
 }
 impl ::prost::Name for Command {
@@ -2904,6 +2972,9 @@ pub struct PartitionRecord {
     pub first_number: u64,
     #[prost(uint64, tag = "4")]
     pub next_shared: u64,
+    /// By how much the numbers of messages exceed those in the keys of their pages.
+    #[prost(uint64, tag = "5")]
+    pub shift: u64,
 }
 impl ::prost::Name for PartitionRecord {
     const NAME: &'static str = "PartitionRecord";
@@ -3177,7 +3248,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 40"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -3241,6 +3312,8 @@ pub mod snapshot_item {
         LastWill(u64),
         #[prost(message, tag = "26")]
         Group(super::Group),
+        #[prost(message, tag = "40")]
+        Storage(super::NodeStorage),
     }
 }
 impl ::prost::Name for SnapshotItem {

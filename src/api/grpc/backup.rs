@@ -2,8 +2,8 @@
 
 use std::pin::Pin;
 
-use bytes::BytesMut;
-use futures::{Stream, stream};
+use bytes::{Bytes, BytesMut};
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use rookery_proto::rookery::admin::v1::{self as pb, backup_service_server::BackupService};
 use tokio::fs::File;
 use tokio::io::AsyncReadExt as _;
@@ -33,9 +33,9 @@ impl BackupService for BackupApi {
         &self,
         request: Request<pb::CreateBackupRequest>,
     ) -> Result<Response<Self::CreateStream>, Status> {
-        let (call, _) = accept(request)?;
+        let (call, pb::CreateBackupRequest { queues }) = accept(request)?;
         let (log_index, file) = self.backend.operators.backup().await.map_err(Status::unavailable)?;
-        tracing::info!(log_index, subject = %call.caller.token.id, "Create backup");
+        tracing::info!(log_index, queues, subject = %call.caller.token.id, "Create backup");
         let chunks =
             stream::try_unfold((File::from_std(file), log_index), |(mut file, log_index)| async move {
                 let mut data = BytesMut::with_capacity(CHUNK_BYTES);
@@ -45,6 +45,19 @@ impl BackupService for BackupApi {
                 let chunk = pb::BackupChunk { data: data.freeze(), log_index };
                 Ok((!chunk.data.is_empty()).then_some((chunk, (file, 0))))
             });
-        Ok(Response::new(Box::pin(chunks)))
+        let rest = queues.then(|| self.backend.operators.queue_backup());
+        let rest = stream::try_unfold(rest, |mut rest| async move {
+            let Some(queues) = &mut rest else { return Ok(None) };
+            let next = queues.next().await.map_err(|error| Status::unavailable(error.to_string()))?;
+            Ok::<_, Status>(next.map(|bytes| (stream::iter(cut(bytes).map(Ok)), rest)))
+        });
+        Ok(Response::new(Box::pin(chunks.chain(rest.try_flatten()))))
     }
+}
+
+fn cut(mut bytes: Bytes) -> impl Iterator<Item = pb::BackupChunk> {
+    std::iter::from_fn(move || {
+        let data = bytes.split_to(bytes.len().min(CHUNK_BYTES));
+        (!data.is_empty()).then_some(pb::BackupChunk { data, log_index: 0 })
+    })
 }

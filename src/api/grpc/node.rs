@@ -1,12 +1,14 @@
 //! `rookery.admin.v1.NodeService`.
 
+use rookery_engine::store::Evacuation;
 use rookery_proto::rookery::admin::v1::{self as pb, node_service_server::NodeService};
 use rookery_proto::rookery::node::v1::{CreateSnapshot, Details, Undrain, answer, question};
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
 use super::cluster::role;
-use crate::api::operators::{ask, find_member};
+use crate::api::error::ApiError;
+use crate::api::operators::{MemberChange, ask, find_member, member_name};
 
 /// The service.
 pub struct NodeApi {
@@ -64,6 +66,28 @@ impl NodeService for NodeApi {
             answer::Answer::Drain(progress) => Ok(Response::new(progress)),
             _ => Err(mismatch()),
         }
+    }
+
+    async fn evacuate(
+        &self,
+        request: Request<pb::EvacuateNodeRequest>,
+    ) -> Result<Response<pb::EvacuateNodeResponse>, Status> {
+        let (call, pb::EvacuateNodeRequest { node, cancel, duration_s }) = accept(request)?;
+        let overview = self.backend.operators.overview();
+        let node_id = find_member(&overview, &node)?;
+        let evacuation = match duration_s {
+            _ if cancel => Evacuation::Cancelled,
+            0 => Evacuation::Lasting,
+            seconds => Evacuation::For(seconds.into()),
+        };
+        self.backend
+            .operators
+            .change(MemberChange::Evacuate(node_id, evacuation))
+            .await
+            .map_err(ApiError::from)?;
+        let node = member_name(&overview, node_id);
+        tracing::info!(node, cancel, duration_s, subject = %call.caller.token.id, "Evacuate node");
+        Ok(Response::new(pb::EvacuateNodeResponse { node }))
     }
 
     async fn shed(

@@ -1,9 +1,13 @@
 //! `rookery.admin.v1.PartitionService`.
 
+use std::collections::BTreeSet;
+
 use rookery_proto::rookery::admin::v1::{self as pb, partition_service_server::PartitionService};
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
+use crate::api::error::ApiError;
+use crate::api::operators::member_name;
 use crate::api::partitions;
 
 /// The service.
@@ -27,6 +31,25 @@ impl PartitionService for PartitionApi {
         let (catalog, overview) = (self.backend.catalog.view(), self.backend.operators.overview());
         let found = partitions::conditions(&catalog, &self.backend.queues, &overview.members, &[]);
         let partitions = (0..).zip(&found).map(|(number, it)| it.to_pb(number, &overview)).collect();
-        Ok(Response::new(pb::ListPartitionsResponse { partitions }))
+        let nodes = partitions::nodes(&catalog, &found, &overview);
+        Ok(Response::new(pb::ListPartitionsResponse { partitions, nodes }))
+    }
+
+    async fn recover(
+        &self,
+        request: Request<pb::RecoverPartitionsRequest>,
+    ) -> Result<Response<pb::RecoverPartitionsResponse>, Status> {
+        let (call, pb::RecoverPartitionsRequest { dry_run }) = accept(request)?;
+        let overview = self.backend.operators.overview();
+        let found = self.backend.operators.recover_partitions(dry_run).await.map_err(ApiError::from)?;
+        tracing::info!(partitions = found.len(), dry_run, subject = %call.caller.token.id, "Recover partitions");
+        let name = |node: u32| member_name(&overview, node.into());
+        let partitions = found.into_iter().map(|it| pb::RecoveredPartition {
+            number: it.partition.into(),
+            survivor: it.survivor.map(name).unwrap_or_default(),
+            lost: it.lost.into_iter().map(name).collect::<BTreeSet<_>>().into_iter().collect(),
+            sessions: it.sessions,
+        });
+        Ok(Response::new(pb::RecoverPartitionsResponse { partitions: partitions.collect() }))
     }
 }

@@ -37,6 +37,9 @@ pub struct CreateArguments {
     /// complete
     #[arg(long, value_name = "N", requires = "directory", value_parser = clap::value_parser!(u16).range(1..))]
     pub keep: Option<u16>,
+    /// Add persistent sessions, groups and the messages that wait for them
+    #[arg(long)]
+    pub queues: bool,
     /// Encryption.
     #[command(flatten)]
     pub key: KeyArguments,

@@ -14,8 +14,10 @@ pub enum ClusterCommand {
     /// List the members, as the log has them
     Members,
     /// Remove a node for good; refused if the quorum would be lost
-    #[command(after_help = "Drain the node first, so that its clients move at a bounded rate:\n  \
-        rookery node drain n4 && rookery cluster remove n4")]
+    #[command(
+        after_help = "Drain and evacuate a node that still runs, so that its clients and replicas move first:\n  \
+        rookery node drain n4 && rookery node evacuate n4 && rookery cluster remove n4"
+    )]
     Remove {
         #[command(flatten)]
         node: NodeName,
@@ -95,6 +97,25 @@ pub struct OptionalNode {
     pub node: Option<String>,
 }
 
+/// Which node to evacuate, and how.
+#[derive(Args, Clone, Debug)]
+pub struct EvacuateArguments {
+    /// Names or identifiers of the nodes [default: the one that --endpoint reaches]
+    pub nodes: Vec<String>,
+    /// End the evacuation: the node gets its share again
+    #[arg(long, conflicts_with_all = ["duration", "no_wait", "timeout"])]
+    pub cancel: bool,
+    /// Let it end by itself after this many seconds [default: it lasts, also across restarts]
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
+    pub duration: Option<u32>,
+    /// Return at once instead of when all replicas have moved
+    #[arg(long)]
+    pub no_wait: bool,
+    /// Stop waiting after this many seconds; the replicas go on moving
+    #[arg(long, default_value_t = 3600, value_name = "SECONDS")]
+    pub timeout: u64,
+}
+
 /// One node
 #[derive(Subcommand, Clone, Debug)]
 pub enum NodeCommand {
@@ -115,7 +136,9 @@ pub enum NodeCommand {
         #[arg(long, default_value_t = 120, value_name = "SECONDS")]
         timeout: u64,
     },
-    /// Drain a node and remove it from its cluster, for good; its data directory is marked, so that its next start
+    /// Move a node's replicas of the queues to other nodes, and give it no new ones; it goes on serving clients
+    Evacuate(EvacuateArguments),
+    /// Drain and evacuate a node and remove it from its cluster, for good; its data directory is marked, so that its next start
     /// joins anew
     #[command(
         after_help = "On the node's own machine, with its --data-dir; it goes on running and serves nobody. Kubernetes \

@@ -40,5 +40,21 @@ pub enum QueuesCommand {
 #[derive(Subcommand, Clone, Debug)]
 pub enum PartitionCommand {
     /// List the partitions with their leaders and replicas; there are none before the first persistent session
-    List,
+    List {
+        /// List the nodes instead, with their zones and how many replicas and leaders they have
+        #[arg(long)]
+        by_node: bool,
+    },
+    /// Let partitions go on whose majority is lost for good; says what is lost
+    #[command(after_help = "\
+Each continues from the longest replica that a serving node has. What only the other nodes had is gone, and their replicas
+are deleted if they come back. Where no replica is left, the partition's sessions end. If the nodes can be started, do that.")]
+    Recover {
+        /// Confirms that acknowledged messages may be lost
+        #[arg(long, required_unless_present = "dry_run")]
+        accept_data_loss: bool,
+        /// Only show what would be done
+        #[arg(long)]
+        dry_run: bool,
+    },
 }

@@ -30,11 +30,11 @@ const BACKUP: &str = "rookery.admin.v1.BackupService";
 impl CommandContext {
     /// Writes a backup where the arguments say.
     pub async fn create_backup(&mut self, arguments: &CreateArguments) -> Result<(), CliError> {
-        let CreateArguments { file, directory, keep, key } = arguments;
+        let CreateArguments { file, directory, keep, .. } = arguments;
         match (file, directory) {
-            (Some(file), _) => self.create_backup_file(file, key).await,
+            (Some(file), _) => self.create_backup_file(file, arguments).await,
             (None, Some(directory)) => {
-                self.create_backup_file(&series::next_file(directory, clock::now()), key).await?;
+                self.create_backup_file(&series::next_file(directory, clock::now()), arguments).await?;
                 keep.map_or(Ok(()), |keep| series::remove_oldest(directory, keep.into()))
             }
             (None, None) => Ok(()),
@@ -42,19 +42,22 @@ impl CommandContext {
     }
 
     /// Writes a backup to a file, which gets its name when it is complete and was checked.
-    async fn create_backup_file(&mut self, file: &Path, key: &KeyArguments) -> Result<(), CliError> {
+    async fn create_backup_file(&mut self, file: &Path, arguments: &CreateArguments) -> Result<(), CliError> {
         if file.exists() {
             let rule = "must name a file that does not exist".to_owned();
             return Err(CliError::Argument { flag: "FILE", rule, value: file.display().to_string() });
         }
-        let secret = secret(key)?;
+        let secret = secret(&arguments.key)?;
         let unfinished = Unfinished::create(file, "unfinished")?;
-        let mut chunks = self.client.watch(BACKUP, "Create", json!({})).await?;
+        let mut chunks = self.client.watch(BACKUP, "Create", json!({ "queues": arguments.queues })).await?;
         while let Some(chunk) = chunks.next().await? {
             unfinished.write(&data(&chunk)?)?;
         }
         unfinished.file.sync_all().map_err(using(&unfinished.path))?;
         let content = checked(&unfinished.path, self.formats)?;
+        if arguments.queues && content.queues.is_none() {
+            return Err(CliError::NotDone("the node has sent no queues: its release is too old".to_owned()));
+        }
         let complete = match secret {
             Some(secret) => encrypted(&secret, &unfinished, file)?,
             None => unfinished,
@@ -146,7 +149,11 @@ fn print(format: Format, content: &BackupContent) -> Result<(), CliError> {
         ("stored_messages", Value::Number(content.stored_messages.into())),
         ("content_hash", Value::Text(hash)),
     ];
-    print_object(format, &Value::Object(fields.map(|(name, value)| (name.to_owned(), value)).to_vec()))
+    let queues =
+        content.queues.map(|(sessions, messages)| [("sessions", sessions), ("queued_messages", messages)]);
+    let queues = queues.into_iter().flatten().map(|(name, count)| (name, Value::Number(count.into())));
+    let fields = fields.into_iter().chain(queues).map(|(name, value)| (name.to_owned(), value));
+    print_object(format, &Value::Object(fields.collect()))
 }
 
 fn data(chunk: &DynamicMessage) -> Result<Vec<u8>, CliError> {

@@ -139,6 +139,7 @@ impl CommandContext {
                 let leave = Leave { rate, limit, data_dir, confirmed };
                 self.leave(&leave, *if_scaled_down).await
             }
+            NodeCommand::Evacuate(arguments) => self.evacuate(arguments).await,
             NodeCommand::Rejoin(_) => Ok(()),
             NodeCommand::Undrain(node) => self.node_call("Undrain", node).await,
             NodeCommand::Snapshot(node) => self.node_call("CreateSnapshot", node).await,

@@ -72,6 +72,11 @@ pub(super) fn queues(status: &Value) -> Option<String> {
         0 => "they survive the loss of no node".to_owned(),
         nodes => format!("they survive the loss of {}", counted(nodes, "node")),
     };
+    let survives = match queues.number("survives_zone_losses").filter(|_| count("survives_node_losses") > 0) {
+        None => survives,
+        Some(0) => format!("{survives}, but not of a zone"),
+        Some(zones) => format!("{survives} or {}", counted(zones, "zone")),
+    };
     Some(format!(
         "{}; {survives}; {}",
         parts.join(", "),

@@ -24,6 +24,7 @@ mod list;
 mod logs;
 mod members;
 pub mod message;
+mod partition;
 mod presence;
 mod queue;
 mod rebalance;

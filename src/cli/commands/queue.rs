@@ -1,4 +1,4 @@
-//! `rookery queue` and `rookery partition`.
+//! `rookery queue`.
 
 use std::cmp::Reverse;
 
@@ -10,17 +10,16 @@ use serde_json::json;
 use super::CommandContext;
 use super::message::row;
 use crate::arguments::Format;
-use crate::arguments::queue::{PartitionCommand, QueuesCommand};
+use crate::arguments::queue::QueuesCommand;
 use crate::entity::{ENTITIES, SPACES};
 use crate::error::CliError;
 use crate::mqtt::properties::object;
 use crate::output::table::{Column, EXPIRES_AT, OFFLINE_SINCE, OLDEST_AT};
 use crate::output::value::{Spelling, Value};
-use crate::output::{note, print_facts, remark};
+use crate::output::{note, print_facts};
 use crate::resource::{entries, typed};
 
 const QUEUES: &str = "rookery.admin.v1.QueueService";
-const PARTITIONS: &str = "rookery.admin.v1.PartitionService";
 
 const SESSION: Column = Column::new("ID", "session_id").whole();
 pub(super) const ENTITY: Column = Column::new("ENTITY", "entity_id").whole().place(6);
@@ -62,15 +61,6 @@ const MESSAGE_COLUMNS: &[Column] = &[
     Column::new("PUBLISHED AT", "at").place(1),
 ];
 
-const PARTITION_COLUMNS: &[Column] = &[
-    Column::new("PARTITION", "number"),
-    Column::new("STATE", "state"),
-    Column::new("LEADER", "leader"),
-    Column::new("REPLICAS", "replicas"),
-    Column::new("MISSING", "missing"),
-    Column::new("MOVING TO", "wanted").place(1),
-];
-
 impl CommandContext {
     /// Runs one command.
     pub async fn queue(&mut self, command: &QueuesCommand) -> Result<(), CliError> {
@@ -100,20 +90,6 @@ impl CommandContext {
                 print_facts(self.format, &answer)
             }
         }
-    }
-
-    /// Runs one command.
-    pub async fn partition(&mut self, PartitionCommand::List: &PartitionCommand) -> Result<(), CliError> {
-        let answer = self.client.call(PARTITIONS, "List", json!({})).await?;
-        let partitions = entries(&answer, "partitions");
-        if partitions.is_empty() {
-            remark("no partitions: they start with the first persistent session");
-        }
-        let rows = partitions.iter().map(|partition| match self.format {
-            Format::Text => typed(partition).map(partition_row),
-            _ => Value::facts(partition, self.format.spelling()),
-        });
-        self.print_rows(PARTITION_COLUMNS, rows.collect::<Result<_, _>>()?)
     }
 
     /// Prints sessions and groups in one list, the largest queue first.
@@ -178,17 +154,4 @@ pub(super) fn note_silent_partitions(mut numbers: Vec<u32>) {
         let numbers = numbers.iter().map(u32::to_string).collect::<Vec<_>>().join(", ");
         note(&format!("note: no answer from partition {numbers}: what waits there is not shown"));
     }
-}
-
-fn partition_row(partition: pb::Partition) -> Value {
-    let pb::Partition { number, leader, replicas, missing, wanted, state, full } = partition;
-    let texts = [
-        ("number", number.to_string()),
-        ("state", if full { format!("{state}, disk full") } else { state }),
-        ("leader", leader),
-        ("replicas", replicas.join(", ")),
-        ("missing", missing.join(", ")),
-        ("wanted", if wanted == replicas { String::new() } else { wanted.join(", ") }),
-    ];
-    Value::Object(texts.map(|(name, text)| (name.to_owned(), Value::Text(text))).into())
 }

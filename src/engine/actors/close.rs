@@ -84,7 +84,7 @@ pub enum CloseReason {
     #[error("subscription could not be confirmed")]
     NotConfirmed,
     /// Most replicas of the queue of its persistent session are gone for good.
-    #[error("the queue of the session was lost")]
+    #[error("the queue of the session has lost its replicas")]
     QueueLost,
     /// An operator ended the session.
     #[error("closed by the administrator")]

@@ -180,7 +180,7 @@ pub enum CloseCause {
     NodeGone,
     /// An operator deleted its persistent session.
     Deleted,
-    /// The partition of its persistent session was lost.
+    /// The partition of its persistent session has lost its majority.
     QueueLost,
 }
 

@@ -17,6 +17,11 @@ impl Stamp {
     pub fn entry(self) -> u128 {
         u128::from(self.term) << 64 | u128::from(self.index)
     }
+
+    /// The beginning of the entry that [`Self::entry`] has given.
+    pub fn of_entry(entry: u128) -> Self {
+        Self { term: (entry >> 64) as u64, index: entry as u64, serial: 0 }
+    }
 }
 
 impl From<u64> for Stamp {

@@ -1,4 +1,4 @@
-//! Before a node is removed: no partition may lose its majority by that.
+//! Replicas leave a node: at an operator's word, and before it is removed if partitions need them.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use super::open::Store;
 use crate::clock;
 use crate::domain::catalog::{Catalog, Command};
 use crate::domain::placement::{Placement, node_of};
+use crate::domain::timestamp::Timestamp;
 
 /// How long a removal waits for replicas to move: its caller must get the reason within the 30 s of an API call.
 const EVACUATION_MAX: Duration = Duration::from_secs(25);
@@ -17,22 +18,79 @@ const EVACUATION_MAX: Duration = Duration::from_secs(25);
 /// How long the node stays without replicas if it is not removed after all, in seconds: the removal needs time, too.
 const EVACUATED_S: u64 = 90;
 
-/// The partitions that have no majority of serving nodes without this one, which has a replica of each.
+/// For how long a node is to hold no replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Evacuation {
+    /// Not any more.
+    Cancelled,
+    /// At least for so many seconds.
+    For(u64),
+    /// Until it is cancelled.
+    Lasting,
+}
+
+/// The partitions that have no majority without this node, which has a replica of each. Other nodes that are being
+/// evacuated do not count: they may be removed at the same moment.
 fn endangered(catalog: &Catalog, node: u32) -> usize {
-    let is_left = |other| other != node && catalog.epoch_of_node(other).is_some();
+    let is_left = |other| {
+        other != node && catalog.epoch_of_node(other).is_some() && catalog.evacuated_until(other).is_none()
+    };
     let is_there =
         |it: &&Placement| it.voters.iter().chain(&it.wanted).any(|replica| node_of(*replica) == node);
     catalog.placements().iter().filter(is_there).filter(|it| !it.keeps_majority(is_left)).count()
 }
 
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn unavailable(error: StoreError) -> MembershipError {
+    MembershipError::Unavailable { reason: error.to_string() }
+}
+
 impl Store {
+    /// Begins or ends the evacuation of a member. While the cluster writes an older format there is nothing to move.
+    ///
+    /// # Errors
+    /// [`MembershipError`] if no other node could take the replicas, or the catalog does not take it.
+    pub async fn evacuate(&self, node_id: u64, evacuation: Evacuation) -> Result<(), MembershipError> {
+        let (catalog, node) = (self.catalog(), node_id as u32);
+        if !catalog.writes_sessions() {
+            return Ok(());
+        }
+        catalog.catch_up(None).await.map_err(unavailable)?;
+        let known = catalog.read(|it| it.evacuated_until(node));
+        let until = match evacuation {
+            Evacuation::Cancelled => None,
+            Evacuation::For(seconds) => Some(clock::now().plus_seconds(seconds)).max(known),
+            Evacuation::Lasting => Some(Timestamp { nanoseconds: u64::MAX }),
+        };
+        if until.is_some() && !self.has_other_host(node) {
+            let reason = "no other node serves that could take the replicas".to_owned();
+            return Err(MembershipError::Refused { reason });
+        }
+        if until != known {
+            catalog.propose_essential(&Command::Evacuate { node, until }).await.map_err(unavailable)?;
+        }
+        Ok(())
+    }
+
+    /// Whether a node serves that stores or votes, and is not evacuated itself.
+    fn has_other_host(&self, node: u32) -> bool {
+        let members = self.members().borrow().clone();
+        let mut others = members.iter().filter(|it| it.node_id != u64::from(node) && it.epoch.is_some());
+        self.catalog().read(|catalog| {
+            others.any(|member| {
+                let other = member.node_id as u32;
+                let stores = catalog.storage_of(other).is_some_and(|settings| settings.stores);
+                (stores || member.role == MemberRole::Voter) && catalog.evacuated_until(other).is_none()
+            })
+        })
+    }
+
     /// Moves replicas away from a node if partitions cannot do without it.
     pub(super) async fn make_dispensable(&self, node_id: u64) -> Result<(), MembershipError> {
         let (catalog, Ok(node)) = (self.catalog(), u32::try_from(node_id)) else { return Ok(()) };
         if !catalog.writes_sessions() {
             return Ok(());
         }
-        let unavailable = |error: StoreError| MembershipError::Unavailable { reason: error.to_string() };
         if catalog.read(Catalog::partition_count) > 0 {
             catalog.catch_up(None).await.map_err(unavailable)?;
         }
@@ -43,22 +101,22 @@ impl Store {
         else {
             return Ok(());
         };
-        if members
-            .iter()
-            .any(|it| it.node_id != node_id && it.role == MemberRole::Voter && it.epoch.is_some())
-        {
-            let until = Some(clock::now().plus_seconds(EVACUATED_S));
-            catalog.propose_essential(&Command::Evacuate { node, until }).await.map_err(unavailable)?;
+        if self.has_other_host(node) {
+            let was_evacuated = catalog.read(|it| it.evacuated_until(node).is_some());
+            self.evacuate(node_id, Evacuation::For(EVACUATED_S)).await?;
             let moved = async { while count() > 0 && placement.changed().await.is_ok() {} };
             if timeout(EVACUATION_MAX, moved).await.is_ok() {
                 return Ok(());
             }
-            // If this fails, the evacuation ends by its time.
-            let _ = catalog.propose_essential(&Command::Evacuate { node, until: None }).await;
+            if !was_evacuated {
+                // If this fails, the evacuation ends by its time.
+                let _ = catalog.propose_essential(&Command::Evacuate { node, until: None }).await;
+            }
         }
         let reason = format!(
             "without {}, {} partitions of the queues would have no majority, and their replicas could not be moved: \
-             start the nodes that are down, or try again when `rookery partition list` shows no moves",
+             start the nodes that are down, or try again when `rookery partition list` shows no moves. If they are \
+             lost for good, see `rookery partition recover`",
             member.name,
             count()
         );

@@ -1,4 +1,5 @@
-//! What the catalog's leader does by itself: it lets time pass, and places the partitions.
+//! What the catalog's leader does by itself: it lets time pass, and places the partitions by what each node has
+//! told it.
 //!
 //! Every node works out whether there is something to do, and only then asks whether it leads. So a node without
 //! persistent sessions and wills is never woken, and a new leader needs no signal.
@@ -6,17 +7,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_background::task;
-use rookery_cluster::{ClusterMember, Lease, MemberRole, NodeStatus};
+use rookery_background::{Backoff, task};
+use rookery_cluster::{ClusterMember, Lease, NodeStatus};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use super::catalog::CatalogHandle;
 use super::duty::Background;
 use super::error::StoreError;
+use super::planner::{PlanStep, Planner};
+use super::queues::Queues;
+use super::recovery;
 use crate::clock;
 use crate::domain::catalog::{Catalog, Command};
-use crate::domain::placement::{ReplicaHost, plan};
+use crate::domain::placement::StorageSettings;
 
 const LOG_TARGET: &str = "rookery::store::leading";
 
@@ -26,12 +30,17 @@ const AGAIN: Duration = Duration::from_millis(250);
 /// The least time between two commands: sessions that expire one after the other share entries of the log.
 const PAUSE: Duration = Duration::from_millis(20);
 
+/// The pauses between a node's attempts to record its settings.
+const DESCRIBE_RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+
 /// The longest sleep until something is due, because the time of day may be set meanwhile.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 
 /// The duties of one node.
 pub(super) struct LeaderDuties {
     pub(super) catalog: CatalogHandle,
+    pub(super) queues: Queues,
+    pub(super) storage: StorageSettings,
     pub(super) lease: Lease,
     pub(super) status: watch::Receiver<NodeStatus>,
     pub(super) members: watch::Receiver<Arc<Vec<ClusterMember>>>,
@@ -40,7 +49,7 @@ pub(super) struct LeaderDuties {
 impl LeaderDuties {
     pub(super) fn start(self) -> Background {
         Background(tokio::spawn(task::essential("duties of the leader", async move {
-            tokio::join!(self.tick(), self.place());
+            tokio::join!(self.tick(), self.describe(), self.place());
         })))
     }
 
@@ -60,28 +69,45 @@ impl LeaderDuties {
         }
     }
 
-    async fn place(&self) {
-        let (mut placement, mut members) = (self.catalog.waits().placement.subscribe(), self.members.clone());
+    /// Keeps this node's settings in the catalog, once there are partitions.
+    async fn describe(&self) {
+        let mut placement = self.catalog.waits().placement.subscribe();
+        let mut backoff = DESCRIBE_RETRY;
         loop {
             placement.mark_unchanged();
-            let known = Arc::clone(&members.borrow_and_update());
-            let (command, is_evacuating) =
-                self.catalog.read(|it| (next_command(it, &known), it.evacuations().next().is_some()));
-            if let Some(command) = command {
-                let lost = self.catalog.read(|catalog| lost_partitions(catalog, &command));
-                if self.propose(&command).await && !lost.is_empty() {
-                    tracing::error!(
-                        target: LOG_TARGET,
-                        partitions = ?lost,
-                        "most replicas of these partitions are gone for good: they begin anew, and their sessions have ended"
-                    );
+            let node = self.status.borrow().node_id as u32;
+            let differs =
+                |it: &Catalog| it.partition_count() > 0 && it.storage_of(node) != Some(&self.storage);
+            if self.catalog.read(|it| differs(it) && it.epoch_of_node(node).is_some()) {
+                let command = Command::SetStorage { node, settings: Some(self.storage.clone()) };
+                if !self.lease.is_valid() || self.catalog.propose_essential(&command).await.is_err() {
+                    sleep(backoff.next_delay()).await;
+                }
+            } else {
+                backoff = DESCRIBE_RETRY;
+                let _never_closed = placement.changed().await;
+            }
+        }
+    }
+
+    async fn place(&self) {
+        let (mut placement, mut members) = (self.catalog.waits().placement.subscribe(), self.members.clone());
+        let mut planner = Planner::default();
+        loop {
+            placement.mark_unchanged();
+            let (known, catalog) = (Arc::clone(&members.borrow_and_update()), self.catalog.view());
+            let step = planner.step(&catalog, &known, &self.queues.status(), clock::monotonic());
+            if let PlanStep::Propose(command) = &step {
+                if self.propose(command).await {
+                    recovery::log(&catalog, command);
                 }
                 continue;
             }
+            drop(catalog);
             tokio::select! {
                 _ = placement.changed() => {}
                 Ok(()) = members.changed() => {}
-                () = sleep(AGAIN), if is_evacuating => {}
+                () = sleep(AGAIN), if step == PlanStep::LookAgain => {}
             }
         }
     }
@@ -111,40 +137,4 @@ impl CatalogHandle {
         self.submit_essential(command, |result| drop(done.send(result.map(drop))));
         result.await.unwrap_or(Err(StoreError::Closing))
     }
-}
-
-/// What the placement needs next, if anything.
-fn next_command(catalog: &Catalog, members: &[ClusterMember]) -> Option<Command> {
-    if catalog.partition_count() == 0 || members.is_empty() {
-        return None;
-    }
-    let member = |node: u32| members.iter().find(|member| member.node_id == u64::from(node));
-    let is_over = |(node, until): &(u32, _)| *until <= clock::now() || member(*node).is_none();
-    if let Some((node, _)) = catalog.evacuations().find(is_over) {
-        return Some(Command::Evacuate { node, until: None });
-    }
-    // The list of members may lag behind the catalog, and a node that serves is one in any case.
-    let unlisted = catalog.epochs().map(|(node, _)| node).filter(|node| member(*node).is_none());
-    let listed = members.iter().filter_map(|member| u32::try_from(member.node_id).ok());
-    let host = |node| ReplicaHost {
-        node,
-        is_candidate: member(node).is_some_and(|member| member.role == MemberRole::Voter)
-            && catalog.evacuations().all(|(evacuated, _)| evacuated != node),
-        serves: catalog.epoch_of_node(node).is_some(),
-    };
-    let hosts: Vec<ReplicaHost> = listed.chain(unlisted).map(host).collect();
-    let changes = plan(catalog.placements(), catalog.partition_count(), &hosts, rand::random);
-    (!changes.is_empty()).then_some(Command::Place(changes))
-}
-
-fn lost_partitions(catalog: &Catalog, command: &Command) -> Vec<u16> {
-    let Command::Place(changes) = command else { return Vec::new() };
-    let is_founded =
-        |number: &u16| catalog.placements().get(usize::from(*number)).is_some_and(|it| it.is_founded());
-    changes
-        .iter()
-        .filter(|change| change.begins_anew)
-        .map(|change| change.partition)
-        .filter(is_founded)
-        .collect()
 }

@@ -6,7 +6,8 @@
 //! Reading order: [`replica`] is the catalog as a replicated machine, [`catalog`] the handle to it, with [`sessions`],
 //! [`fleet`] and [`cluster`] as further parts, and [`error`]; [`formats`] says which commands need a newer format.
 //! [`duty`] makes the changes due after a start, such as [`limits`] and [`certificates`]. [`backup`] reads backups.
-//! [`waits`] tells of what was applied, [`leading`] proposes ticks and placements, [`evacuation`] precedes a removal.
+//! [`waits`] tells of what was applied, [`leading`] proposes ticks and what the [`planner`] finds, among it the
+//! [`recovery`] of lost partitions; [`evacuation`] precedes a removal.
 //! [`departure`] and [`rejoin`] mark a data directory for its next start; [`astray`] notices one of another cluster.
 //! [`queues`] is the other replicated state: the messages of persistent sessions.
 //!
@@ -27,7 +28,9 @@ mod formats;
 mod leading;
 mod limits;
 pub mod open;
+mod planner;
 pub mod queues;
+mod recovery;
 pub mod rejoin;
 pub mod replica;
 pub mod sessions;
@@ -37,7 +40,10 @@ pub mod wire;
 pub use catalog::{CatalogHandle, MutationContext, fresh_id};
 pub use cluster::recover;
 pub use error::{OpenError, StoreError};
+pub use evacuation::Evacuation;
 pub use open::{STORAGE_DIRECTORY, Store, StoreOptions, open};
+pub use planner::replica_hosts;
+pub use recovery::PartitionRecovery;
 pub use replica::ApplyObserver;
 pub use rookery_cluster::{
     AskError, Barrier, BoxFuture, ClusterEvent, ClusterMember, EffectGuard, Effects, FileOwner, Formats,

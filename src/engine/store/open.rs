@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use rookery_cluster::partitions::PartitionOptions;
 use rookery_cluster::{
     Barrier, ClusterNode, Effects, Lease, Links, NodeOptions, NodeSnapshotError, NodeStatus, PeerService,
 };
@@ -17,6 +18,7 @@ use super::leading::LeaderDuties;
 use super::limits::ConfiguredLimits;
 use super::queues::{QueueDirectory, QueueSignals, Queues};
 use super::replica::{ApplyObserver, CatalogReplica};
+use crate::domain::placement::StorageSettings;
 use crate::domain::quota::CatalogLimits;
 use crate::observe::histogram::Histogram;
 
@@ -29,6 +31,10 @@ pub struct StoreOptions {
     pub node: NodeOptions,
     /// Limits of the catalog; put in force when they differ from the stored ones.
     pub limits: CatalogLimits,
+    /// What this node does for the queues.
+    pub storage: StorageSettings,
+    /// The rate at which replicas arrive at this node.
+    pub move_bytes_per_second: u64,
     /// How long the log waited for the disk.
     pub sync_times: Arc<Histogram>,
 }
@@ -43,7 +49,8 @@ impl StoreOptions {
             sync_observer: Arc::new(move |time| observed.record(time)),
             ..NodeOptions::new(data_dir)
         };
-        Self { node, limits: CatalogLimits::default(), sync_times }
+        let (limits, storage) = Default::default();
+        Self { node, limits, storage, move_bytes_per_second: u64::MAX, sync_times }
     }
 }
 
@@ -52,6 +59,7 @@ pub struct Store {
     pub(super) node: ClusterNode<CatalogReplica>,
     catalog: CatalogHandle,
     queues: Queues,
+    move_bytes_per_second: u64,
     effects: Arc<Effects>,
     sync_times: Arc<Histogram>,
     limits: ConfiguredLimits,
@@ -80,15 +88,19 @@ pub async fn open(
     let catalog = CatalogHandle::new(replica, node.proposer(), node.reader(), node.lease());
     let limits = ConfiguredLimits::put(&catalog, node.lease(), options.limits, node.lease().is_valid()).await;
     let certificates = certificates::start_cleaning(&catalog, node.status());
+    let queues = Queues::new(node.partitions());
     let leading = LeaderDuties {
         catalog: catalog.clone(),
+        queues: queues.clone(),
+        storage: options.storage,
         lease: node.lease(),
         status: node.status(),
         members: node.members(),
     };
     let sync_times = options.sync_times;
     Ok(Store {
-        queues: Queues::new(node.partitions()),
+        queues,
+        move_bytes_per_second: options.move_bytes_per_second,
         node,
         catalog,
         effects,
@@ -120,6 +132,7 @@ impl Store {
         signals: QueueSignals,
     ) -> Result<(), OpenError> {
         let (owner, options) = self.queues.owner(directory, signals);
+        let options = PartitionOptions { move_bytes_per_second: self.move_bytes_per_second, ..options };
         Ok(self.node.start_partitions(owner, options)?)
     }
 

@@ -19,9 +19,10 @@ const LEADER_WAIT: Duration = Duration::from_secs(2);
 /// Between two questions for the states of all nodes.
 const STATE_PAUSE: Duration = Duration::from_secs(3);
 
-/// A running nemesis: one thread that breaks nodes, one that breaks the network, one that compares states.
+/// A running nemesis: one thread that breaks nodes, one that breaks the network, one that moves replicas, and one that
+/// compares states.
 pub struct Nemesis {
-    breaking: [JoinHandle<()>; 2],
+    breaking: [JoinHandle<()>; 3],
     comparing: JoinHandle<()>,
     stop: Sender<()>,
 }
@@ -33,7 +34,7 @@ impl Nemesis {
         let compared = Arc::clone(shared);
         let network = Arc::new(Mutex::new(()));
         Self {
-            breaking: [Part::Nodes, Part::Network].map(|part| {
+            breaking: [Part::Nodes, Part::Network, Part::Replicas].map(|part| {
                 let (steps, shared) = (schedule(seed, limits, part), Arc::clone(shared));
                 let network = Arc::clone(&network);
                 thread::spawn(move || Breaker { shared: &shared, network: &network }.run(&steps))
@@ -174,6 +175,29 @@ impl Breaker<'_> {
                 cluster.copy_volume(node);
                 node
             }
+            Fault::Leave(node) => {
+                // Else the node might not hear that it was removed.
+                let _whole = self.hold_network();
+                cluster.wait_until_all_ready();
+                let directory = cluster.data_directory(*node).display().to_string();
+                let left =
+                    cluster.command(*node, &["node", "leave", "--timeout", "30", "--data-dir", &directory]);
+                self.note(&format!("{} has left: {}", name(*node), left.status.success()));
+                cluster.kill(*node);
+                *node
+            }
+            Fault::Evacuate(node) => {
+                self.evacuate(*node, &["--no-wait", "--duration", "60"]);
+                *node
+            }
+        }
+    }
+
+    /// Asks the next node, which may be down or without a majority: then nothing happens.
+    fn evacuate(&self, node: usize, flags: &[&str]) {
+        let (asked, name) = ((node + 1) % self.cluster().size(), name(node));
+        if self.cluster().is_ready(asked) {
+            self.cluster().command(asked, &[&["node", "evacuate", &name], flags].concat());
         }
     }
 
@@ -182,6 +206,12 @@ impl Breaker<'_> {
         match fault {
             Fault::Kill(_) | Fault::Restart(_) => cluster.restart(node),
             Fault::KillAll => (0..cluster.size()).for_each(|node| cluster.restart(node)),
+            Fault::Leave(_) => {
+                let _whole = self.hold_network();
+                cluster.restart(node);
+                cluster.wait_until_ready(node);
+            }
+            Fault::Evacuate(_) => self.evacuate(node, &["--cancel"]),
             Fault::Pause(_) => cluster.resume(node),
             Fault::FillDisk(_) => {
                 cluster.with_disk(node, SmallDisk::free);

@@ -38,6 +38,10 @@ pub enum Fault {
     FillDisk(Target),
     /// The volume is copied; at the end, the node is killed and starts with the copy.
     PutBack(Target),
+    /// The node leaves the cluster, and then joins as a new one.
+    Leave(usize),
+    /// The node's replicas are told to move away, and then to come back.
+    Evacuate(usize),
 }
 
 impl Fault {
@@ -68,6 +72,8 @@ pub enum Part {
     Nodes,
     /// What lies between them.
     Network,
+    /// Where the queues are, if there are more nodes than replicas. So the other faults hit moves at any stage.
+    Replicas,
 }
 
 /// What a schedule may hold.
@@ -81,6 +87,8 @@ pub struct Limits {
     pub disks: bool,
 }
 
+/// Of each partition.
+const REPLICAS: usize = 3;
 /// Longest fault, the end of SIGSTOP's range.
 const FAULT_MAX_MS: u64 = 40_000;
 /// Longest time between two faults.
@@ -90,12 +98,15 @@ const TIME_MIN_MS: u64 = 300;
 
 /// The schedule of a seed for one part.
 pub fn schedule(seed: u64, limits: Limits, part: Part) -> Vec<Step> {
-    let mut random = StdRng::seed_from_u64(seed ^ u64::from(part == Part::Network) << 32);
+    let mut random = StdRng::seed_from_u64(seed ^ (part as u64) << 32);
     let mut left = u64::try_from(limits.total.as_millis()).expect("a run ends");
     // No single fault takes more than a third, so that short runs see several.
     let fault_max_ms = FAULT_MAX_MS.min(left / 3).max(TIME_MIN_MS + 1);
     let calm_max_ms = CALM_MAX_MS.min(left / 15).max(TIME_MIN_MS + 1);
     let mut steps = Vec::new();
+    if part == Part::Replicas && limits.nodes <= REPLICAS {
+        return steps;
+    }
     loop {
         let calm = random.random_range(TIME_MIN_MS..calm_max_ms);
         // Short ones are more frequent: the square of an even number.
@@ -117,6 +128,8 @@ fn fault(random: &mut StdRng, limits: Limits, part: Part) -> Fault {
     let (first, second) = pair(random, nodes);
     let target = if random.random_bool(0.4) { Target::Leader } else { Target::Node(first) };
     match part {
+        Part::Replicas => Fault::Evacuate(first),
+        Part::Nodes if nodes > REPLICAS && random.random_bool(0.2) => Fault::Leave(first),
         Part::Nodes => match random.random_range(0..if limits.disks { 9 } else { 8 }) {
             0 | 1 => Fault::Kill(target),
             2 => Fault::KillAll,
@@ -188,6 +201,9 @@ mod tests {
         let steps: Vec<_> = (0..50).flat_map(parts).flatten().collect();
         let kinds: HashSet<_> = steps.iter().map(|step| std::mem::discriminant(&step.fault)).collect();
         assert_eq!(kinds.len(), 11);
+        let of_five = |part| schedule(1, Limits { nodes: 5, ..limits(600) }, part);
+        assert!(of_five(Part::Nodes).iter().any(|step| matches!(step.fault, Fault::Leave(_))));
+        assert!(!of_five(Part::Replicas).is_empty() && schedule(1, limits(600), Part::Replicas).is_empty());
         for step in &steps {
             match &step.fault {
                 Fault::Isolate(group) => assert!((1..3).contains(&group.len()), "{step}"),

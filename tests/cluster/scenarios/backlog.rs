@@ -8,7 +8,7 @@ use rookery_harness::{
 };
 use serde_json::Value;
 
-use super::site::connect;
+use super::site::{Site, connect};
 
 /// Enough for five of six partitions.
 const SLEEPERS: usize = 40;
@@ -28,6 +28,11 @@ pub struct Backlog<'a> {
 }
 
 impl<'a> Backlog<'a> {
+    /// Those of a new broker, with their first messages.
+    pub async fn of_new_broker(cluster: &'a Cluster) -> Self {
+        Self::new(cluster, &Site::create(cluster).await.broker, 0).await
+    }
+
     /// Clients without a session subscribe at a node and leave. Then a batch is published.
     pub async fn new(cluster: &'a Cluster, broker: &Entity, node: usize) -> Self {
         for sleeper in 0..SLEEPERS {
@@ -102,8 +107,23 @@ pub async fn resume(cluster: &Cluster, node: usize, connect: Connect) -> (Client
 
 /// The rows of `partition list` at a node; none if it does not answer.
 pub fn partitions(cluster: &Cluster, asked: usize) -> Vec<Value> {
-    let output = cluster.command(asked, &["partition", "list", "--format", "json"]);
+    rows(cluster, asked, &["partition", "list"])
+}
+
+/// The rows of a command; none if it fails.
+pub fn rows(cluster: &Cluster, asked: usize, command: &[&str]) -> Vec<Value> {
+    let output = cluster.command(asked, &[command, &["--format", "json"]].concat());
     serde_json::from_slice(&output.stdout).unwrap_or_default()
+}
+
+/// Waits until nothing moves, and the members have these numbers of replicas. Asks node 0.
+pub fn wait_until_spread(cluster: &Cluster, replicas: &[u64]) {
+    cluster.wait_until(&format!("the nodes have {replicas:?} replicas"), || {
+        let nodes = rows(cluster, 0, &["partition", "list", "--by-node"]);
+        let is_settled = partitions(cluster, 0).iter().all(|partition| partition["state"] == "ok");
+        is_settled
+            && nodes.iter().map(|node| node["replicas"].as_u64().unwrap_or(0)).eq(replicas.iter().copied())
+    });
 }
 
 /// Waits until every partition is in order, with its replicas on exactly these nodes.

@@ -3,6 +3,7 @@
 mod backlog;
 mod balancers;
 mod delivery;
+mod disasters;
 mod disk;
 mod exactly_once;
 mod five;
@@ -12,6 +13,7 @@ mod large;
 mod leader;
 mod membership;
 mod minority;
+mod moves;
 mod pause;
 mod pool;
 mod propagation;

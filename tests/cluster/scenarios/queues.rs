@@ -3,7 +3,7 @@
 use std::fs;
 
 use rookery_harness::{
-    cluster::{Cluster, Options, name, network::Way},
+    cluster::{Options, name, network::Way},
     runtime::run,
 };
 
@@ -14,11 +14,6 @@ use super::{
 };
 
 const ALL: [usize; 3] = [0, 1, 2];
-
-/// Sleepers of a new broker, with their first messages.
-async fn backlog(cluster: &Cluster) -> Backlog<'_> {
-    Backlog::new(cluster, &Site::create(cluster).await.broker, 0).await
-}
 
 #[test]
 fn only_what_is_unacknowledged_is_repeated_on_the_next_node() {
@@ -59,7 +54,7 @@ fn only_what_is_unacknowledged_is_repeated_on_the_next_node() {
 fn pubacks_resume_when_a_leader_of_partitions_is_killed() {
     on_three_nodes(|cluster| {
         run(async {
-            let mut backlog = backlog(cluster).await;
+            let mut backlog = Backlog::of_new_broker(cluster).await;
             wait_until_placed(cluster, &ALL);
             let listed = partitions(cluster, 0);
             let led =
@@ -81,7 +76,7 @@ fn pubacks_resume_when_a_leader_of_partitions_is_killed() {
 fn a_backlog_survives_when_all_nodes_are_killed() {
     on_three_nodes(|cluster| {
         run(async {
-            let mut backlog = backlog(cluster).await;
+            let mut backlog = Backlog::of_new_broker(cluster).await;
             ALL.into_iter().for_each(|node| cluster.kill(node));
             cluster.heal();
             backlog.fetch(&ALL).await;
@@ -93,7 +88,7 @@ fn a_backlog_survives_when_all_nodes_are_killed() {
 fn a_backlog_of_one_node_spreads_to_three_and_outlives_the_first() {
     on_own_nodes(Options { voters: 1, ..Options::three(Way::of_choice()) }, |cluster| {
         run(async {
-            let mut backlog = backlog(cluster).await;
+            let mut backlog = Backlog::of_new_broker(cluster).await;
             for _ in 0..2 {
                 let node = cluster.add(&["--join", &cluster.network().advertised(0)]);
                 cluster.wait_until_ready(node);
@@ -112,7 +107,7 @@ fn a_backlog_of_one_node_spreads_to_three_and_outlives_the_first() {
 fn a_wiped_node_is_rebuilt_and_keeps_the_backlog_when_the_others_leave() {
     on_own_nodes(Options::three(Way::of_choice()), |cluster| {
         run(async {
-            let mut backlog = backlog(cluster).await;
+            let mut backlog = Backlog::of_new_broker(cluster).await;
             wait_until_placed(cluster, &ALL);
             cluster.kill(2);
             fs::remove_dir_all(cluster.data_directory(2)).expect("the data directory is removed");
@@ -129,26 +124,6 @@ fn a_wiped_node_is_rebuilt_and_keeps_the_backlog_when_the_others_leave() {
             }
             wait_until_placed(cluster, &[2]);
             backlog.fetch(&[2]).await;
-        });
-    });
-}
-
-/// The survivor may lack acknowledged messages. Clients learn of that by a session that is not present.
-#[test]
-fn a_recovered_cluster_ends_the_sessions_and_keeps_new_ones() {
-    on_own_nodes(Options::three(Way::of_choice()), |cluster| {
-        run(async {
-            let broker = Site::create(cluster).await.broker;
-            Backlog::new(cluster, &broker, 0).await;
-            ALL.into_iter().for_each(|node| cluster.kill(node));
-            let data_directory = cluster.data_directory(0).display().to_string();
-            cluster.run(0, &["cluster", "recover", "--unsafe-new-cluster", "--from", &data_directory]);
-            cluster.restart(0);
-            cluster.wait_until_ready(0);
-            // The same clients, and the same numbers once more.
-            let mut backlog = Backlog::new(cluster, &broker, 0).await;
-            wait_until_placed(cluster, &[0]);
-            backlog.fetch(&[0]).await;
         });
     });
 }

@@ -128,6 +128,11 @@ impl SharedLog {
         state.push(replica, Body::TruncateFrom(0));
     }
 
+    /// The last entry of each replica that has one.
+    pub(super) fn ends(&self) -> BTreeMap<u64, LogId> {
+        self.0.lock().replicas.iter().filter_map(|(replica, log)| Some((*replica, log.last()?))).collect()
+    }
+
     /// Forgets all other replicas.
     pub(super) fn retain(&self, keeps: impl Fn(u64) -> bool) {
         self.0.lock().replicas.retain(|replica, _| keeps(*replica));

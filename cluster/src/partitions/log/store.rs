@@ -69,6 +69,11 @@ impl GroupLog {
         let _closed = self.with(|log| log.note_applied(index));
     }
 
+    /// Some entries from `start` on; none only at the end.
+    pub(in crate::partitions) fn read_slice(&self, start: u64) -> io::Result<Vec<GroupEntry>> {
+        self.read(start, u64::MAX, SENT_BYTES_MAX)
+    }
+
     fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<GroupEntry>> {
         let mut state = self.shared.0.lock();
         let files = Arc::clone(&state.files);

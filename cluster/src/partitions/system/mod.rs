@@ -4,7 +4,7 @@ mod files;
 mod streams;
 mod tree;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -17,7 +17,8 @@ use self::streams::FrameStreams;
 pub(crate) use self::streams::service;
 use super::environment::{PartitionEnvironment, SegmentFiles, Tree};
 use super::handle::PartitionInbox;
-use super::host::{self, PartitionOptions};
+use super::host;
+use super::options::PartitionOptions;
 use super::owner::PartitionOwner;
 use crate::consensus::ballot::time_of_day_ms;
 use crate::interface::disk_space::{DiskProbe, DiskSpace};
@@ -51,13 +52,17 @@ pub(crate) fn start(
     })
 }
 
+pub(super) fn open_files(data_dir: &Path) -> io::Result<(Arc<dyn SegmentFiles>, Arc<dyn Tree>)> {
+    let (directory, log) = (data_dir.join("queues"), data_dir.join("queues/log"));
+    fs::create_dir_all(&log)?;
+    let tree = tree::LsmTree::open(&directory.join("state"))?;
+    sync_parent(&log).and_then(|()| sync_parent(&directory))?;
+    Ok((Arc::new(files::SegmentDirectory::new(log)), Arc::new(tree)))
+}
+
 impl PartitionEnvironment for System {
     fn open(&self) -> io::Result<(Arc<dyn SegmentFiles>, Arc<dyn Tree>)> {
-        let (directory, log) = (self.data_dir.join("queues"), self.data_dir.join("queues/log"));
-        fs::create_dir_all(&log)?;
-        let tree = tree::LsmTree::open(&directory.join("state"))?;
-        sync_parent(&log).and_then(|()| sync_parent(&directory))?;
-        Ok((Arc::new(files::SegmentDirectory::new(log)), Arc::new(tree)))
+        open_files(&self.data_dir)
     }
 
     fn has_files(&self) -> bool {

@@ -66,6 +66,11 @@ impl Verified {
     pub(crate) fn open(path: &Path) -> Result<Verified, FormatError> {
         let file = File::open(path)?;
         let found = file.metadata()?.len();
+        Verified::within(file, found)
+    }
+
+    /// The same for a snapshot that is the first `found` bytes of a file.
+    pub(crate) fn within(file: File, found: u64) -> Result<Verified, FormatError> {
         if found < PREFIX_BYTES + TRAILER_BYTES {
             return Err(FormatError::Length { expected: PREFIX_BYTES + TRAILER_BYTES, found });
         }

@@ -71,9 +71,9 @@ rookery.admin.v1.ConnectionLogService
 rookery.admin.v1.GroupService
   vEA: Get List
 rookery.admin.v1.NodeService
-  -: CreateSnapshot Drain GetStatus SetLogFilter Shed Undrain
+  -: CreateSnapshot Drain Evacuate GetStatus SetLogFilter Shed Undrain
 rookery.admin.v1.PartitionService
-  -: List
+  -: List Recover
 rookery.admin.v1.QueueService
   A: Purge
   EA: Peek

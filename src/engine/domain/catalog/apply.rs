@@ -45,6 +45,7 @@ impl Catalog {
             Command::Place(changes) => self.place(changes, events),
             Command::SettlePartitions(reports) => self.settle_partitions(&reports, events),
             Command::Evacuate { node, until } => self.evacuate(node, until, events),
+            Command::SetStorage { node, settings } => self.set_storage(node, settings, events),
         }
         Ok(Outcome::Done)
     }

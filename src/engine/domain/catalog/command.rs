@@ -23,7 +23,7 @@ use crate::domain::id::{
 use crate::domain::labels::Labels;
 use crate::domain::log_options::{LogOptions, LogOptionsEdit};
 use crate::domain::monitoring::MonitoringRecord;
-use crate::domain::placement::PlacementChange;
+use crate::domain::placement::{PlacementChange, StorageSettings};
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::queue::QueueId;
 use crate::domain::queue::once::PublishTag;
@@ -91,6 +91,13 @@ pub enum Command {
         node: u32,
         /// For how long; `None` takes it back.
         until: Option<Timestamp>,
+    },
+    /// Notes what the configuration of a node says about replicas.
+    SetStorage {
+        /// The node.
+        node: u32,
+        /// `None` forgets one that has left.
+        settings: Option<StorageSettings>,
     },
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::event::Event;
 use super::state::Catalog;
-use crate::domain::placement::{PARTITIONS_MAX, Placement, PlacementChange};
+use crate::domain::placement::{PARTITIONS_MAX, Placement, PlacementChange, PlacementKind, StorageSettings};
 use crate::domain::session::{CloseCause, SessionId};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
@@ -23,6 +23,28 @@ impl Catalog {
     /// The nodes that are to hold no replicas, each until a time: whoever asked for it may not live to take it back.
     pub fn evacuations(&self) -> impl Iterator<Item = (u32, Timestamp)> {
         self.evacuations.iter().map(|(node, until)| (*node, *until))
+    }
+
+    /// What the nodes have said of their configuration. They do so once there are partitions.
+    pub fn storage_settings(&self) -> impl Iterator<Item = (u32, &StorageSettings)> {
+        self.storage.iter().map(|(node, settings)| (*node, settings))
+    }
+
+    /// The same of one node.
+    pub fn storage_of(&self, node: u32) -> Option<&StorageSettings> {
+        self.storage.get(&node)
+    }
+
+    /// Until when a node is to hold no replicas.
+    pub fn evacuated_until(&self, node: u32) -> Option<Timestamp> {
+        self.evacuations.get(&node).copied()
+    }
+
+    /// The persistent sessions whose queues are in a partition.
+    pub fn sessions_of_partition(&self, partition: u16) -> impl Iterator<Item = SessionId> {
+        let first = SessionId { shard: partition, ..SessionId::first_of(0) };
+        let last = SessionId { shard: partition, ..SessionId::last_of(0) };
+        self.persistent.sessions.range(first, last).map(|it| it.id)
     }
 
     /// Records the number of partitions, unless there is one.
@@ -45,26 +67,29 @@ impl Catalog {
             self.placements = Arc::new(vec![Placement::default(); self.partition_count().into()]);
         }
         for change in changes.into_iter().filter(|change| !change.wanted.is_empty()) {
-            let (number, partition) = (usize::from(change.partition), change.partition);
-            let Some(before) = self.placements.get(number).filter(|it| it.version == change.replaces) else {
-                continue;
+            let (number, partition, kind) = (usize::from(change.partition), change.partition, change.kind);
+            let is_current = |it: &&Placement| {
+                it.version == change.replaces && !(kind == PlacementKind::Found && it.is_founded())
             };
-            let (before, is_lost) = (before.clone(), change.begins_anew && before.is_founded());
+            let Some(before) = self.placements.get(number).filter(is_current).cloned() else { continue };
             let after = before.changed(change, self.draw_stamp());
             Arc::make_mut(&mut self.placements)[number] = after;
-            if is_lost {
-                self.end_sessions_of_partition(partition, events);
+            if let PlacementKind::Restart | PlacementKind::Continue(_) = kind {
+                self.interrupt_partition(partition, kind == PlacementKind::Restart, events);
             }
         }
         events.push(Event::PlacementChanged);
     }
 
-    /// Their messages are gone. Clients learn of it by a CONNACK without a session.
-    fn end_sessions_of_partition(&mut self, partition: u16, events: &mut Vec<Event>) {
-        let first = SessionId { shard: partition, ..SessionId::first_of(0) };
-        let last = SessionId { shard: partition, ..SessionId::last_of(0) };
-        for id in self.persistent.sessions.range(first, last).map(|it| it.id).collect::<Vec<_>>() {
-            self.end_persistent(id, CloseCause::QueueLost, events);
+    /// Connections may have been sent what the partition lacks now, so they end. If it `is_empty` their sessions do
+    /// too, and clients learn of it by a CONNACK without a session.
+    fn interrupt_partition(&mut self, partition: u16, is_empty: bool, events: &mut Vec<Event>) {
+        for id in self.sessions_of_partition(partition).collect::<Vec<_>>() {
+            if is_empty {
+                self.end_persistent(id, CloseCause::QueueLost, events);
+            } else if let Some(connection) = self.persistence(id).and_then(|it| it.connection) {
+                self.end_session(connection, CloseCause::QueueLost, None, events);
+            }
         }
     }
 
@@ -79,6 +104,19 @@ impl Catalog {
             }
         }
         events.extend(is_changed.then_some(Event::PlacementChanged));
+    }
+
+    pub(super) fn set_storage(
+        &mut self,
+        node: u32,
+        settings: Option<StorageSettings>,
+        events: &mut Vec<Event>,
+    ) {
+        match settings {
+            Some(settings) => self.storage.insert(node, settings),
+            None => self.storage.remove(&node),
+        };
+        events.push(Event::PlacementChanged);
     }
 
     pub(super) fn evacuate(&mut self, node: u32, until: Option<Timestamp>, events: &mut Vec<Event>) {

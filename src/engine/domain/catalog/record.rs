@@ -13,7 +13,7 @@ use super::wills::PendingWill;
 use crate::domain::credential::{Certificate, Password};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::monitoring::MonitoringRecord;
-use crate::domain::placement::Placement;
+use crate::domain::placement::{Placement, StorageSettings};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::Seen;
 use crate::domain::quota::CatalogLimits;
@@ -102,6 +102,13 @@ pub enum Record {
         node: u32,
         /// For how long.
         until: Timestamp,
+    },
+    /// What the configuration of a node says about replicas.
+    Storage {
+        /// The node.
+        node: u32,
+        /// Its settings.
+        settings: StorageSettings,
     },
     /// A persistent session.
     PersistentSession {
@@ -198,6 +205,7 @@ impl Catalog {
         partitions
             .into_iter()
             .chain(self.evacuations().map(|(node, until)| Record::Evacuation { node, until }))
+            .chain(self.storage_settings().map(|(node, it)| Record::Storage { node, settings: it.clone() }))
             .chain(sessions)
             .chain(self.groups().cloned().map(Record::Group))
             .chain(self.wills.iter().cloned().map(Record::Will))
@@ -280,6 +288,7 @@ impl Catalog {
                 (self.spool.taken, self.placements) = (taken, placements)
             }
             Record::Evacuation { node, until } => drop(self.evacuations.insert(node, until)),
+            Record::Storage { node, settings } => drop(self.storage.insert(node, settings)),
             Record::PersistentSession { session, state, seen } => {
                 self.insert_persistent(session, state, seen)?
             }

@@ -22,7 +22,7 @@ use super::wills::WillTable;
 use crate::domain::credential::{Certificate, CertificateDigest, Password};
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, OperationId, RegistryId, TokenId};
 use crate::domain::monitoring::MonitoringRecord;
-use crate::domain::placement::Placement;
+use crate::domain::placement::{Placement, StorageSettings};
 use crate::domain::principal::Principal;
 use crate::domain::queue::once::Seen;
 use crate::domain::quota::CatalogLimits;
@@ -59,6 +59,7 @@ pub struct Catalog {
     pub(super) spool: Spool,
     pub(super) placements: Arc<Vec<Placement>>,
     pub(super) evacuations: OrdMap<u32, Timestamp>,
+    pub(super) storage: OrdMap<u32, StorageSettings>,
     /// By their command and their number.
     pub(super) parts: OrdMap<(u64, u32), Arc<CommandPart>>,
     /// See [`Self::certificates_are_clean`].
@@ -163,10 +164,17 @@ impl Catalog {
             spool: Spool::default(),
             placements: Arc::default(),
             evacuations: OrdMap::new(),
+            storage: OrdMap::new(),
             parts: OrdMap::new(),
             certificates_are_clean: false,
             ..self.clone()
         }
+    }
+
+    /// The same without wills.
+    #[must_use]
+    pub fn without_wills(&self) -> Self {
+        Self { wills: WillTable::default(), ..self.clone() }
     }
 
     /// Who logs in with this id, if anyone (U-D2, U-A7).

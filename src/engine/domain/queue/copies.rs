@@ -1,4 +1,7 @@
 //! Which queues get a message, and in what form.
+//!
+//! Their number has no limit of its own. A queue adds eight bytes to the command of its partition, so a million make
+//! commands of a third of a megabyte, and the quotas of sessions bound them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -11,6 +11,7 @@ pub mod dealer;
 pub mod exchanges;
 pub mod feed;
 pub mod group_feed;
+pub mod inheritance;
 pub mod message;
 pub mod once;
 pub mod partition;

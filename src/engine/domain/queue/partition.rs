@@ -33,6 +33,8 @@ pub struct PartitionState {
     pub fences: BTreeMap<u32, Stamp>,
     /// Where a new queue begins: after all that were dropped, so that one that is made again takes no place twice.
     pub first_number: u64,
+    /// By how much all numbers were raised when it was continued from a survivor. Saved pages keep their keys.
+    pub shift: u64,
 }
 
 /// What has happened to the queues since the last save.

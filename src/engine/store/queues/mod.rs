@@ -25,24 +25,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use rookery_cluster::partitions::backup::BackupPiece;
 pub use rookery_cluster::partitions::{PartitionLoad, PendingRequest};
-use rookery_cluster::partitions::{PartitionOptions, PartitionOwner, Partitions};
+use rookery_cluster::partitions::{PartitionOptions, PartitionOwner, PartitionStatus, Partitions};
 use tokio::sync::oneshot;
 
 pub use self::directory::{QueueDirectory, QueueSignals};
 pub use self::metrics::{GroupBacklog, QueueMetrics};
 use self::owner::QueueOwner;
+pub(super) use self::saved::check_record;
 use super::wire::queue::encode_batch;
 pub use super::wire::queue_request::Fetch;
 use super::wire::queue_request::{QueueAnswer, QueueRequest};
 use crate::clock;
-use crate::domain::queue::command::QueueBatch;
+use crate::domain::queue::command::{QueueBatch, QueueCommand};
 use crate::domain::queue::dealer::Take;
 use crate::domain::queue::feed::QueuePage;
 use crate::domain::queue::{QueueAddress, QueueId, QueueReport, QueuedMessage};
+use crate::domain::stamp::Stamp;
 
 /// How long an operator waits for the leader of a partition.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
+/// How long a backup does.
+const EXPORT_WAIT: Duration = Duration::from_secs(30);
 /// How long a node that stops waits until others lead its partitions.
 const HAND_OVER_WAIT: Duration = Duration::from_secs(3);
 
@@ -214,6 +219,38 @@ impl Queues {
     /// [`QueueError`]; they may be dropped all the same.
     pub async fn purge(&self, address: QueueAddress) -> Result<u64, QueueError> {
         Ok(self.ask(address.partition, QueueRequest::Purge(address.queue)).await?.purged)
+    }
+
+    /// Waits until a leader of the partition is known to have all that was acknowledged before the call.
+    pub(super) async fn catch_up(&self, partition: u16, epoch: u64) -> Result<(), QueueError> {
+        let (sender, applied) = oneshot::channel::<()>();
+        let nothing =
+            QueueBatch { stamp: Stamp::default(), commands: vec![QueueCommand::Taken(Stamp::default())] };
+        self.submit_awaited(partition, epoch, &nothing, move || sender.send(()).unwrap_or_default());
+        let applied = tokio::time::timeout(EXPORT_WAIT, applied).await.ok().and_then(Result::ok);
+        applied.ok_or(QueueError::Unavailable { partition })
+    }
+
+    /// A piece of a copy of a partition, or the first of a new copy.
+    pub(super) async fn export(
+        &self,
+        partition: u16,
+        transfer: u64,
+        number: u64,
+    ) -> Result<BackupPiece, QueueError> {
+        let piece =
+            tokio::time::timeout(EXPORT_WAIT, self.partitions.export(partition, transfer, number)).await;
+        piece.ok().flatten().ok_or(QueueError::Unavailable { partition })
+    }
+
+    /// What this node hears of the replicas of all nodes.
+    pub(super) fn status(&self) -> PartitionStatus {
+        self.partitions.status()
+    }
+
+    /// The voters that are catching up.
+    pub fn behind(&self) -> Vec<u64> {
+        self.status().behind
     }
 
     /// The partitions by their numbers.

@@ -19,7 +19,7 @@ use super::drops::{DropLog, LOG_TARGET};
 use super::feeds::Feeds;
 use super::inspection::Inspections;
 use super::metrics::{GroupBacklog, QueueMetrics};
-use super::saved::{SavedPartition, damaged};
+use super::saved::{self, SavedPartition, damaged};
 use super::spool::{SpoolReader, SpooledCopies};
 use super::turn::LeaderTurn;
 use super::upkeep::Upkeep;
@@ -224,6 +224,7 @@ impl PartitionOwner for QueueOwner {
             replicas: placement.replicas.clone(),
             is_founded: placement.is_founded(),
             is_settled: placement.is_settled,
+            survivor: placement.survivor.map(|(replica, decided)| (replica, decided.entry())),
         };
         Some(PartitionLayout {
             node_id: served.map_or(0, |(node, _)| node.into()),
@@ -276,6 +277,10 @@ impl PartitionOwner for QueueOwner {
 
     fn save(&mut self, partition: u16) -> io::Result<RecordChanges> {
         self.replicas.get_mut(&partition).map_or(Ok(RecordChanges::default()), |replica| replica.saved.save())
+    }
+
+    fn inherit(&mut self, records: &MachineRecords, point: u128) -> io::Result<RecordChanges> {
+        saved::inherit(records, Stamp::of_entry(point), self.directory.now())
     }
 
     fn unsaved_bytes(&self) -> usize {

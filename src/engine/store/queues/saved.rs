@@ -9,7 +9,8 @@
 //! | `s`, number | a page of one message that is saved once for several queues |
 //! | `c`, number | how often that is used |
 //!
-//! Numbers are eight bytes, big-endian. A page goes when its last message does.
+//! Numbers are eight bytes, big-endian; those of messages are less the partition's shift. A page goes when its last
+//! message does.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -19,9 +20,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_cluster::partitions::{MachineRecords, RecordChanges};
 
+use crate::domain::queue::inheritance::Inheritance;
 use crate::domain::queue::partition::{Partition, UnsavedChanges};
 use crate::domain::queue::state::{Queue, SavedMessages};
 use crate::domain::queue::{QueueId, QueuedMessage};
+use crate::domain::stamp::Stamp;
+use crate::domain::timestamp::Timestamp;
 use crate::store::wire::queue::{self as wire, PageItem};
 
 /// A page ends with the message that reaches this size, or at this many.
@@ -74,10 +78,12 @@ impl SavedPartition {
         let first_unsaved = queue.first_unsaved();
         let mut pages = None;
         while from < first_unsaved {
-            let scan = || self.records.scan(&key(b'm', &[id.0, from]), &key(b'm', &[id.0, first_unsaved]));
+            let scan =
+                || self.records.scan(&self.page_key(b'm', id, from), &self.page_key(b'm', id, first_unsaved));
             let missing = || damaged(format_args!("message {from} of queue {id} is missing"));
             let (key, page) = pages.get_or_insert_with(scan).next().ok_or_else(missing)??;
-            let (items, wanted) = (wire::decode_page(page).map_err(damaged)?, last_number(&key)? + 1 - from);
+            let wanted = last_number(&key)? + self.machine.state.shift + 1 - from;
+            let items = wire::decode_page(page).map_err(damaged)?;
             let skipped = items.len().checked_sub(wanted as usize).ok_or_else(missing)?;
             for item in items.into_iter().skip(skipped) {
                 if !visit(self.resolve(item)?) {
@@ -89,6 +95,10 @@ impl SavedPartition {
         let mut unsaved = queue.unsaved.iter().skip((from - first_unsaved) as usize);
         unsaved.all(|message| visit(Arc::clone(message)));
         Ok(())
+    }
+
+    fn page_key(&self, kind: u8, id: QueueId, number: u64) -> Vec<u8> {
+        key(kind, &[id.0, number - self.machine.state.shift])
     }
 
     fn resolve(&self, item: PageItem) -> io::Result<Arc<QueuedMessage>> {
@@ -117,7 +127,8 @@ impl SavedPartition {
         let shared = self.share(&changed, &mut changes);
         for (id, queue) in &changed {
             self.remove_pages(*id, queue.saved, queue.state.head.number, &mut changes, &mut released)?;
-            let has_shared = write_pages(*id, queue, &shared, &mut changes);
+            let has_shared =
+                write_pages(queue, |kind, number| self.page_key(kind, *id, number), &shared, &mut changes);
             let has_shared = self.machine.note_shared(*id, has_shared);
             changes.writes.push((key(b'q', &[id.0]), Some(wire::encode_queue(&queue.state, has_shared))));
         }
@@ -149,7 +160,7 @@ impl SavedPartition {
         if start >= end {
             return Ok(());
         }
-        let bounds = |kind| (key(kind, &[id.0, start]), key(kind, &[id.0, end]));
+        let bounds = |kind| (self.page_key(kind, id, start), self.page_key(kind, id, end));
         changes.garbage.push(bounds(b'm'));
         if saved.has_shared {
             let (from, to) = bounds(b'u');
@@ -188,8 +199,39 @@ impl SavedPartition {
     }
 }
 
+/// What makes the records of a survivor those of a new partition.
+pub(super) fn inherit(records: &MachineRecords, decided: Stamp, now: Timestamp) -> io::Result<RecordChanges> {
+    let header = records.get(b"p")?.map(wire::decode_partition).transpose().map_err(damaged)?;
+    let (mut state, next_shared) = header.unwrap_or_default();
+    let inheritance = Inheritance::begin(&mut state, decided, now);
+    let mut writes = vec![(b"p".to_vec(), Some(wire::encode_partition(&state, next_shared)))];
+    for found in records.scan(b"q", b"r") {
+        let (key, value) = found?;
+        let (mut queue, has_shared) = wire::decode_queue(value).map_err(damaged)?;
+        inheritance.apply(&mut queue);
+        writes.push((key.to_vec(), Some(wire::encode_queue(&queue, has_shared))));
+    }
+    Ok(RecordChanges { writes, garbage: Vec::new() })
+}
+
+/// Reads one record of a backup, and returns how many messages wait by it.
+pub(in crate::store) fn check_record(key: &[u8], value: Bytes) -> io::Result<u64> {
+    match key.first() {
+        Some(b'p') => wire::decode_partition(value).map(|_| 0).map_err(damaged),
+        Some(b'q') => wire::decode_queue(value).map(|(state, _)| state.messages()).map_err(damaged),
+        Some(b'm' | b's') => wire::decode_page(value).map(|_| 0).map_err(damaged),
+        Some(b'u' | b'c') => last_number(&value).map(|_| 0),
+        _ => Err(damaged("a record is of an unknown kind")),
+    }
+}
+
 /// Writes the unsaved messages of a queue. Returns whether any is shared.
-fn write_pages(id: QueueId, queue: &Queue, shared: &SharedNumbers, changes: &mut RecordChanges) -> bool {
+fn write_pages(
+    queue: &Queue,
+    key: impl Fn(u8, u64) -> Vec<u8>,
+    shared: &SharedNumbers,
+    changes: &mut RecordChanges,
+) -> bool {
     let (mut items, mut used, mut bytes, mut has_shared) = (Vec::new(), Vec::new(), 0, false);
     for (number, message) in (queue.first_unsaved()..).zip(&queue.unsaved) {
         if let Some(shared) = shared.get(&Arc::as_ptr(message)) {
@@ -200,11 +242,9 @@ fn write_pages(id: QueueId, queue: &Queue, shared: &SharedNumbers, changes: &mut
             bytes += message.bytes();
         }
         if bytes >= PAGE_BYTES || items.len() == PAGE_MESSAGES || number + 1 == queue.state.end.number {
-            changes.writes.push((key(b'm', &[id.0, number]), Some(wire::encode_page(&items))));
+            changes.writes.push((key(b'm', number), Some(wire::encode_page(&items))));
             if !used.is_empty() {
-                changes
-                    .writes
-                    .push((key(b'u', &[id.0, number]), Some(Bytes::from(std::mem::take(&mut used)))));
+                changes.writes.push((key(b'u', number), Some(Bytes::from(std::mem::take(&mut used)))));
                 has_shared = true;
             }
             items.clear();

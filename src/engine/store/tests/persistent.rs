@@ -16,7 +16,7 @@ use crate::domain::catalog::{
     QueueLimitsPatch, Record, SessionRequest, SessionSettingsPatch, SetPermanent, UpdateRegistry, WillFate,
 };
 use crate::domain::id::RegistryId;
-use crate::domain::placement::{PlacementChange, home, node_of};
+use crate::domain::placement::{PlacementChange, PlacementKind, StorageSettings, home, node_of};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::PublishTag;
 use crate::domain::queue::{QueueAddress, QueueId, WEEK_S};
@@ -71,7 +71,7 @@ fn commands() -> Vec<Command> {
         partition,
         replaces: Stamp::default(),
         wanted: vec![u64::MAX, 2],
-        begins_anew: true,
+        kind: PlacementKind::Continue(9),
     };
     let Some(Command::Mutate(mut mutation)) = sample::history().into_iter().next() else {
         panic!("it begins with one")
@@ -108,6 +108,11 @@ fn commands() -> Vec<Command> {
         Command::SpoolTaken(vec![(0, stamp)]),
         Command::Evacuate { node: 3, until: Some(now) },
         Command::Evacuate { node: 4, until: None },
+        Command::SetStorage {
+            node: 3,
+            settings: Some(StorageSettings { zone: "a".into(), ..Default::default() }),
+        },
+        Command::SetStorage { node: 4, settings: None },
     ]
 }
 

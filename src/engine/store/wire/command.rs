@@ -6,7 +6,9 @@ use rookery_proto::rookery::storage::v1 as pb;
 
 use super::change::{change_from_wire, change_to_wire};
 use super::exchanges::{tag_from_wire, tag_to_wire};
-use super::partitions::{changes_from_wire, changes_to_wire, stamps_from_wire, stamps_to_wire};
+use super::partitions::{
+    changes_from_wire, changes_to_wire, stamps_from_wire, stamps_to_wire, storage_from_wire, storage_to_wire,
+};
 use super::put::{put_from_wire, put_to_wire};
 use super::resource::{
     digest, key_from_wire, key_to_wire, limits_from_wire, limits_to_wire, monitoring_from_wire,
@@ -57,6 +59,7 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         Command::Evacuate { node, until } => {
             Body::Evacuate(pb::Evacuation { node: *node, until: until.map(|until| until.nanoseconds) })
         }
+        Command::SetStorage { node, settings } => Body::SetStorage(storage_to_wire(*node, settings.as_ref())),
     };
     pb::Command { version: format, body: Some(body) }.encode_to_vec().into()
 }
@@ -95,6 +98,9 @@ pub fn decode_command(bytes: Bytes, newest: u32) -> Result<Command, WireError> {
         Body::Place(changes) => Command::Place(changes_from_wire(changes)?),
         Body::SettlePartitions(reports) => Command::SettlePartitions(stamps_from_wire(reports)?),
         Body::Evacuate(pb::Evacuation { node, until }) => Command::Evacuate { node, until: until.map(time) },
+        Body::SetStorage(pb::NodeStorage { node, settings }) => {
+            Command::SetStorage { node, settings: settings.map(storage_from_wire).transpose()? }
+        }
     })
 }
 

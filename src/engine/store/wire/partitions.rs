@@ -10,9 +10,10 @@ use super::resource::{own, pair, pair_from_wire, qos_from_wire, space_from_wire,
 use super::session::{id_from_wire, id_to_wire};
 use super::{WireError, required};
 use crate::domain::catalog::{LogPosition, Record, SpoolEntry, SpoolItem};
-use crate::domain::placement::{PARTITIONS_MAX, Placement, PlacementChange};
+use crate::domain::placement::{PARTITIONS_MAX, Placement, PlacementChange, PlacementKind, StorageSettings};
 use crate::domain::session::ClientName;
 use crate::domain::stamp::Stamp;
+use pb::placement_changes::change::Kind;
 use pb::spool_entry::{Item, Published, Subscribed};
 
 pub(super) fn spooled_to_wire(stamp: Stamp, entry: &SpoolEntry) -> pb::SpoolEntry {
@@ -100,9 +101,10 @@ pub(super) fn stamps_from_wire(stamps: pb::PartitionStamps) -> Result<Vec<(u16, 
 }
 
 pub(super) fn partitions_to_wire(taken: &[Stamp], placements: &[Placement]) -> pb::PartitionTable {
-    let placement = |Placement { version, wanted, voters, replicas, is_settled }| {
-        let version = Some(stamp_to_wire(version));
-        pb::partition_table::Placement { version, wanted, voters, replicas, is_settled }
+    let placement = |Placement { version, wanted, voters, replicas, is_settled, survivor }| {
+        let (version, continued) = (Some(stamp_to_wire(version)), survivor.map(|it| stamp_to_wire(it.1)));
+        let survivor = survivor.map_or(0, |(replica, _)| replica);
+        pb::partition_table::Placement { version, wanted, voters, replicas, is_settled, survivor, continued }
     };
     pb::PartitionTable {
         taken: taken.iter().copied().map(stamp_to_wire).collect(),
@@ -117,8 +119,11 @@ pub(super) fn partitions_from_wire(table: pb::PartitionTable) -> Result<Record, 
     if !(1..=usize::from(PARTITIONS_MAX)).contains(&count) || !(table.placements.is_empty() || are_whole) {
         return Err(WireError::Malformed { field: "partitions" });
     }
-    let placement = |pb::partition_table::Placement { version, wanted, voters, replicas, is_settled }| {
-        Ok(Placement { version: stamp_from_wire(version)?, wanted, voters, replicas, is_settled })
+    let placement = |it: pb::partition_table::Placement| {
+        let pb::partition_table::Placement { version, wanted, voters, replicas, is_settled, .. } = it;
+        let continued = it.continued.map(Some).map(stamp_from_wire).transpose()?;
+        let (version, survivor) = (stamp_from_wire(version)?, continued.map(|since| (it.survivor, since)));
+        Ok(Placement { version, wanted, voters, replicas, is_settled, survivor })
     };
     Ok(Record::Partitions {
         taken: Arc::new(table.taken.into_iter().map(Some).map(stamp_from_wire).collect::<Result<_, _>>()?),
@@ -131,15 +136,42 @@ pub(super) fn changes_to_wire(changes: &[PlacementChange]) -> pb::PlacementChang
         partition: change.partition.into(),
         replaces: Some(stamp_to_wire(change.replaces)),
         wanted: change.wanted.clone(),
-        begins_anew: change.begins_anew,
+        kind: match change.kind {
+            PlacementKind::Move => None,
+            PlacementKind::Found => Some(Kind::Found(true)),
+            PlacementKind::Restart => Some(Kind::Restart(true)),
+            PlacementKind::Continue(survivor) => Some(Kind::Survivor(survivor)),
+        },
     };
     pb::PlacementChanges { changes: changes.iter().map(change).collect() }
 }
 
 pub(super) fn changes_from_wire(changes: pb::PlacementChanges) -> Result<Vec<PlacementChange>, WireError> {
-    let change = |pb::placement_changes::Change { partition, replaces, wanted, begins_anew }| {
+    let change = |pb::placement_changes::Change { partition, replaces, wanted, kind }| {
         let (partition, replaces) = (partition_from_wire(partition)?, stamp_from_wire(replaces)?);
-        Ok(PlacementChange { partition, replaces, wanted, begins_anew })
+        let kind = match kind {
+            None => PlacementKind::Move,
+            Some(Kind::Found(_)) => PlacementKind::Found,
+            Some(Kind::Restart(_)) => PlacementKind::Restart,
+            Some(Kind::Survivor(survivor)) => PlacementKind::Continue(survivor),
+        };
+        Ok(PlacementChange { partition, replaces, wanted, kind })
     };
     changes.changes.into_iter().map(change).collect()
+}
+
+pub(super) fn storage_to_wire(node: u32, settings: Option<&StorageSettings>) -> pb::NodeStorage {
+    let settings = settings.map(|it| pb::node_storage::Settings {
+        stores: it.stores,
+        zone: it.zone.to_string(),
+        replicas: it.replicas.into(),
+        replace_after_s: it.replace_after_s,
+    });
+    pb::NodeStorage { node, settings }
+}
+
+pub(super) fn storage_from_wire(settings: pb::node_storage::Settings) -> Result<StorageSettings, WireError> {
+    let pb::node_storage::Settings { stores, zone, replicas, replace_after_s } = settings;
+    let replicas = replicas.try_into().map_err(|_large| WireError::Malformed { field: "replicas" })?;
+    Ok(StorageSettings { stores, zone: zone.into(), replicas, replace_after_s })
 }

@@ -216,15 +216,17 @@ pub fn decode_batch(bytes: Bytes) -> Result<QueueBatch, WireError> {
 pub(in crate::store) fn encode_partition(state: &PartitionState, next_shared: u64) -> Bytes {
     let fences = state.fences.iter().map(|(node, stamp)| fence_to_wire(*node, *stamp)).collect();
     let (taken, first_number) = (Some(stamp_to_wire(state.taken)), state.first_number);
-    pb::PartitionRecord { taken, fences, first_number, next_shared }.encode_to_vec().into()
+    pb::PartitionRecord { taken, fences, first_number, next_shared, shift: state.shift }
+        .encode_to_vec()
+        .into()
 }
 
 pub(in crate::store) fn decode_partition(bytes: Bytes) -> Result<(PartitionState, u64), WireError> {
-    let pb::PartitionRecord { taken, fences, first_number, next_shared } =
+    let pb::PartitionRecord { taken, fences, first_number, next_shared, shift } =
         pb::PartitionRecord::decode(bytes)?;
     let fences = fences.into_iter().map(|fence| Ok((fence.node, stamp_from_wire(fence.stamp)?)));
     let fences = fences.collect::<Result<_, WireError>>()?;
-    Ok((PartitionState { taken: stamp_from_wire(taken)?, fences, first_number }, next_shared))
+    Ok((PartitionState { taken: stamp_from_wire(taken)?, fences, first_number, shift }, next_shared))
 }
 
 pub(in crate::store) fn encode_queue(state: &QueueState, has_shared: bool) -> Bytes {

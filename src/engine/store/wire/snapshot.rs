@@ -9,7 +9,10 @@ use rookery_proto::rookery::storage::v1 as pb;
 
 use super::command::{part_from_wire, part_to_wire};
 use super::operation::{operation_from_wire, operation_to_wire};
-use super::partitions::{partitions_from_wire, partitions_to_wire, spooled_from_wire, spooled_to_wire};
+use super::partitions::{
+    partitions_from_wire, partitions_to_wire, spooled_from_wire, spooled_to_wire, storage_from_wire,
+    storage_to_wire,
+};
 use super::persistent::{
     group_from_wire, group_to_wire, pending_will_from_wire, pending_will_to_wire, persistent_from_wire,
     persistent_to_wire,
@@ -244,6 +247,7 @@ fn record_to_wire(record: &Record) -> Item {
         Record::CertificatesAreClean => Item::CertificatesAreClean(pb::CertificatesAreClean {}),
         Record::Part(part) => Item::Part(part_to_wire(part)),
         Record::Partitions { taken, placements } => Item::Partitions(partitions_to_wire(taken, placements)),
+        Record::Storage { node, settings } => Item::Storage(storage_to_wire(*node, Some(settings))),
         Record::Evacuation { node, until } => {
             Item::Evacuation(pb::Evacuation { node: *node, until: Some(until.nanoseconds) })
         }
@@ -296,6 +300,10 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
         Item::CertificatesAreClean(_) => Record::CertificatesAreClean,
         Item::Part(part) => Record::Part(Arc::new(part_from_wire(&part))),
         Item::Partitions(table) => partitions_from_wire(table)?,
+        Item::Storage(it) => Record::Storage {
+            node: it.node,
+            settings: storage_from_wire(required(it.settings, "settings")?)?,
+        },
         Item::Evacuation(it) => {
             Record::Evacuation { node: it.node, until: time(required(it.until, "until")?) }
         }

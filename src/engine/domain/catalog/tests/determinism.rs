@@ -19,7 +19,7 @@ use crate::domain::catalog::{
 };
 use crate::domain::credential::CredentialReference;
 use crate::domain::id::{BrokerId, DeviceId, FolderId, OperationId, PasswordId, RegistryId};
-use crate::domain::placement::{ReplicaHost, plan};
+use crate::domain::placement::plan::{HostPresence, PlanSize, ReplicaHost, plan};
 use crate::domain::queue::QueueId;
 use crate::domain::quota::CatalogLimits;
 use crate::domain::rule::Rule;
@@ -214,7 +214,8 @@ fn open(
 /// A step about persistent sessions, at a time that follows the log.
 fn persistent_command(catalog: &Catalog, step: &Step) -> Option<Command> {
     let now = at(u32::try_from(catalog.applied_index()).ok()?);
-    let hosts = |node| [ReplicaHost { node, is_candidate: true, serves: true }];
+    let hosts =
+        |node| [ReplicaHost { node, is_candidate: true, presence: HostPresence::Serves, zone: "".into() }];
     Some(match *step {
         Step::Resume(id, entity, client_id, clean_start, expiry_s, delay_s) => {
             Command::OpenSession(OpenSession {
@@ -242,7 +243,8 @@ fn persistent_command(catalog: &Catalog, step: &Step) -> Option<Command> {
         Step::Duty(1) => Command::DeleteSession { id: catalog.all_persistent_sessions().next()?.id },
         Step::Duty(2) => {
             let hosts = hosts(1 + now.seconds() as u32 % 2);
-            Command::Place(plan(catalog.placements(), catalog.partition_count(), &hosts, || 1))
+            let size = PlanSize { partitions: catalog.partition_count(), replicas: 3 };
+            Command::Place(plan(catalog.placements(), size, &hosts, || 1))
         }
         Step::Duty(3) => Command::SettlePartitions(vec![(0, catalog.placements().first()?.version)]),
         _ => Command::Tick { now },

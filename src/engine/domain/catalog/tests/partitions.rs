@@ -10,7 +10,7 @@ use crate::domain::catalog::{
     ChangeSubscriptions, Command, OpenSession, Outcome, Rejection, SPOOL_BYTES_MAX, SetPermanent, SpoolItem,
 };
 use crate::domain::id::RegistryId;
-use crate::domain::placement::PlacementChange;
+use crate::domain::placement::{PlacementChange, PlacementKind};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::QueueAddress;
 use crate::domain::session::CloseCause;
@@ -57,7 +57,7 @@ impl Fixture {
         }
     }
 
-    fn place(&mut self, partitions: &[u16], wanted: &[u64], begins_anew: bool) {
+    fn place(&mut self, partitions: &[u16], wanted: &[u64], kind: PlacementKind) {
         let change = |partition: &u16| PlacementChange {
             partition: *partition,
             replaces: self
@@ -67,7 +67,7 @@ impl Fixture {
                 .map(|it| it.version)
                 .unwrap_or_default(),
             wanted: wanted.to_vec(),
-            begins_anew,
+            kind,
         };
         self.apply(Command::Place(partitions.iter().map(change).collect())).unwrap();
     }
@@ -158,15 +158,16 @@ fn stamps_rise_within_an_entry_and_with_the_term() {
 fn plans_and_reports_count_for_their_version_only() {
     let mut fixture = keeping();
     fixture.resume(id(1, 1), "d1", "c", 0);
-    fixture.place(&[0], &[1], true);
+    fixture.place(&[0], &[1], PlacementKind::Found);
     assert!(fixture.catalog.placements().is_empty(), "the first plan names all");
-    fixture.place(&[0, 1], &[1], true);
+    fixture.place(&[0, 1], &[1], PlacementKind::Found);
     let first = fixture.catalog.placements()[0].version;
     fixture.settle(0, first);
-    fixture.place(&[0], &[1, 2], false);
-    fixture.place(&[0], &[1, 3], false);
+    fixture.place(&[0], &[1, 2], PlacementKind::Move);
+    fixture.place(&[0], &[1, 3], PlacementKind::Move);
     fixture.settle(0, first);
-    let stale = PlacementChange { partition: 0, replaces: first, wanted: vec![4], begins_anew: true };
+    let stale =
+        PlacementChange { partition: 0, replaces: first, wanted: vec![4], kind: PlacementKind::Restart };
     fixture.apply(Command::Place(vec![stale])).unwrap();
     let moving = fixture.catalog.placements()[0].clone();
     assert_eq!((moving.wanted, moving.voters, moving.replicas), (vec![1, 3], vec![1], vec![1, 2, 3]));
@@ -181,9 +182,11 @@ fn the_sessions_of_a_partition_end_if_it_is_lost_but_not_if_it_was_never_founded
     let mut fixture = keeping();
     let sessions: Vec<_> =
         (0..20).map(|number| fixture.resume(id(1, number), "b", &number.to_string(), 0)).collect();
-    fixture.place(&[0, 1], &[1], true);
+    fixture.place(&[0, 1], &[1], PlacementKind::Found);
     fixture.settle(0, fixture.catalog.placements()[0].version);
-    fixture.place(&[0, 1], &[2], true);
+    fixture.place(&[0, 1], &[2], PlacementKind::Found);
+    assert_eq!(fixture.catalog.placements()[0].voters, [1], "it was founded while the plan was made");
+    fixture.place(&[0], &[2], PlacementKind::Restart);
     for session in &sessions {
         assert_eq!(fixture.lasts(*session), QueueAddress::of(*session).unwrap().partition == 1);
     }
@@ -192,4 +195,22 @@ fn the_sessions_of_a_partition_end_if_it_is_lost_but_not_if_it_was_never_founded
     assert!(fixture.catalog.placements().iter().all(|it| !it.is_founded() && it.replicas == [2]));
     assert_eq!(fixture.catalog.partition_count(), PARTITIONS);
     assert_eq!(fixture.catalog.without_sessions().partition_count(), 0);
+}
+
+#[test]
+fn a_partition_that_goes_on_from_a_survivor_keeps_its_sessions_and_ends_their_connections() {
+    let mut fixture = keeping();
+    let session = fixture.resume(id(1, 1), "d1", "c", 0);
+    fixture.place(&[0, 1], &[1, 2, 3], PlacementKind::Found);
+    let partition = QueueAddress::of(session).unwrap().partition;
+    let placement = |fixture: &Fixture| fixture.catalog.placements()[usize::from(partition)].clone();
+    fixture.settle(partition, placement(&fixture).version);
+    fixture.place(&[partition], &[7], PlacementKind::Continue(2));
+    assert!(fixture.lasts(session) && fixture.catalog.persistence(session).unwrap().connection.is_none());
+    let decided = placement(&fixture).version;
+    fixture.place(&[partition], &[7, 8], PlacementKind::Move);
+    let moving = placement(&fixture);
+    assert_eq!((moving.voters, moving.replicas, moving.survivor), (vec![7], vec![7, 8], Some((2, decided))));
+    fixture.settle(partition, moving.version);
+    assert_eq!(placement(&fixture).survivor, None);
 }

@@ -189,6 +189,10 @@ impl PartitionOwner for WithoutFence {
         self.0.save(partition)
     }
 
+    fn inherit(&mut self, records: &MachineRecords, point: u128) -> io::Result<RecordChanges> {
+        self.0.inherit(records, point)
+    }
+
     fn unsaved_bytes(&self) -> usize {
         self.0.unsaved_bytes()
     }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::node::{Process, time_of_day};
 use crate::domain::catalog::{Catalog, Command, Event, Outcome, Rejection};
-use crate::domain::placement::{ReplicaHost, plan};
+use crate::domain::placement::plan::{HostPresence, PlanSize, ReplicaHost, plan};
 use crate::domain::timestamp::Timestamp;
 
 /// Nodes are numbered from 1. The last never holds a replica.
@@ -173,12 +173,12 @@ impl World {
             let host = |(id, node): (&u32, &Node)| ReplicaHost {
                 node: *id,
                 is_candidate: node.is_candidate,
-                serves: serves(*id),
+                presence: if serves(*id) { HostPresence::Serves } else { HostPresence::Away },
+                zone: "".into(),
             };
             let hosts: Vec<ReplicaHost> = self.nodes.iter().map(host).collect();
-            let changes = plan(self.catalog.placements(), self.catalog.partition_count(), &hosts, || {
-                self.chance.random()
-            });
+            let size = PlanSize { partitions: self.catalog.partition_count(), replicas: 3 };
+            let changes = plan(self.catalog.placements(), size, &hosts, || self.chance.random());
             if !changes.is_empty() {
                 self.apply(Command::Place(changes)).unwrap();
             }

@@ -2,6 +2,7 @@
 
 use proptest::prelude::{ProptestConfig, any, proptest};
 
+use super::plan::{HostPresence, PlanSize, ReplicaHost, plan};
 use super::*;
 use crate::domain::id::{BrokerId, DeviceId, RegistryId};
 
@@ -10,14 +11,25 @@ use crate::domain::id::{BrokerId, DeviceId, RegistryId};
 struct Cluster {
     placements: Vec<Placement>,
     drawn: u32,
+    has_five_replicas: bool,
+}
+
+fn host(node: u32, is_candidate: bool, serves: bool) -> ReplicaHost {
+    let presence = if serves { HostPresence::Serves } else { HostPresence::Away };
+    ReplicaHost { node, is_candidate, presence, zone: "".into() }
+}
+
+/// Candidates from 1 on, one for each letter, which is its zone.
+fn in_zones(zones: &str) -> Vec<ReplicaHost> {
+    (1..)
+        .zip(zones.chars())
+        .map(|(node, zone)| ReplicaHost { zone: zone.to_string().into(), ..host(node, true, true) })
+        .collect()
 }
 
 /// The given candidates, of which some are down.
 fn hosts(nodes: impl IntoIterator<Item = u32>, down: &[u32]) -> Vec<ReplicaHost> {
-    nodes
-        .into_iter()
-        .map(|node| ReplicaHost { node, is_candidate: true, serves: !down.contains(&node) })
-        .collect()
+    nodes.into_iter().map(|node| host(node, true, !down.contains(&node))).collect()
 }
 
 impl Cluster {
@@ -28,9 +40,26 @@ impl Cluster {
         cluster
     }
 
+    fn size(&self) -> PlanSize {
+        PlanSize { partitions: PARTITIONS, replicas: if self.has_five_replicas { 5 } else { 3 } }
+    }
+
+    /// The most replicas that one partition has in one zone.
+    fn crowding(&self, hosts: &[ReplicaHost]) -> usize {
+        let zone = |replica: &u64| &hosts[node_of(*replica) as usize - 1].zone;
+        let most = |it: &Placement| {
+            it.wanted
+                .iter()
+                .map(|one| it.wanted.iter().filter(|other| zone(other) == zone(one)).count())
+                .max()
+        };
+        self.placements.iter().filter_map(most).max().unwrap()
+    }
+
     /// Makes the planned changes, and checks that none is left.
     fn follow(&mut self, hosts: &[ReplicaHost]) -> Vec<PlacementChange> {
-        let changes = plan(&self.placements, PARTITIONS, hosts, || {
+        let size = self.size();
+        let changes = plan(&self.placements, size, hosts, || {
             self.drawn += 1;
             self.drawn
         });
@@ -40,7 +69,7 @@ impl Cluster {
             assert_eq!(change.replaces, placement.version);
             *placement = placement.clone().changed(change.clone(), (placement.version.index + 1).into());
         }
-        assert_eq!(plan(&self.placements, PARTITIONS, hosts, || 0), [], "a plan is final");
+        assert_eq!(plan(&self.placements, size, hosts, || 0), [], "a plan is final");
         changes
     }
 
@@ -69,7 +98,7 @@ impl Cluster {
         );
         for placement in &self.placements {
             let used = nodes.iter().filter(|node| placement.wanted.iter().any(|it| node_of(*it) == **node));
-            assert_eq!([used.count(), placement.wanted.len()], [nodes.len().min(REPLICAS); 2]);
+            assert_eq!([used.count(), placement.wanted.len()], [nodes.len().min(self.size().replicas); 2]);
         }
     }
 }
@@ -94,7 +123,9 @@ fn homes_are_fixed_and_even() {
 fn a_joining_node_gets_its_share_and_nothing_else_moves() {
     let mut cluster = Cluster::settled(1);
     for nodes in 2..=7 {
-        assert!(cluster.follow(&hosts(1..=nodes, &[])).iter().all(|change| !change.begins_anew));
+        assert!(
+            cluster.follow(&hosts(1..=nodes, &[])).iter().all(|change| change.kind == PlacementKind::Move)
+        );
         cluster.assert_even(&(1..=nodes).collect::<Vec<_>>());
         assert_eq!(cluster.settle(), cluster.replicas(nodes));
     }
@@ -107,7 +138,7 @@ fn a_cluster_shrinks_to_one_node_by_evacuation() {
         let mut members = hosts(1..=last, &[]);
         members.last_mut().unwrap().is_candidate = false;
         assert_eq!(cluster.placements.iter().all(|it| it.keeps_majority(|node| node != last)), last > 2);
-        assert!(cluster.follow(&members).iter().all(|change| !change.begins_anew));
+        assert!(cluster.follow(&members).iter().all(|change| change.kind == PlacementKind::Move));
         cluster.assert_even(&(1..last).collect::<Vec<_>>());
         cluster.settle();
         assert!(cluster.placements.iter().all(|it| it.keeps_majority(|node| node != last)));
@@ -147,20 +178,81 @@ fn an_unfounded_partition_that_changes_gets_only_new_identifiers() {
 }
 
 #[test]
-fn a_partition_is_lost_when_the_members_are_no_majority_of_its_voters() {
+fn a_partition_whose_majority_has_left_is_not_moved() {
     let mut cluster = Cluster::settled(5);
     let before = cluster.placements.clone();
     let changes = cluster.follow(&hosts(1..=3, &[]));
     for (partition, before) in (0..).zip(before) {
-        let is_lost = changes.iter().any(|change| change.partition == partition && change.begins_anew);
-        assert_eq!(is_lost, before.has_voter_on(4) && before.has_voter_on(5));
+        let is_lost = before.has_voter_on(4) && before.has_voter_on(5);
+        assert_eq!(before.is_lost(|node| node <= 3), is_lost);
+        assert!(!is_lost || changes.iter().all(|change| change.partition != partition));
     }
-    cluster.settle();
-    assert!(cluster.follow(&hosts([9], &[])).iter().all(|it| it.begins_anew && it.wanted.len() == 1));
+}
+
+#[test]
+fn a_node_that_is_overdue_is_replaced_where_another_is_free() {
+    let mut members = hosts(1..=5, &[]);
+    members[1].presence = HostPresence::Overdue;
+    assert_eq!(Cluster::settled(3).follow(&members[..3]), []);
+    let mut cluster = Cluster::settled(5);
+    let held = cluster.replicas(2);
+    cluster.follow(&members);
+    cluster.assert_even(&[1, 3, 4, 5]);
+    assert!((held..=held + 2).contains(&cluster.settle()));
+    members[1].presence = HostPresence::Away;
+    assert_eq!(
+        cluster.follow(&members),
+        [],
+        "a new leader, which has not waited as long, takes nothing back"
+    );
+}
+
+#[test]
+fn replicas_avoid_sharing_a_zone_and_are_even_as_far_as_that_allows() {
+    let mut cluster = Cluster::settled(3);
+    for (zones, crowding) in [("aab", 2), ("aabc", 1), ("aabcbc", 1), ("aabcbcabc", 1)] {
+        cluster.follow(&in_zones(zones));
+        cluster.settle();
+        assert_eq!(cluster.crowding(&in_zones(zones)), crowding, "{zones}");
+        let replicas: Vec<usize> = (1..=zones.len() as u32).map(|node| cluster.replicas(node)).collect();
+        match zones {
+            "aabc" => assert_eq!(replicas, [12, 12, 24, 24]),
+            _ => cluster.assert_even(&(1..=zones.len() as u32).collect::<Vec<_>>()),
+        }
+    }
+}
+
+#[test]
+fn the_number_of_replicas_changes_both_ways() {
+    let (mut cluster, members) = (Cluster::default(), in_zones("abcabc"));
+    for (has_five_replicas, crowding) in [(false, 1), (true, 2), (false, 1)] {
+        cluster.has_five_replicas = has_five_replicas;
+        cluster.follow(&members);
+        cluster.settle();
+        cluster.assert_even(&[1, 2, 3, 4, 5, 6]);
+        assert_eq!(cluster.crowding(&members), crowding);
+    }
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn a_plan_with_zones_and_absences_is_final_and_spreads_in_the_end(
+        zones in "abc[a-d]{0,6}",
+        absences in proptest::collection::vec(any::<[u8; 2]>(), 0..4),
+    ) {
+        let (mut cluster, all) = (Cluster::settled(3), in_zones(&zones));
+        for [away, overdue] in absences {
+            let mut members = all.clone();
+            members[usize::from(away) % all.len()].presence = HostPresence::Away;
+            members[usize::from(overdue) % all.len()].presence = HostPresence::Overdue;
+            cluster.follow(&members);
+            cluster.settle();
+        }
+        cluster.follow(&all);
+        assert_eq!(cluster.crowding(&all), 1);
+    }
 
     #[test]
     fn whatever_happens_nothing_is_lost_and_all_is_even_in_the_end(
@@ -169,10 +261,10 @@ proptest! {
         let mut cluster = Cluster::settled(3);
         let members = |candidates: u8, serving: u8| -> Vec<ReplicaHost> {
             let has = |set: u8, node: u32| set & 1 << (node - 1) != 0;
-            (1..=5).map(|node| ReplicaHost { node, is_candidate: has(candidates, node), serves: has(serving, node) }).collect()
+            (1..=5).map(|node| host(node, has(candidates, node), has(serving, node))).collect()
         };
         for (candidates, serving, settles) in steps {
-            assert!(cluster.follow(&members(candidates, serving)).iter().all(|change| !change.begins_anew));
+            assert!(cluster.follow(&members(candidates, serving)).iter().all(|change| change.kind == PlacementKind::Move));
             if settles {
                 cluster.settle();
             }

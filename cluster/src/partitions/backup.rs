@@ -1,0 +1,82 @@
+//! Partitions in a backup: their pieces, each after its length, and the files of a node made out of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufRead, Read as _};
+use std::path::Path;
+
+use bytes::Bytes;
+use prost::Message as _;
+pub use rookery_proto::rookery::cluster::v1::BackupPiece;
+
+use super::environment::damaged;
+use super::records::{self, MachineRecords, REPLICA, RecordChanges};
+use super::{survivor, system};
+
+/// No piece is longer: it ends with the record that reaches 512 KiB, and that with one message.
+const PIECE_BYTES_MAX: u64 = 64 << 20;
+/// What a restore holds in memory before it flushes the tree.
+const UNFLUSHED_BYTES_MAX: usize = 32 << 20;
+
+/// A piece as it stands in a backup.
+#[must_use]
+pub fn encode(piece: &BackupPiece) -> Bytes {
+    [&(piece.encoded_len() as u32).to_le_bytes()[..], &piece.encode_to_vec()].concat().into()
+}
+
+/// Gives `visit` the pieces of a backup. Returns the partitions that are whole.
+///
+/// # Errors
+/// Those of `source` and `visit`; and if a piece is damaged or out of order.
+pub fn read(
+    source: &mut dyn BufRead,
+    mut visit: impl FnMut(BackupPiece) -> io::Result<()>,
+) -> io::Result<BTreeSet<u32>> {
+    let (mut whole, mut expected) = (BTreeSet::new(), None);
+    while !source.fill_buf()?.is_empty() {
+        let (mut length, mut bytes) = ([0; 4], Vec::new());
+        source.read_exact(&mut length)?;
+        let length = u64::from(u32::from_le_bytes(length));
+        if length > PIECE_BYTES_MAX || (source.take(length).read_to_end(&mut bytes)? as u64) < length {
+            return Err(damaged("a piece of a partition is cut off, or too long"));
+        }
+        let piece = BackupPiece::decode(Bytes::from(bytes)).map_err(damaged)?;
+        let (partition, number) = (piece.partition, piece.number);
+        if whole.contains(&partition) || number > 0 && expected != Some((partition, number)) {
+            return Err(damaged(format_args!("piece {number} of partition {partition} is out of order")));
+        }
+        expected = Some((partition, number + 1));
+        whole.extend(piece.is_last.then_some(partition));
+        visit(piece)?;
+    }
+    Ok(whole)
+}
+
+/// Writes the partitions of a backup into a storage directory, each as the replica that `replicas` names, if any. A
+/// node finds them as it would those of a cluster that it has outlived.
+///
+/// # Errors
+/// Those of the disk and of [`read`].
+pub fn restore(storage: &Path, source: &mut dyn BufRead, replicas: &BTreeMap<u32, u64>) -> io::Result<()> {
+    let (_, tree) = system::open_files(storage)?;
+    let (mut prefix, mut is_open, mut unflushed) = (0, false, 0);
+    read(source, |piece| {
+        let Some(&replica) = replicas.get(&piece.partition) else { return Ok(()) };
+        let mut more = Vec::new();
+        if piece.number == 0 {
+            more.extend(is_open.then(|| records::discard(prefix)));
+            prefix += 1;
+        }
+        is_open = !piece.is_last;
+        let record = piece.is_last.then(|| survivor::first_record(replica, prefix));
+        more.extend(record.map(|record| records::replica_record(REPLICA, replica, Some(&record))));
+        unflushed += piece.encoded_len();
+        let writes = piece.records.into_iter().map(|it| (it.key.to_vec(), Some(it.value))).collect();
+        MachineRecords::new(tree.clone(), prefix).change(RecordChanges { writes, garbage: Vec::new() }, more);
+        if unflushed >= UNFLUSHED_BYTES_MAX {
+            unflushed = 0;
+            tree.flush().and_then(|()| tree.compact(0))?;
+        }
+        Ok(())
+    })?;
+    tree.flush()
+}

@@ -1,0 +1,97 @@
+//! Paces the snapshots that arrive at a node: one at a time, and so many bytes a second.
+//!
+//! A sender waits for the answer to each piece, so holding a piece back holds back its transfer.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use rookery_proto::rookery::cluster::v1::FrameItem;
+use rookery_proto::rookery::cluster::v1::frame_item::Body;
+use tokio::time::Instant;
+
+/// How far ahead of its rate a transfer may be: the loop may sleep for so long.
+const AHEAD: Duration = Duration::from_millis(100);
+/// A transfer whose next piece stays away for so long loses its turn.
+const STALLED: Duration = Duration::from_secs(3);
+
+pub(super) struct SnapshotIntake {
+    bytes_per_second: u64,
+    /// At most one piece of each partition, the oldest first.
+    waiting: VecDeque<FrameItem>,
+    /// The partition whose turn it is.
+    current: Option<u32>,
+    /// When the rate has paid for all that was let in.
+    paid_at: Instant,
+}
+
+impl SnapshotIntake {
+    pub(super) fn new(bytes_per_second: u64, now: Instant) -> SnapshotIntake {
+        let bytes_per_second = bytes_per_second.max(1);
+        SnapshotIntake { bytes_per_second, waiting: VecDeque::new(), current: None, paid_at: now }
+    }
+
+    /// Takes a piece. If another of its partition waits, the sender has given that one up.
+    pub(super) fn offer(&mut self, item: FrameItem) {
+        // A transfer that keeps beginning anew must not keep the turn.
+        let begins = matches!(&item.body, Some(Body::Piece(piece)) if piece.number == 0);
+        self.current.take_if(|current| begins && *current == item.partition);
+        match self.waiting.iter_mut().find(|known| known.partition == item.partition) {
+            Some(known) => *known = item,
+            None => self.waiting.push_back(item),
+        }
+    }
+
+    /// The next piece that may be written now.
+    pub(super) fn next(&mut self, now: Instant) -> Option<FrameItem> {
+        if self.paid_at > now + AHEAD {
+            return None;
+        }
+        let of_current = self.waiting.iter().position(|item| Some(item.partition) == self.current);
+        let is_free = self.current.is_none() || now.saturating_duration_since(self.paid_at) >= STALLED;
+        let item = self.waiting.remove(of_current.or(is_free.then_some(0))?)?;
+        if let Some(Body::Piece(piece)) = &item.body {
+            let bytes: usize = piece.records.iter().map(|record| record.key.len() + record.value.len()).sum();
+            let cost = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
+            self.paid_at = self.paid_at.max(now) + cost;
+            self.current = (!piece.is_last).then_some(item.partition);
+        }
+        Some(item)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rookery_proto::rookery::cluster::v1::{SnapshotPiece, TreeRecord};
+
+    use super::*;
+
+    fn piece(partition: u32, number: u64, is_last: bool) -> FrameItem {
+        let records = vec![TreeRecord { key: "k".into(), value: vec![0; 999].into() }];
+        let piece = SnapshotPiece { number, records, is_last, ..SnapshotPiece::default() };
+        FrameItem { partition, body: Some(Body::Piece(piece)), ..FrameItem::default() }
+    }
+
+    #[test]
+    fn one_snapshot_arrives_at_a_time_and_at_its_rate() {
+        let start = Instant::now();
+        let (mut intake, at) = (SnapshotIntake::new(1000, start), |ms| start + Duration::from_millis(ms));
+        [piece(1, 0, false), piece(2, 0, false)].into_iter().for_each(|item| intake.offer(item));
+        assert_eq!(intake.next(at(0)), Some(piece(1, 0, false)));
+        assert_eq!(intake.next(at(1000)), None, "it is not the turn of the other");
+        intake.offer(piece(1, 1, true));
+        assert_eq!(intake.next(at(1000)), Some(piece(1, 1, true)));
+        assert_eq!(intake.next(at(1800)), None, "the last piece is not paid for");
+        assert_eq!(intake.next(at(1900)), Some(piece(2, 0, false)));
+    }
+
+    #[test]
+    fn a_sender_that_stalls_loses_its_turn_and_a_repeated_piece_keeps_its_place() {
+        let start = Instant::now();
+        let mut intake = SnapshotIntake::new(u64::MAX, start);
+        let pieces = [piece(1, 0, false), piece(2, 5, false), piece(3, 0, true), piece(2, 0, true)];
+        pieces.into_iter().for_each(|item| intake.offer(item));
+        assert_eq!([intake.next(start), intake.next(start)], [Some(piece(1, 0, false)), None]);
+        let later = [(); 3].map(|()| intake.next(start + STALLED));
+        assert_eq!(later, [Some(piece(2, 0, true)), Some(piece(3, 0, true)), None]);
+    }
+}

@@ -1,0 +1,29 @@
+//! The settings of a node's partitions.
+
+use std::sync::Arc;
+
+use crate::interface::options::SyncObserver;
+
+/// The settings of a node's partitions.
+#[derive(Clone)]
+pub struct PartitionOptions {
+    /// A segment of the log ends after this many bytes. Default 8 MiB.
+    pub segment_bytes: u64,
+    /// A checkpoint begins after this many bytes. Default 32 MiB.
+    pub checkpoint_bytes: u64,
+    /// The rate at which snapshots arrive. Default: no limit.
+    pub move_bytes_per_second: u64,
+    /// Is told how long each write of the log has taken.
+    pub sync_observer: SyncObserver,
+}
+
+impl Default for PartitionOptions {
+    fn default() -> PartitionOptions {
+        PartitionOptions {
+            segment_bytes: 8 << 20,
+            checkpoint_bytes: 32 << 20,
+            move_bytes_per_second: u64::MAX,
+            sync_observer: Arc::new(|_| {}),
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! What a backup may hold after its snapshot.
+//!
+//! | Bytes | Content |
+//! |---|---|
+//! | … | the snapshot file |
+//! | … | the attachment |
+//! | 8 | its length, little-endian |
+//! | 32 | its SHA-256 |
+//! | 8 | magic `RKMORE\r\n` |
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read as _, Seek as _, SeekFrom};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use bytes::Bytes;
+use sha2::{Digest as _, Sha256};
+
+const MAGIC: &[u8; 8] = b"RKMORE\r\n";
+const TRAILER_BYTES: usize = 48;
+
+/// Sums up an attachment while it is written.
+#[derive(Default)]
+pub struct AttachmentWriter {
+    bytes: u64,
+    sha: Sha256,
+}
+
+impl AttachmentWriter {
+    /// Its next bytes.
+    pub fn add(&mut self, bytes: &[u8]) {
+        self.bytes += bytes.len() as u64;
+        self.sha.update(bytes);
+    }
+
+    /// What ends the file.
+    #[must_use]
+    pub fn trailer(self) -> Bytes {
+        [&self.bytes.to_le_bytes()[..], &self.sha.finalize(), MAGIC].concat().into()
+    }
+}
+
+/// An attachment whose checksum was verified.
+pub(super) struct Attachment {
+    file: File,
+    /// Where it begins, and the snapshot ends.
+    pub(super) offset: u64,
+    bytes: u64,
+}
+
+impl Attachment {
+    /// Reads the whole attachment of a file once, if it has one.
+    pub(super) fn find(path: &Path) -> io::Result<Option<Attachment>> {
+        let (file, mut trailer) = (File::open(path)?, [0; TRAILER_BYTES]);
+        let Some(end) = file.metadata()?.len().checked_sub(TRAILER_BYTES as u64) else { return Ok(None) };
+        file.read_exact_at(&mut trailer, end)?;
+        let Some(bytes) = trailer.first_chunk().filter(|_| trailer.ends_with(MAGIC)) else { return Ok(None) };
+        let bytes = u64::from_le_bytes(*bytes);
+        let mismatch = || io::Error::other("the checksum of its queues does not match");
+        let attachment = Attachment { file, offset: end.checked_sub(bytes).ok_or_else(mismatch)?, bytes };
+        let (mut source, mut sum) = (attachment.read()?, AttachmentWriter::default());
+        while let chunk @ [_, ..] = source.fill_buf()? {
+            let count = chunk.len();
+            sum.add(chunk);
+            source.consume(count);
+        }
+        drop(source);
+        if sum.trailer() == trailer[..] { Ok(Some(attachment)) } else { Err(mismatch()) }
+    }
+
+    pub(super) fn read(&self) -> io::Result<impl BufRead + '_> {
+        let mut file = &self.file;
+        file.seek(SeekFrom::Start(self.offset))?;
+        Ok(BufReader::with_capacity(64 * 1024, file).take(self.bytes))
+    }
+}

@@ -1,0 +1,205 @@
+//! `rookery partition`, and what `rookery node` does with the replicas of a node.
+
+use std::time::Duration;
+
+use prost_reflect::DynamicMessage;
+use rookery_engine::clock;
+use rookery_proto::rookery::admin::v1 as pb;
+use serde_json::json;
+
+use super::CommandContext;
+use super::cluster::NODE;
+use crate::arguments::Format;
+use crate::arguments::cluster::EvacuateArguments;
+use crate::arguments::queue::PartitionCommand;
+use crate::error::CliError;
+use crate::output::table::{Column, NAME};
+use crate::output::value::Value;
+use crate::output::{counted, note, print_object, remark};
+use crate::resource::{entries, typed};
+
+const PARTITIONS: &str = "rookery.admin.v1.PartitionService";
+
+/// How often the progress of moves is asked for.
+pub(super) const MOVE_POLL: Duration = Duration::from_millis(500);
+
+const PARTITION_COLUMNS: &[Column] = &[
+    Column::new("PARTITION", "number"),
+    Column::new("STATE", "state"),
+    Column::new("LEADER", "leader"),
+    Column::new("REPLICAS", "replicas"),
+    Column::new("MISSING", "missing"),
+    Column::new("MOVING TO", "wanted").place(1),
+];
+
+const NODE_COLUMNS: &[Column] = &[
+    NAME,
+    Column::new("ZONE", "zone"),
+    Column::new("ROLE", "role"),
+    Column::new("REPLICAS", "replicas"),
+    Column::new("WANTED", "wanted"),
+    Column::new("LEADS", "leads"),
+];
+
+const RECOVERED_COLUMNS: &[Column] = &[
+    Column::new("PARTITION", "number"),
+    Column::new("GOES ON FROM", "survivor"),
+    Column::new("LOST REPLICAS", "lost"),
+    Column::new("SESSIONS", "sessions"),
+];
+
+impl CommandContext {
+    /// Runs one command.
+    pub async fn partition(&mut self, command: &PartitionCommand) -> Result<(), CliError> {
+        match *command {
+            PartitionCommand::List { by_node } => {
+                let answer = self.client.call(PARTITIONS, "List", json!({})).await?;
+                if entries(&answer, "partitions").is_empty() {
+                    remark("no partitions: they start with the first persistent session");
+                }
+                match by_node {
+                    true => self.print_entries(NODE_COLUMNS, &entries(&answer, "nodes"), node_row),
+                    false => {
+                        self.print_entries(PARTITION_COLUMNS, &entries(&answer, "partitions"), partition_row)
+                    }
+                }
+            }
+            PartitionCommand::Recover { dry_run, .. } => {
+                let answer = self.client.call(PARTITIONS, "Recover", json!({ "dry_run": dry_run })).await?;
+                self.print_entries(RECOVERED_COLUMNS, &entries(&answer, "partitions"), recovered_row)?;
+                losses(&typed::<pb::RecoverPartitionsResponse>(&answer)?.partitions, dry_run)
+                    .iter()
+                    .for_each(|it| note(it));
+                Ok(())
+            }
+        }
+    }
+
+    fn print_entries<M: prost::Message + Default>(
+        &self,
+        columns: &[Column],
+        entries: &[DynamicMessage],
+        row: fn(M) -> Value,
+    ) -> Result<(), CliError> {
+        let rows = entries.iter().map(|entry| match self.format {
+            Format::Text => typed(entry).map(row),
+            _ => Value::facts(entry, self.format.spelling()),
+        });
+        self.print_rows(columns, rows.collect::<Result<_, _>>()?)
+    }
+
+    pub(super) async fn partitions(&mut self) -> Result<pb::ListPartitionsResponse, CliError> {
+        typed(&self.client.call(PARTITIONS, "List", json!({})).await?)
+    }
+
+    /// Begins or ends the evacuation of a node, and returns its name. With a duration of 0 it lasts.
+    pub(super) async fn set_evacuated(
+        &mut self,
+        node: &str,
+        duration_s: Option<u64>,
+    ) -> Result<String, CliError> {
+        let seconds = duration_s.map_or(0, |seconds| u32::try_from(seconds).unwrap_or(u32::MAX));
+        let request = json!({ "node": node, "cancel": duration_s.is_none(), "duration_s": seconds });
+        Ok(typed::<pb::EvacuateNodeResponse>(&self.client.call(NODE, "Evacuate", request).await?)?.node)
+    }
+
+    /// `rookery node evacuate`. All nodes are marked first, so that no replica moves from one of them to another.
+    pub(super) async fn evacuate(&mut self, arguments: &EvacuateArguments) -> Result<(), CliError> {
+        let EvacuateArguments { nodes, cancel, duration, no_wait, timeout } = arguments;
+        let (own, mut names) = ([String::new()], Vec::new());
+        for node in if nodes.is_empty() { &own[..] } else { nodes } {
+            names.push(self.set_evacuated(node, (!cancel).then(|| duration.unwrap_or(0).into())).await?);
+        }
+        let (begun, mut told) = (clock::monotonic(), 0);
+        while !(*cancel || *no_wait) {
+            let list = self.partitions().await?;
+            let left = replicas_on(&list, &names);
+            if left == 0 {
+                if list.partitions.iter().any(|partition| partition.wanted.len() < 3) {
+                    note(
+                        "warning: fewer than three nodes store now, so the queues survive the loss of no node",
+                    );
+                }
+                break;
+            }
+            let text = format!("{} left", counted(left, "replica"));
+            if begun.elapsed().as_secs() >= *timeout {
+                return Err(CliError::NotDone(format!(
+                    "{text}, which go on moving; `rookery partition list` shows them"
+                )));
+            }
+            if std::mem::replace(&mut told, left) != left {
+                note(&text);
+            }
+            tokio::time::sleep(MOVE_POLL).await;
+        }
+        print_object(self.format, &Value::Object(Vec::new()))
+    }
+}
+
+/// How many replicas these nodes have.
+pub(super) fn replicas_on(list: &pb::ListPartitionsResponse, names: &[String]) -> u64 {
+    list.nodes.iter().filter(|node| names.contains(&node.name)).map(|node| u64::from(node.replicas)).sum()
+}
+
+/// What a recovery loses, in words.
+fn losses(partitions: &[pb::RecoveredPartition], is_dry: bool) -> Vec<String> {
+    let count = |is_kept: bool| {
+        let some = partitions.iter().filter(|it| it.survivor.is_empty() != is_kept);
+        let sessions = counted(some.clone().map(|it| it.sessions).sum(), "session");
+        Some(some.count() as u64)
+            .filter(|count| *count > 0)
+            .map(|count| (counted(count, "partition"), sessions))
+    };
+    let kept = count(true).map(|(partitions, sessions)| {
+        format!("kept: {sessions} in {partitions}; their last messages may be missing, or come again")
+    });
+    let lost = count(false).map(|(partitions, sessions)| {
+        format!("lost: {sessions} in {partitions} with all their messages, and those of groups there")
+    });
+    let last = match partitions {
+        [] => Some("every partition has a leader or a majority: there is nothing to recover"),
+        _ => is_dry.then_some("nothing was changed; --accept-data-loss does it"),
+    };
+    kept.into_iter().chain(lost).chain(last.map(str::to_owned)).collect()
+}
+
+fn texts<const N: usize>(texts: [(&str, String); N]) -> Value {
+    Value::Object(texts.map(|(name, text)| (name.to_owned(), Value::Text(text))).into())
+}
+
+fn partition_row(partition: pb::Partition) -> Value {
+    let pb::Partition { number, leader, replicas, missing, wanted, state, full, behind } = partition;
+    let behind = behind.iter().map(|node| format!("{node} (catching up)"));
+    texts([
+        ("number", number.to_string()),
+        ("state", if full { format!("{state}, disk full") } else { state }),
+        ("leader", leader),
+        ("replicas", replicas.join(", ")),
+        ("missing", missing.into_iter().chain(behind).collect::<Vec<_>>().join(", ")),
+        ("wanted", if wanted == replicas { String::new() } else { wanted.join(", ") }),
+    ])
+}
+
+fn node_row(pb::PartitionNode { name, zone, role, replicas, wanted, leads }: pb::PartitionNode) -> Value {
+    let [replicas, wanted, leads] = [replicas, wanted, leads].map(|count| count.to_string());
+    texts([
+        ("name", name),
+        ("zone", zone),
+        ("role", role),
+        ("replicas", replicas),
+        ("wanted", wanted),
+        ("leads", leads),
+    ])
+}
+
+fn recovered_row(
+    pb::RecoveredPartition { number, survivor, lost, sessions }: pb::RecoveredPartition,
+) -> Value {
+    texts([
+        ("number", number.to_string()),
+        ("survivor", if survivor.is_empty() { "nothing".to_owned() } else { survivor }),
+        ("lost", lost.join(", ")),
+        ("sessions", sessions.to_string()),
+    ])
+}

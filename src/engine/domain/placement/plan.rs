@@ -1,0 +1,212 @@
+//! Where the replicas of all partitions belong: in different zones, evenly on the nodes, with few moves.
+
+use std::cmp::Reverse;
+
+use smol_str::SmolStr;
+
+use super::{Placement, PlacementChange, PlacementKind, new_replica, node_of};
+
+/// A member of the cluster, as placing sees it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReplicaHost {
+    /// Its Raft identifier in the catalog.
+    pub node: u32,
+    /// Whether it is to hold replicas.
+    pub is_candidate: bool,
+    /// Whether it is there.
+    pub presence: HostPresence,
+    /// Empty: it shares one with no other.
+    pub zone: SmolStr,
+}
+
+/// Whether a node is there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HostPresence {
+    /// It takes replicas.
+    Serves,
+    /// It keeps its voters, and gets nothing new.
+    Away,
+    /// It keeps only the voters that no other node can take.
+    Overdue,
+}
+
+/// How many partitions there are, and how many replicas each is to have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PlanSize {
+    /// Partitions.
+    pub partitions: u16,
+    /// Replicas of each, if there are as many candidates.
+    pub replicas: usize,
+}
+
+/// The changes that give each partition its replicas. `hosts` are all members. Lost partitions are left alone.
+pub fn plan(
+    present: &[Placement],
+    size: PlanSize,
+    hosts: &[ReplicaHost],
+    mut random: impl FnMut() -> u32,
+) -> Vec<PlacementChange> {
+    let unplaced = Placement::default();
+    let before: Vec<&Placement> =
+        (0..size.partitions).map(|number| present.get(usize::from(number)).unwrap_or(&unplaced)).collect();
+    let mut layout = Layout::kept(&before, hosts.iter().filter(|host| host.is_candidate).collect());
+    for (partition, placement) in before.iter().enumerate() {
+        layout.resize(partition, placement, size.replicas);
+        while layout.improve(partition) {}
+    }
+    // A move for the sake of even numbers may free a place in a better zone.
+    while layout.move_replica() || (0..before.len()).any(|partition| layout.improve(partition)) {}
+    while layout.move_first_place() {}
+
+    let mut changes = Vec::new();
+    for ((partition, places), before) in (0..).zip(&layout.places).zip(before) {
+        let nodes = places.iter().map(|place| layout.hosts[*place].node);
+        let is_same = before.wanted.iter().map(|it| node_of(*it)).eq(nodes.clone());
+        if places.is_empty() || is_same || before.is_lost(|node| hosts.iter().any(|it| it.node == node)) {
+            continue;
+        }
+        // The founder may be at work already. With the same identifiers a partition could be founded twice.
+        let kind = if before.is_founded() { PlacementKind::Move } else { PlacementKind::Found };
+        let known = |node| before.replica_on(node).filter(|_| before.is_founded());
+        let wanted = nodes.map(|node| known(node).unwrap_or_else(|| new_replica(node, random()))).collect();
+        changes.push(PlacementChange { partition, replaces: before.version, wanted, kind });
+    }
+    changes
+}
+
+/// A plan in the making. Candidates are given by their positions in `hosts`.
+struct Layout<'a> {
+    hosts: Vec<&'a ReplicaHost>,
+    /// By partition, the candidates that have it.
+    places: Vec<Vec<usize>>,
+}
+
+impl<'a> Layout<'a> {
+    /// The wanted replicas that can stay.
+    fn kept(before: &[&Placement], hosts: Vec<&'a ReplicaHost>) -> Self {
+        let kept = |placement: &&Placement| {
+            let place = |replica: &u64| hosts.iter().position(|it| it.node == node_of(*replica));
+            placement.wanted.iter().filter_map(place).filter(|it| may_hold(hosts[*it], placement)).collect()
+        };
+        Self { places: before.iter().map(kept).collect(), hosts }
+    }
+
+    fn replicas(&self, host: usize) -> usize {
+        self.places.iter().filter(|places| places.contains(&host)).count()
+    }
+
+    fn first_places(&self, host: usize) -> usize {
+        self.places.iter().filter(|places| places.first() == Some(&host)).count()
+    }
+
+    fn serving(&self) -> impl Iterator<Item = usize> {
+        (0..self.hosts.len()).filter(|host| self.hosts[*host].presence == HostPresence::Serves)
+    }
+
+    /// How many replicas of a partition share the zone of `host`, apart from the one on `without`.
+    fn neighbours(&self, partition: usize, host: usize, without: usize) -> usize {
+        let zone = &self.hosts[host].zone;
+        let shares = |other: &&usize| **other != without && self.hosts[**other].zone == *zone;
+        if zone.is_empty() { 0 } else { self.places[partition].iter().filter(shares).count() }
+    }
+
+    fn exchange(&mut self, partition: usize, from: usize, to: usize) {
+        self.places[partition].retain(|host| *host != from);
+        self.places[partition].push(to);
+    }
+
+    /// Takes the worst replicas away, or adds some: where the data still is, or else where they fit best.
+    fn resize(&mut self, partition: usize, before: &Placement, count: usize) {
+        let cost = |layout: &Self, host: usize| {
+            let ReplicaHost { node, presence, .. } = layout.hosts[host];
+            let load = (layout.replicas(host), layout.first_places(host));
+            let is_new = !before.has_voter_on(*node);
+            (*presence == HostPresence::Overdue, is_new, layout.neighbours(partition, host, host), load)
+        };
+        while self.places[partition].len() > count {
+            let places = self.places[partition].iter().copied();
+            let worst = places.max_by_key(|host| (self.hosts[*host].presence, cost(self, *host)));
+            self.places[partition].retain(|host| Some(*host) != worst);
+        }
+        while self.places[partition].len() < count {
+            let is_free =
+                |host: &usize| !self.places[partition].contains(host) && may_hold(self.hosts[*host], before);
+            let best = (0..self.hosts.len()).filter(is_free).min_by_key(|host| cost(self, *host));
+            let Some(best) = best else { break };
+            self.places[partition].push(best);
+        }
+    }
+
+    /// Moves one replica of a partition off a node that is overdue, or to a zone that has fewer of them.
+    fn improve(&mut self, partition: usize) -> bool {
+        let mut places = self.places[partition].clone();
+        places.sort_by_key(|host| Reverse((self.hosts[*host].presence, self.replicas(*host))));
+        let found = places.iter().find_map(|&from| {
+            let free = self.serving().filter(|host| !places.contains(host));
+            let to = free.min_by_key(|to| (self.neighbours(partition, *to, from), self.replicas(*to)))?;
+            let is_better = match self.hosts[from].presence {
+                HostPresence::Serves => {
+                    self.neighbours(partition, to, from) < self.neighbours(partition, from, from)
+                }
+                HostPresence::Away => false,
+                HostPresence::Overdue => true,
+            };
+            is_better.then_some((from, to))
+        });
+        found.map(|(from, to)| self.exchange(partition, from, to)).is_some()
+    }
+
+    /// Moves one replica from a full node to an emptier one, if that makes them more even and no zone more crowded.
+    fn move_replica(&mut self) -> bool {
+        let mut loads: Vec<(usize, usize)> = self.serving().map(|host| (self.replicas(host), host)).collect();
+        loads.sort_unstable();
+        let mut pairs = loads.iter().rev().flat_map(|from| loads.iter().map(move |to| (*from, *to)));
+        let found = pairs.find_map(|((many, from), (few, to))| {
+            let is_movable = |partition: &usize| {
+                self.places[*partition].contains(&from)
+                    && !self.places[*partition].contains(&to)
+                    && self.neighbours(*partition, to, from) <= self.neighbours(*partition, from, from)
+            };
+            let movable = (0..self.places.len()).filter(|_| many > few + 1).filter(is_movable);
+            // A move costs least where the leader can stay.
+            Some((movable.min_by_key(|partition| self.places[*partition][0] == from)?, from, to))
+        });
+        found.map(|(partition, from, to)| self.exchange(partition, from, to)).is_some()
+    }
+
+    /// Hands one first place from a node that has many to one that has few, through others if the two share no
+    /// partition. Returns whether it did.
+    fn move_first_place(&mut self) -> bool {
+        let steps = self.serving().find_map(|from| self.way_to_fewer(from));
+        steps.iter().flatten().for_each(|(partition, position)| self.places[*partition].swap(0, *position));
+        steps.is_some()
+    }
+
+    /// The shortest chain of partitions, each with the position of its next first node, that ends at a node with at
+    /// least two first places fewer than `from`.
+    fn way_to_fewer(&self, from: usize) -> Option<Vec<(usize, usize)>> {
+        let (many, mut reached, mut next) = (self.first_places(from), vec![(from, Vec::new())], 0);
+        while let Some((holder, way)) = reached.get(next).cloned() {
+            next += 1;
+            let led = self.places.iter().enumerate().filter(|(_, places)| places.first() == Some(&holder));
+            for (partition, places) in led {
+                for (position, &host) in places.iter().enumerate() {
+                    let serves = self.hosts[host].presence == HostPresence::Serves;
+                    if !serves || reached.iter().any(|(known, _)| *known == host) {
+                        continue;
+                    }
+                    let way = [way.as_slice(), &[(partition, position)]].concat();
+                    if self.first_places(host) + 1 < many {
+                        return Some(way);
+                    }
+                    reached.push((host, way));
+                }
+            }
+        }
+        None
+    }
+}
+
+fn may_hold(host: &ReplicaHost, placement: &Placement) -> bool {
+    host.presence == HostPresence::Serves || placement.has_voter_on(host.node)
+}

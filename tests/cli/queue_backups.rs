@@ -1,0 +1,106 @@
+//! Backups with queues, from the file to the clients of a new node.
+
+use std::fs;
+use std::path::Path;
+
+use rookery_harness::client::Client;
+use rookery_harness::janitor;
+use rookery_harness::node::Node;
+use rookery_harness::packet::Connect;
+use rookery_harness::runtime::run as block_on;
+
+use crate::operators::json;
+use crate::{BINARY, bare, failed, id, text};
+
+const PASSWORD: &str = "Passw0rdForBroker";
+/// Enough for several pieces of one partition.
+const MESSAGES: u8 = 12;
+const PAYLOAD_BYTES: usize = 200_000;
+/// Client identifier, filter and QoS.
+const SUBSCRIBERS: [(&str, &str, u8); 3] =
+    [("once", "big", 2), ("plain", "big", 1), ("member", "$share/g/big", 1)];
+
+async fn connect(node: &Node, login: &str, client_id: &str) -> Client {
+    Client::connected_tcp(node, &Connect::new(client_id).login(login, PASSWORD).persistent(u32::MAX)).await
+}
+
+async fn publish(node: &Node, login: &str, numbers: impl Iterator<Item = u8>) {
+    let mut publisher = Client::connected_tcp(node, &Connect::new("").login(login, PASSWORD)).await;
+    for number in numbers {
+        publisher.publish("big", &vec![number; PAYLOAD_BYTES]).await;
+    }
+}
+
+fn restored(file: &Path) -> Node {
+    let data = janitor::new_directory("restored-");
+    let output = bare(&["backup", "restore"]).arg(file).arg("--to").arg(&data).output().expect("it starts");
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    Node::start_in(BINARY, &data, &[])
+}
+
+/// A node with sleeping subscribers and their messages, and the login of their broker.
+async fn node_with_backlog() -> (Node, String) {
+    let node = Node::start(BINARY);
+    let login = id(&json(&node, &["broker", "create", "plant", "--password", PASSWORD]));
+    for (client_id, filter, qos) in SUBSCRIBERS {
+        let mut client = connect(&node, &login, client_id).await;
+        assert_eq!(client.subscribe(&[(filter, qos)]).await, [qos]);
+        client.disconnect().await;
+    }
+    publish(&node, &login, 0..MESSAGES).await;
+    (node, login)
+}
+
+fn back_up(node: &Node, file: &Path) -> serde_json::Value {
+    json(node, &["backup", "create", "--queues", &file.display().to_string()])
+}
+
+#[test]
+fn sessions_and_groups_get_what_waited_also_from_a_backup_of_what_was_restored() {
+    block_on(async {
+        let ((node, login), directory) = (node_with_backlog().await, janitor::new_directory("queues-"));
+        let (first, second) = (directory.join("first"), directory.join("second"));
+        let made = back_up(&node, &first);
+        assert_eq!([&made["sessions"], &made["queued_messages"]], [3, 3 * u64::from(MESSAGES)], "{made}");
+
+        let node = restored(&first);
+        publish(&node, &login, MESSAGES..MESSAGES + 1).await;
+        assert_eq!(back_up(&node, &second)["content_hash"], made["content_hash"]);
+
+        let node = restored(&second);
+        publish(&node, &login, MESSAGES + 1..MESSAGES + 2).await;
+        let node = node.kill_and_restart();
+        for (client_id, ..) in SUBSCRIBERS {
+            let mut client = connect(&node, &login, client_id).await;
+            assert!(client.session_present(), "{client_id}");
+            let mut numbers = Vec::new();
+            for _ in 0..MESSAGES + 2 {
+                let message = client.receive().await;
+                assert_eq!(message.payload.len(), PAYLOAD_BYTES);
+                numbers.push(message.payload[0]);
+            }
+            // A group has no order between its publishers.
+            if client_id == "member" {
+                numbers.sort_unstable();
+            }
+            assert_eq!(numbers, Vec::from_iter(0..MESSAGES + 2), "{client_id}");
+        }
+    });
+}
+
+#[test]
+fn a_backup_whose_queues_are_changed_or_cut_off_is_refused() {
+    let ((node, _), directory) = (block_on(node_with_backlog()), janitor::new_directory("queues-"));
+    let file = directory.join("backup");
+    back_up(&node, &file);
+    let whole = fs::read(&file).expect("it is there");
+    let mut changed = whole.clone();
+    changed[whole.len() / 2] ^= 1;
+    for damaged in [&changed[..], &whole[..whole.len() - 1], &whole[..whole.len() / 2]] {
+        fs::write(&file, damaged).expect("it is written");
+        let data = directory.join("data");
+        let output = bare(&["backup", "restore"]).arg(&file).arg("--to").arg(&data).output();
+        let said = failed(&output.expect("it starts"));
+        assert!(said.contains("does not match") && !data.exists(), "{said}");
+    }
+}

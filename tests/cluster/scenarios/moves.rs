@@ -1,0 +1,102 @@
+//! Replicas spread over the nodes that store, and leave those that go, without losing what waits.
+
+use rookery_harness::{
+    cluster::{Options, name, network::Way},
+    runtime::run,
+};
+
+use super::{
+    backlog::{Backlog, rows, wait_until_placed, wait_until_spread},
+    on_own_nodes,
+};
+
+#[test]
+fn replicas_and_leaders_spread_over_six_nodes_and_return_to_three() {
+    on_own_nodes(Options::three(Way::of_choice()), |cluster| {
+        run(async {
+            let mut backlog = Backlog::of_new_broker(cluster).await;
+            let join = ["--join", &cluster.network().advertised(0)];
+            for node in [(); 3].map(|()| cluster.add(&join)) {
+                cluster.wait_until_ready(node);
+                backlog.publish(node).await;
+            }
+            wait_until_spread(cluster, &[12; 6]);
+            cluster.wait_until("each node leads four partitions", || {
+                let nodes = rows(cluster, 0, &["partition", "list", "--by-node"]);
+                nodes.len() == 6 && nodes.iter().all(|node| node["leads"] == 4)
+            });
+
+            cluster.run(0, &["node", "evacuate", &name(4), &name(5)]);
+            wait_until_spread(cluster, &[18, 18, 18, 18, 0, 0]);
+            backlog.publish(5).await;
+            cluster.run(4, &["node", "evacuate", "--cancel"]);
+            cluster.run(0, &["cluster", "remove", &name(5)]);
+            cluster.kill(5);
+
+            // Both at once, as a StatefulSet that is scaled down does it.
+            std::thread::scope(|scope| {
+                for node in [3, 4] {
+                    scope.spawn(move || {
+                        let directory = cluster.data_directory(node).display().to_string();
+                        cluster.run(node, &["node", "leave", "--data-dir", &directory]);
+                        cluster.kill(node);
+                    });
+                }
+            });
+            wait_until_placed(cluster, &[0, 1, 2]);
+            backlog.fetch(&[0, 1, 2]).await;
+        });
+    });
+}
+
+#[test]
+fn the_replicas_of_a_node_that_stays_away_are_rebuilt_and_it_gets_its_share_again() {
+    let environment = vec![("ROOKERY_QUEUES__REPLACE_AFTER_S".to_owned(), "1".to_owned())];
+    on_own_nodes(Options { learners: 1, environment, ..Options::three(Way::of_choice()) }, |cluster| {
+        run(async {
+            let mut backlog = Backlog::of_new_broker(cluster).await;
+            wait_until_spread(cluster, &[18; 4]);
+            cluster.kill(1);
+            wait_until_spread(cluster, &[24, 0, 24, 24]);
+            // Without the new replicas, half of the partitions would stop now.
+            cluster.kill(3);
+            backlog.publish(0).await;
+            cluster.heal();
+            wait_until_spread(cluster, &[18; 4]);
+            backlog.fetch(&[1, 3]).await;
+        });
+    });
+}
+
+#[test]
+fn a_node_that_does_not_store_gets_nothing_and_zones_are_told() {
+    let environment = vec![("ROOKERY_QUEUES__ZONE".to_owned(), "cellar".to_owned())];
+    on_own_nodes(Options { environment, ..Options::three(Way::of_choice()) }, |cluster| {
+        run(async {
+            let file = cluster.token_path().with_file_name("edge.toml");
+            std::fs::write(&file, "cluster.vote = false").expect("the file is written");
+            let edge = cluster.add(&[
+                "--join",
+                &cluster.network().advertised(0),
+                "--config",
+                &file.display().to_string(),
+            ]);
+            cluster.wait_until_ready(edge);
+            let mut backlog = Backlog::of_new_broker(cluster).await;
+            wait_until_spread(cluster, &[24, 24, 24, 0]);
+            let nodes = rows(cluster, edge, &["partition", "list", "--by-node"]);
+            assert_eq!(
+                [&nodes[0]["zone"], &nodes[0]["role"], &nodes[edge]["role"]],
+                ["cellar", "stores", "none"]
+            );
+            let status = cluster.run(0, &["cluster", "status"]);
+            assert!(status.contains("they survive the loss of 1 node, but not of a zone"), "{status}");
+
+            cluster.run(0, &["node", "evacuate", &name(1), &name(2)]);
+            let refused = cluster.command(0, &["node", "evacuate"]);
+            let said = String::from_utf8_lossy(&refused.stderr);
+            assert!(!refused.status.success() && said.contains("no other node serves that could"), "{said}");
+            backlog.fetch(&[edge]).await;
+        });
+    });
+}
