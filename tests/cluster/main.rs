@@ -24,7 +24,7 @@
 //! | one session per identifier | `a_newer_session_ends_the_older_one_on_another_node`, `a21_takeover_war_over_two_nodes_ends_with_one_session` |
 //! | offline never follows online | `a_will_is_out_before_its_client_says_anything_new` |
 //! | a will comes once | `wills_come_once_when_their_node_dies` |
-//! | a persistent session loses nothing | `pubacks_resume_when_a_leader_of_partitions_is_killed`, `a_backlog_survives_when_all_nodes_are_killed`, `a_backlog_of_one_node_spreads_to_three_and_outlives_the_first`, `a_wiped_node_is_rebuilt_and_keeps_the_backlog_when_the_others_leave`, `replicas_and_leaders_spread_over_six_nodes_and_return_to_three`, `the_replicas_of_a_node_that_stays_away_are_rebuilt_and_it_gets_its_share_again` |
+//! | a persistent session loses nothing | `pubacks_resume_when_a_leader_of_partitions_is_killed`, `a_backlog_survives_when_all_nodes_are_killed`, `a_backlog_of_one_node_spreads_to_three_and_outlives_the_first`, `a_wiped_node_is_rebuilt_and_keeps_the_backlog_when_the_others_leave`, `replicas_and_leaders_spread_over_five_nodes_and_return_to_three`, `the_replicas_of_a_node_that_stays_away_are_rebuilt_and_it_gets_its_share_again` |
 //! | what is left after a disaster goes on | `a_recovered_cluster_keeps_the_queues_of_its_node`, `partitions_without_a_majority_go_on_from_their_survivors_at_the_operators_word`, `a_backup_with_queues_is_read_from_all_leaders_and_restored_on_one_node` |
 //! | a queue repeats only what is unacknowledged | `only_what_is_unacknowledged_is_repeated_on_the_next_node` |
 //! | clients wait for the next leader | `clients_wait_for_the_next_leader`, `others_go_on_when_the_leader_is_killed_and_writes_resume` |

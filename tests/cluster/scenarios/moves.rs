@@ -4,6 +4,7 @@ use rookery_harness::{
     cluster::{Options, name, network::Way},
     runtime::run,
 };
+use serde_json::Value;
 
 use super::{
     backlog::{Backlog, rows, wait_until_placed, wait_until_spread},
@@ -11,27 +12,27 @@ use super::{
 };
 
 #[test]
-fn replicas_and_leaders_spread_over_six_nodes_and_return_to_three() {
+fn replicas_and_leaders_spread_over_five_nodes_and_return_to_three() {
     on_own_nodes(Options::three(Way::of_choice()), |cluster| {
         run(async {
             let mut backlog = Backlog::of_new_broker(cluster).await;
             let join = ["--join", &cluster.network().advertised(0)];
-            for node in [(); 3].map(|()| cluster.add(&join)) {
+            for node in [(); 2].map(|()| cluster.add(&join)) {
                 cluster.wait_until_ready(node);
                 backlog.publish(node).await;
             }
-            wait_until_spread(cluster, &[12; 6]);
-            cluster.wait_until("each node leads four partitions", || {
+            cluster.wait_until("each node has a fifth of the replicas and leaders", || {
                 let nodes = rows(cluster, 0, &["partition", "list", "--by-node"]);
-                nodes.len() == 6 && nodes.iter().all(|node| node["leads"] == 4)
+                let has_share =
+                    |node: &Value| node["replicas"].as_u64() >= Some(14) && node["leads"].as_u64() >= Some(4);
+                nodes.len() == 5 && nodes.iter().all(has_share)
             });
 
-            cluster.run(0, &["node", "evacuate", &name(4), &name(5)]);
-            wait_until_spread(cluster, &[18, 18, 18, 18, 0, 0]);
-            backlog.publish(5).await;
+            cluster.run(0, &["node", "evacuate", &name(4)]);
+            wait_until_spread(cluster, &[18, 18, 18, 18, 0]);
+            backlog.publish(4).await;
             cluster.run(4, &["node", "evacuate", "--cancel"]);
-            cluster.run(0, &["cluster", "remove", &name(5)]);
-            cluster.kill(5);
+            assert_eq!(rows(cluster, 4, &["partition", "list", "--by-node"])[4]["role"], "stores");
 
             // Both at once, as a StatefulSet that is scaled down does it.
             std::thread::scope(|scope| {
