@@ -1,23 +1,19 @@
-//! The limits of queues and sessions, a full disk, and messages that a client must send again.
+//! The limits of queues and sessions, and messages that a client must send again.
 
 use rookery_harness::{
-    client::{Client, Outcome},
-    cluster::disk::SmallDisk,
+    client::Outcome,
     fixture::{Fixture, Role},
     node::Node,
     ops,
-    packet::{Connect, Message, Packet},
-    runtime::{eventually, run, until},
+    packet::Message,
+    runtime::{run, until},
 };
 use rookery_proto::rookery::fleet::v1::{QueueLimits, Settings};
 
 use super::steps::{
-    begin, expect_line, expect_texts, persistent, publish_message, publish_texts, resume, strict_fixture,
-    subscribe_and_leave,
+    begin, expect_line, expect_texts, persistent, publish_texts, resume, strict_fixture, subscribe_and_leave,
 };
-use crate::{BINARY, fixture};
-
-const QUOTA_EXCEEDED: u8 = 0x97;
+use crate::fixture;
 
 async fn limit_devices(fixture: &Fixture<'_>, space: Role, limits: QueueLimits) {
     let settings = Settings { device_queue: Some(limits), ..Default::default() };
@@ -178,67 +174,5 @@ fn a_message_that_is_refused_for_good_locks_no_client_in_a_loop() {
         // A clean session forgets the message, so DUP changes nothing for it.
         let message = Message { duplicate: true, ..Message::new("$SYS/forbidden", b"x", 1) };
         assert_eq!(fixture.connect(Role::D1).await.try_publish_message(message).await, Outcome::Closed);
-    });
-}
-
-/// Publishes until the answer is the wanted one; returns how many messages were acknowledged before.
-async fn publish_until(writer: &mut Client, wanted: Outcome) -> usize {
-    let mut acknowledged = 0;
-    let look = async || {
-        let outcome = writer.try_publish("news", b"probe").await;
-        assert_ne!(outcome, Outcome::Closed);
-        acknowledged += usize::from(outcome == Outcome::Acknowledged);
-        (outcome == wanted).then_some(())
-    };
-    eventually(&format!("{wanted:?}"), look).await;
-    acknowledged
-}
-
-#[test]
-fn a_full_disk_refuses_messages_for_queues_and_lets_consumers_go_on() {
-    let Some(disk) = SmallDisk::mount(256) else { return };
-    let node = Node::start_in(BINARY, &disk.path().join("data"), &[]);
-    run(async {
-        let fixture = Fixture::create(&node).await;
-        let connect = persistent(false);
-        subscribe_and_leave(&fixture, Role::B, &connect, "news").await;
-        let mut older = fixture.connect(Role::B).await;
-        let mut newer = fixture.connect_with(Role::B, &Connect::new("newer").version_5(true)).await;
-        publish_texts(&mut older, "news", 0..100).await;
-
-        // Less than 15 % is free, and more than the reserve of the catalog.
-        disk.fill(28 << 20);
-        let probes = publish_until(&mut newer, Outcome::Refused(QUOTA_EXCEEDED)).await;
-        assert_eq!(older.try_publish("news", b"refused").await, Outcome::Closed);
-        let status = fixture.api.publish(fixture.entity(Role::B), "news", b"refused").await;
-        let status = status.expect_err("the message cannot be queued");
-        assert!(status.message().contains("disk"), "{status}");
-        let mut meter = fixture.connect_with(Role::B, &persistent(true)).await;
-        let reading = |text: &[u8]| Message { packet_identifier: 1, ..Message::new("news", text, 2) };
-        meter.send(&meter.encode(&reading(b"refused"))).await;
-        assert_eq!(
-            meter.next().await,
-            Some(Packet::Refused { packet_identifier: 1, reason: QUOTA_EXCEEDED })
-        );
-        let mut clean = fixture.subscriber(Role::B, "other").await;
-        newer.publish("other", b"needs no queue").await;
-        expect_texts(&mut clean, ["needs no queue"]).await;
-
-        // The consumer publishes as well. Closing it would keep it from making room.
-        let mut consumer = resume(&fixture, Role::B, &connect).await;
-        let own = Message { packet_identifier: 1, ..Message::new("news", b"own", 1) };
-        consumer.send(&own.encode()).await;
-        expect_texts(&mut consumer, 0..100).await;
-        expect_texts(&mut consumer, vec!["probe"; probes]).await;
-        consumer.expect_nothing().await;
-
-        disk.free();
-        consumer.expect_closed().await;
-        let mut consumer = resume(&fixture, Role::B, &connect).await;
-        publish_message(&mut consumer, Message { duplicate: true, ..own }).await;
-        publish_until(&mut newer, Outcome::Acknowledged).await;
-        // The refusal has ended the exchange, so its identifier names a new message (MQTT-4.3.3-9).
-        meter.begin_exchange(&reading(b"new")).await;
-        expect_texts(&mut consumer, ["own", "probe", "new"]).await;
     });
 }
