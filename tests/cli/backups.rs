@@ -124,3 +124,12 @@ fn a_key_file_may_be_saved_with_a_byte_order_mark_or_without_one() {
         }
     }
 }
+
+/// The log of a nightly job did not say which file a restore has to name.
+#[test]
+fn a_backup_into_a_directory_names_its_file() {
+    let (node, directory) = (crate::node(), janitor::new_directory("nightly-"));
+    let made = create(node, node.address("api")).arg("--directory").arg(&directory).output();
+    let said = crate::text(&made.expect("the program starts").stderr);
+    assert_eq!(said, format!("the backup is {}\n", directory.join(&files(&directory)[0]).display()));
+}

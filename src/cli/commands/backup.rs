@@ -34,7 +34,9 @@ impl CommandContext {
         match (file, directory) {
             (Some(file), _) => self.create_backup_file(file, arguments).await,
             (None, Some(directory)) => {
-                self.create_backup_file(&series::next_file(directory, clock::now()), arguments).await?;
+                let file = series::next_file(directory, clock::now());
+                self.create_backup_file(&file, arguments).await?;
+                note(&format!("the backup is {}", file.display()));
                 keep.map_or(Ok(()), |keep| series::remove_oldest(directory, keep.into()))
             }
             (None, None) => Ok(()),
