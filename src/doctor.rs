@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Write as _};
 use std::net::ToSocketAddrs as _;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use rookery_cli::output::table::{Column, NAME, shown};
 use rookery_cli::output::value::Value;
 use rookery_cli::output::{print_object, terminal, write};
 use rookery_engine::clock;
-use rookery_engine::store::astray;
+use rookery_engine::store::{STORAGE_DIRECTORY, astray};
 use rustix::process::{Resource, getrlimit};
 
 use crate::config::{self, Config, Sources};
@@ -143,6 +143,14 @@ fn data_directory(path: &Path) -> CheckResult {
         Ok(found) if !found.is_dir() => {
             finding(name, CheckStatus::Problem, format!("{} must be a directory", path.display()))
         }
+        Ok(found) if is_volume_with_closed_storage(path, &found) => finding(
+            name,
+            CheckStatus::Good,
+            format!(
+                "{} is a volume whose mode is not the node's to set; its storage is closed to others",
+                path.display()
+            ),
+        ),
         Ok(found) if found.permissions().mode() & 0o077 != 0 => finding(
             name,
             CheckStatus::Warning,
@@ -154,6 +162,16 @@ fn data_directory(path: &Path) -> CheckResult {
         ),
         Ok(_) => finding(name, CheckStatus::Good, format!("{} is closed to others", path.display())),
     }
+}
+
+/// Kubernetes gives a pod a directory of root that is open to the pod's group, or to all, and opens it again at every
+/// start.
+fn is_volume_with_closed_storage(path: &Path, directory: &fs::Metadata) -> bool {
+    const SET_GROUP: u32 = 0o2000;
+    fs::metadata(path.join(STORAGE_DIRECTORY)).is_ok_and(|storage| {
+        let is_volume = directory.mode() & SET_GROUP != 0 || directory.uid() != storage.uid();
+        is_volume && directory.mode() & 0o077 != 0 && storage.mode() & 0o077 == 0
+    })
 }
 
 /// The directory itself, or the nearest one above it that exists.
@@ -229,7 +247,17 @@ fn certificate(config: &Config) -> CheckResult {
         None => (own.join("server.pem"), own.join("server.key")),
     };
     if config.security.tls.is_none() && !certificate.exists() {
-        return finding(name, CheckStatus::Good, "none yet: the node makes one, signed by a CA of its own");
+        // A node that has run here without making one was given one by flags.
+        return match config.node.data_dir.join(STORAGE_DIRECTORY).exists() {
+            true => finding(
+                name,
+                CheckStatus::Good,
+                "not checked: name it with --tls-cert and --tls-key, as for serve",
+            ),
+            false => {
+                finding(name, CheckStatus::Good, "none yet: the node makes one, signed by a CA of its own")
+            }
+        };
     }
     match pki::load(&certificate, &key) {
         Err(error) => finding(name, CheckStatus::Problem, error.to_string()),

@@ -19,6 +19,7 @@ mod app;
 
 mod demo;
 mod doctor;
+mod founding;
 
 pub mod run;
 

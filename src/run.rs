@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use futures::future::{OptionFuture, join};
 use rookery_cli::arguments::server::ServeArguments;
 use rookery_cli::error::Failure;
 use rookery_cli::output::terminal;
@@ -17,6 +18,8 @@ use rookery_engine::store::{FileOwner, Release, STORAGE_DIRECTORY};
 
 use crate::app::{self, HangUps, Signals};
 use crate::config::{self, Config, Flags, LogFormat, Sources};
+use crate::founding::FoundingGuard;
+use crate::logging::journal;
 use crate::logging::output::{WAIT_MAX, say};
 use crate::{demo, doctor, logging};
 
@@ -28,8 +31,13 @@ pub fn main(release: &Release) -> ExitCode {
     let command_line = Cli::from_command_line();
     match &command_line.command {
         CliCommand::Serve(arguments) => match config::load(&sources(arguments)) {
-            Ok(config) => match system().block_on(serve(&config, release)) {
+            Ok(config) => match system().block_on(serve(&config, release, arguments.log_only)) {
                 Ok(()) => ExitCode::SUCCESS,
+                Err(error) if arguments.log_only && tracing::enabled!(tracing::Level::ERROR) => {
+                    tracing::error!("{error:#}");
+                    logging::finish();
+                    ExitCode::FAILURE
+                }
                 Err(error) => complain(&format!("error: {error:#}"), ExitCode::FAILURE),
             },
             Err(problems) => complain(&problems.to_string(), ExitCode::from(EXIT_CONFIGURATION)),
@@ -87,12 +95,12 @@ fn report(result: anyhow::Result<ExitCode>) -> ExitCode {
 /// Prints a node's final error. The process ends even if the output is not read, so that it can be restarted.
 fn complain(text: &str, code: ExitCode) -> ExitCode {
     // There is nowhere left to report a failure.
-    let _ = say(io::stderr(), format!("{}\n", plain_text::lines(text)), WAIT_MAX);
+    let _ = say(io::stderr(), journal::as_error(&format!("{}\n", plain_text::lines(text))), WAIT_MAX);
     code
 }
 
 /// Runs a node until it gets a stop signal.
-async fn serve(config: &Config, release: &Release) -> anyhow::Result<()> {
+async fn serve(config: &Config, release: &Release, is_log_only: bool) -> anyhow::Result<()> {
     let _log = logging::start(
         config.log.format == LogFormat::Json,
         &config.log.filter,
@@ -105,21 +113,29 @@ async fn serve(config: &Config, release: &Release) -> anyhow::Result<()> {
     let mut hang_ups = HangUps::register().context("signals")?;
     // Reading a long log takes a while; a node that is not needed any more should not have to finish it.
     let is_first = !config.node.data_dir.join(STORAGE_DIRECTORY).exists();
+    let guard = FoundingGuard::new(&config.cluster);
     let node = tokio::select! {
-        started = app::start(config, release) => started?,
+        started = app::start(config, release, guard.as_ref().map(FoundingGuard::veto)) => started?,
         () = signals.wait() => return Ok(()),
     };
     hand_over(&config.node.data_dir);
     if let Some(address) = next::console(node.listeners()) {
         tracing::info!("the console is at {address}");
     }
-    announce(&node).await.context("standard output")?;
-    if is_first && terminal::is_watched() {
-        guide(config, &node);
+    if is_log_only {
+        for (listener, address) in node.listeners() {
+            tracing::info!(listener, %address, "a listener is open");
+        }
+    } else {
+        announce(&node).await.context("standard output")?;
+        if is_first && terminal::is_watched() {
+            guide(config, &node);
+        }
     }
+    let recording = OptionFuture::from(guard.as_ref().map(|guard| guard.run(node.status())));
     tokio::select! {
         () = signals.wait() => {}
-        never = hang_ups.renew(&node) => match never {},
+        (never, _) = join(hang_ups.renew(&node), recording) => match never {},
     }
     signals.end_at_once();
     tracing::info!(grace_s = config.node.grace_period.as_secs(), "stopping");

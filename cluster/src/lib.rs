@@ -57,7 +57,9 @@ pub use interface::error::{
 pub use interface::events::{ClusterEvent, ClusterEventKind, ClusterEvents};
 pub use interface::formats::{Formats, Release};
 pub use interface::lease::{Lease, LeaseState, now_ns};
-pub use interface::options::{LEASE_OF_NEW_CLUSTERS, LEASE_RANGE, NodeOptions, PeerOptions, SyncObserver};
+pub use interface::options::{
+    FoundingVeto, LEASE_OF_NEW_CLUSTERS, LEASE_RANGE, NodeOptions, PeerOptions, SharedSecret, SyncObserver,
+};
 pub use interface::peer::{BoxFuture, ClusterMember, LinkSource, MemberRole, NoPeers, PeerService};
 pub use interface::replica::{NodeChange, Replica, RestoreError, SnapshotView};
 pub use interface::status::{NodeState, NodeStatus};

@@ -29,6 +29,7 @@ use tonic::{Code, Status};
 
 use super::certificates::CertificateState;
 use super::drain::Drain;
+use super::token_file::HeldToken;
 use super::trust::SharedTrust;
 use super::{audit_log, connection_log, device_history, disk, serving};
 use crate::api::operators;
@@ -52,6 +53,8 @@ pub struct NodeConditions {
     pub certificate: Arc<CertificateState>,
     /// What members share with each other.
     pub trust: Arc<SharedTrust>,
+    /// The token of the node's token file.
+    pub token: HeldToken,
     /// Who has changed what through this node.
     pub audit_log: AuditLog,
 }
@@ -64,6 +67,7 @@ pub struct NodeAnswers {
     drain: Arc<Drain>,
     certificate: Arc<CertificateState>,
     trust: Arc<SharedTrust>,
+    token: HeldToken,
     audit_log: AuditLog,
     data_dir: PathBuf,
     started: Instant,
@@ -82,7 +86,7 @@ impl NodeAnswers {
         conditions: &NodeConditions,
         data_dir: &Path,
     ) -> Self {
-        let NodeConditions { drain, certificate, trust, audit_log } = conditions.clone();
+        let NodeConditions { drain, certificate, trust, token, audit_log } = conditions.clone();
         Self {
             release,
             store: Arc::clone(store),
@@ -90,6 +94,7 @@ impl NodeAnswers {
             drain,
             certificate,
             trust,
+            token,
             audit_log,
             data_dir: data_dir.to_owned(),
             started: clock::monotonic(),
@@ -140,6 +145,7 @@ impl NodeAnswers {
         Ok(match question {
             question::Question::Details(_) => answer::Answer::Details(self.details().await),
             question::Question::Drain(request) => {
+                self.drain.log_note(&request.note);
                 let sessions_left = self.drain.start(request.sessions_per_second);
                 answer::Answer::Drain(DrainNodeResponse { sessions_left })
             }
@@ -150,6 +156,7 @@ impl NodeAnswers {
             question::Question::Trust(asked) => {
                 answer::Answer::Trust(self.trust.answer(&asked).map_err(unavailable)?)
             }
+            question::Question::HoldsToken(hash) => answer::Answer::HoldsToken(self.token.is(&hash)),
             question::Question::Undrain(_) => {
                 self.drain.end();
                 answer::Answer::Done(Done {})

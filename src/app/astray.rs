@@ -17,7 +17,8 @@ pub async fn log_changes(store: Arc<Store>, config: Config, origin: NodeOrigin) 
     let own = cluster.advertise.clone().or(listen.peer.map(|address| address.to_string()));
     let wants_others = cluster.join.iter().any(|address| Some(address) != own.as_ref())
         || cluster.expect_voters.is_some_and(|voters| voters > 1);
-    if wants_others && store.members().borrow().len() == 1 {
+    // Who expects one voter is content alone, whoever else it asks.
+    if wants_others && cluster.expect_voters != Some(1) && store.members().borrow().len() == 1 {
         tracing::warn!(
             "this data directory has a cluster of its own since an earlier start, so --join and --expect-voters lead it to no \
              other one; nodes with empty directories can join it"

@@ -17,10 +17,11 @@ use tokio::sync::Notify;
 use zeroize::Zeroizing;
 
 use super::first_start;
+use super::secret_file::LOOK_INTERVAL;
 use crate::config::Config;
 use crate::pki::{self, ServerIdentity, ServerNames, Validity, joint, validity};
 
-/// Time between two checks of the files.
+/// Time between two checks while the files stay as they are.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Unusable files are reported after this many checks: certificate and key may be replaced one after the other.
@@ -128,12 +129,29 @@ impl CertificateWatch {
             let is_asked = tokio::select! {
                 _ = polls.tick() => false,
                 () = now.notified() => true,
+                () = self.until_files_change() => {
+                    polls.reset();
+                    false
+                }
             };
             self.poll(clock::system_time(), is_asked);
             if is_asked {
                 self.note_authority();
             }
             self.log_refusal(clock::system_time());
+        }
+    }
+
+    /// Waits for files that were not tried yet. Commands in a pod trust nothing but what these files hold.
+    async fn until_files_change(&self) {
+        let files = first_start::certificate_files(&self.config);
+        let is_new =
+            |held| Some(held) != self.used && self.refused.is_none_or(|(refused, _)| refused != held);
+        loop {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            if content(&files).is_some_and(is_new) {
+                return;
+            }
         }
     }
 

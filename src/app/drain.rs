@@ -10,8 +10,11 @@ use rookery_engine::actors::address::slot::OutboxSlot;
 use rookery_engine::actors::close::CloseReason;
 use rookery_engine::actors::environment::Environment;
 use rookery_engine::actors::shard::Control;
-use rookery_engine::domain::catalog::{PageRequest, SessionFilter};
-use rookery_engine::domain::session::SessionId;
+use rookery_engine::domain::catalog::{Catalog, PageRequest, SessionFilter};
+use rookery_engine::domain::credential::CredentialReference;
+use rookery_engine::domain::plain_text;
+use rookery_engine::domain::principal::Principal;
+use rookery_engine::domain::session::{Session, SessionId};
 use rookery_engine::store::{ClusterMember, MemberRole, Store};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
@@ -41,12 +44,23 @@ pub struct Drain {
     rate: u32,
     running: Mutex<Option<JoinHandle<()>>>,
     shedding: Mutex<Option<JoinHandle<()>>>,
+    /// The last note that was logged.
+    note: Mutex<String>,
 }
 
 impl Drain {
     /// For a running node; works on `runtime`, and ends `rate` sessions per second by default.
     pub fn new(store: Arc<Store>, environment: Arc<Environment>, runtime: Handle, rate: u32) -> Self {
-        Self { store, environment, runtime, rate, running: Mutex::default(), shedding: Mutex::default() }
+        let (running, shedding, note) = Default::default();
+        Self { store, environment, runtime, rate, running, shedding, note }
+    }
+
+    /// Logs what the one who drains the node waits for, unless that is what it said last. Nobody sees the output of a
+    /// hook of Kubernetes.
+    pub fn log_note(&self, note: &str) {
+        if !note.is_empty() && std::mem::replace(&mut *self.note.lock(), note.to_owned()) != note {
+            tracing::info!("draining: {}", plain_text::one_line(note));
+        }
     }
 
     /// Starts draining unless that is under way, and returns how many sessions are left.
@@ -86,15 +100,15 @@ impl Drain {
         }
     }
 
-    /// Ends up to `sessions` sessions while the node stays in service, and cancels the rest of the previous call.
-    /// Returns how many: 0 while the node drains, which ends all of them.
+    /// Ends up to `sessions` sessions of devices while the node stays in service, and cancels the rest of the previous
+    /// call. Returns how many: 0 while the node drains, which ends all of them.
     pub fn shed(&self, sessions: u32, sessions_per_second: u32) -> u64 {
         let rate = if sessions_per_second == 0 { SHED_RATE } else { sessions_per_second };
         self.stop_shedding();
         if sessions == 0 || self.environment.gate.is_draining() {
             return 0;
         }
-        let ids = sessions_here(&self.environment, usize::try_from(sessions).unwrap_or(usize::MAX));
+        let ids = sessions_to_move(&self.environment, usize::try_from(sessions).unwrap_or(usize::MAX));
         let (environment, count) = (Arc::clone(&self.environment), ids.len() as u64);
         let shedding = self.runtime.spawn(async move {
             end_these(&environment, &ids, &mut Pace::of(rate), &CloseReason::Kicked).await;
@@ -161,6 +175,34 @@ fn sessions_here(environment: &Environment, max: usize) -> Vec<SessionId> {
     let filter = SessionFilter { node: Some(own_node(environment)), ..SessionFilter::default() };
     let sessions = environment.catalog.view().sessions(&filter, &PageRequest::first(max)).items;
     sessions.iter().map(|session| session.id).collect()
+}
+
+/// Up to `max` sessions of this node whose clients miss least while they reconnect.
+fn sessions_to_move(environment: &Environment, max: usize) -> Vec<SessionId> {
+    let (catalog, node) = (environment.catalog.view(), own_node(environment));
+    let here = catalog.all_sessions().filter(|session| session.id.node == node);
+    let mut movable: Vec<_> = here.filter_map(|it| Some((turn_to_move(it, &catalog)?, it.id))).collect();
+    movable.sort_unstable();
+    movable.into_iter().take(max).map(|(_, id)| id).collect()
+}
+
+/// Sessions with a lower number move first. `None` for a back end: it is one of few, and would miss the messages of the
+/// whole fleet.
+fn turn_to_move(session: &Session, catalog: &Catalog) -> Option<u8> {
+    if matches!(session.credential, CredentialReference::Token(_)) {
+        return None;
+    }
+    match session.principal {
+        Principal::Registry(_) => None,
+        Principal::Device { .. } => Some(0),
+        // All clients of a broker log in alike. Those that listen to many topics are probably its back ends.
+        Principal::Broker(_) => {
+            let mut filters = catalog.subscriber_of(session.id)?.subscriptions.iter();
+            let is_wide =
+                filters.any(|(filter, _)| filter.contains(['+', '#']) || filter.starts_with("$share/"));
+            Some(1 + u8::from(is_wide))
+        }
+    }
 }
 
 fn close(environment: &Environment, id: SessionId, reason: CloseReason) {

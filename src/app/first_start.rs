@@ -2,31 +2,28 @@
 //! token.
 
 use std::fs;
-use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use futures::FutureExt as _;
 use rookery_background::task;
 use rookery_engine::actors::address::own_node::OwnNode;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::Catalog;
-use rookery_engine::domain::token::TokenHash;
-use rookery_engine::input;
 use rookery_engine::input::host::hosts;
 use rookery_engine::store::{
-    CatalogHandle, Lease, STORAGE_DIRECTORY, StoreError, departure, fresh_id, rejoin,
+    CatalogHandle, Lease, STORAGE_DIRECTORY, Store, StoreError, departure, fresh_id, rejoin,
 };
 
 use super::NodeStartError;
+use super::secret_file::write_secret;
 use super::threads::Threads;
+use super::token_file::{HeldToken, TokenFile};
 use crate::api::access::hash_secret;
 use crate::api::grpc::token::fresh_secret;
 use crate::config::{Cluster, Config, NODE_NAME_BYTES_MAX};
 use crate::pki::{self, ServerIdentity, ServerNames, ServerPkiError, joint, names};
-
-/// An operator's token that is shorter than this causes a warning.
-const TOKEN_BYTES_ADVISED: usize = 16;
 
 /// The file in the storage that shows that the node belongs to a cluster.
 pub const IDENTITY_FILE: &str = "identity.json";
@@ -148,30 +145,40 @@ pub fn certificate_files(config: &Config) -> (PathBuf, PathBuf) {
 /// The node that founded the cluster, by its Raft identifier.
 pub(super) const FOUNDER: u32 = 1;
 
-/// Makes sure that there is an administrator's token.
-pub struct Administrator {
+/// Makes sure that there is an administrator's token: that of the operator's file, or one that the founder makes.
+/// Returns which token the file holds.
+pub async fn appoint_administrator(
+    store: &Arc<Store>,
+    own_node: OwnNode,
+    config: &Config,
+    service: &Threads,
+) -> Result<HeldToken, NodeStartError> {
+    let (held, data_dir) = (HeldToken::default(), &config.node.data_dir);
+    let Some(path) = &config.security.admin_token_file else {
+        let path = data_dir.join(ADMIN_TOKEN_FILE);
+        Administrator { catalog: store.catalog(), own_node, path }.appoint(&store.lease(), service).await?;
+        return Ok(held);
+    };
+    let mut file = TokenFile::open(path, data_dir, Arc::clone(store), held.clone())?;
+    if store.lease().is_valid() {
+        file.put_in_force().await?;
+    }
+    service.spawn(task::optional("administrator's token", file.run()).boxed());
+    Ok(held)
+}
+
+/// Makes the first token of a cluster whose operator gives none.
+struct Administrator {
     catalog: CatalogHandle,
     own_node: OwnNode,
-    /// Hash of the token that the operator gives in a file.
-    given: Option<TokenHash>,
     /// Where the founder's first token is written.
     path: PathBuf,
 }
 
 impl Administrator {
-    /// Reads the token of the file that the configuration names, if it names one.
-    pub fn new(catalog: CatalogHandle, own_node: OwnNode, config: &Config) -> Result<Self, NodeStartError> {
-        let given = config.security.admin_token_file.as_deref().map(given_token).transpose()?;
-        Ok(Self { catalog, own_node, given, path: config.node.data_dir.join(ADMIN_TOKEN_FILE) })
-    }
-
-    /// Registers the token of the given file; or, on the node that founded the cluster and if there is no administrator
-    /// yet, makes a token and writes it to `admin.token` in the data directory (mode 0600). Other nodes take the tokens
-    /// that the cluster has.
+    /// On the node that founded the cluster, and if there is no administrator yet, makes a token and writes it to
+    /// `admin.token` in the data directory (mode 0600). Other nodes take the tokens that the cluster has.
     async fn ensure(&self) -> Result<(), StoreError> {
-        if let Some(hash) = self.given {
-            return self.catalog.ensure_token_of_file(hash).await.map(|_| ());
-        }
         if self.own_node.get() != Some(FOUNDER) || self.catalog.read(Catalog::has_administrator) {
             return Ok(());
         }
@@ -186,7 +193,7 @@ impl Administrator {
     }
 
     /// Ensures the administrator now if the cluster can store it, otherwise as soon as it can.
-    pub async fn appoint(self, lease: &Lease, service: &Threads) -> Result<(), StoreError> {
+    async fn appoint(self, lease: &Lease, service: &Threads) -> Result<(), StoreError> {
         match lease.is_valid() {
             true => self.ensure().await,
             false => {
@@ -202,42 +209,6 @@ impl Administrator {
             tracing::warn!(%error, "the administrator's token is not in force");
         }
     }
-}
-
-fn given_token(file: &Path) -> Result<TokenHash, NodeStartError> {
-    let what = || format!("token file {}", file.display());
-    let text = input::file::text(file).map_err(NodeStartError::system(what()))?;
-    let token = text.trim();
-    if token.is_empty() {
-        let error = input::file::invalid("must hold a token, and is empty");
-        return Err(NodeStartError::System { what: what(), error });
-    }
-    if token.len() < TOKEN_BYTES_ADVISED {
-        tracing::warn!(
-            file = %file.display(),
-            "the administrator's token has fewer than {TOKEN_BYTES_ADVISED} characters and can be guessed: put a longer one \
-             there, such as the output of `openssl rand -hex 32`"
-        );
-    }
-    Ok(hash_secret(token.as_bytes()))
-}
-
-/// Writes a secret atomically, readable by the owner only.
-pub fn write_secret(path: &Path, secret: &str) -> Result<(), NodeStartError> {
-    let write = || {
-        let temporary = path.with_extension("new");
-        let _ = fs::remove_file(&temporary);
-        let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-        writeln!(file, "{secret}")?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)?;
-        // Sync the directory too: otherwise a power loss could leave the token valid but its file missing.
-        match path.parent() {
-            Some(parent) => fs::File::open(parent)?.sync_all(),
-            None => Ok(()),
-        }
-    };
-    write().map_err(NodeStartError::system(format!("secret file {}", path.display())))
 }
 
 /// Refuses a first start whose addresses are in use, before anything is created: afterwards the directory would already

@@ -12,7 +12,7 @@
 //!   [`answers`] replies to other nodes, from [`connection_log`], [`audit_log`] and [`device_history`];
 //! * it watches itself: [`serving`] (whether it serves, and why not), [`health`], [`balancers`] (closing ports
 //!   meanwhile), [`samples`], [`queue_samples`] and [`group_samples`] (metrics), [`disk`], [`astray`] (being in the
-//!   wrong cluster), [`certificates`] (renewed files), [`renewal`] (SIGHUP);
+//!   wrong cluster), [`certificates`] and [`token_file`] (renewed files, see [`secret_file`]), [`renewal`] (SIGHUP);
 //! * it ends: [`drain`], then [`stop`].
 
 mod answers;
@@ -38,9 +38,11 @@ mod queue_samples;
 mod release;
 mod renewal;
 mod samples;
+mod secret_file;
 mod serving;
 mod stop;
 mod threads;
+mod token_file;
 mod trust;
 
 use std::net::SocketAddr;
@@ -71,11 +73,14 @@ use rookery_engine::domain::window::WindowLimits;
 use rookery_engine::net::tls::TlsSetupError;
 use rookery_engine::observe::audit_log::AuditLog;
 use rookery_engine::observe::connection_log::ConnectionLog;
-use rookery_engine::store::{self, Formats, NodeStatus, OpenError, Release, StoreError};
+use rookery_engine::store::{
+    self, Formats, FoundingVeto, NodeStatus, OpenError, PeerOptions, Release, StoreError,
+};
 use rookery_engine::verify::password::{PasswordVerifier, VerifierError, VerifierSettings};
 use rookery_engine::verify::throttle::{Throttle, ThrottleSettings};
 pub use stop::Signals;
 use threads::Threads;
+use token_file::HeldToken;
 use tokio::sync::watch;
 use trust::SharedTrust;
 
@@ -150,11 +155,16 @@ pub struct RunningNode {
     acceptor: Threads,
 }
 
-/// Starts a node of this release on the current thread, which must run an actix `System`.
+/// Starts a node of this release on the current thread, which must run an actix `System`. It founds no cluster
+/// against `veto`.
 ///
 /// # Errors
 /// [`NodeStartError`]; what was started is stopped again.
-pub async fn start(config: &Config, release: &Release) -> Result<RunningNode, NodeStartError> {
+pub async fn start(
+    config: &Config,
+    release: &Release,
+    veto: Option<FoundingVeto>,
+) -> Result<RunningNode, NodeStartError> {
     let release = &release::held(release, config)?;
     let data_dir = &config.node.data_dir;
     first_start::rejoin(data_dir, &config.cluster)?;
@@ -176,7 +186,7 @@ pub async fn start(config: &Config, release: &Release) -> Result<RunningNode, No
     let observer = foundation.observer(&effects, subscriptions.topics);
 
     let opening = store::open(
-        store_options(config, release, &origin)?,
+        store_options(config, release, &origin, peers::options(config, veto, &service)?),
         Arc::new(observer),
         effects,
         Arc::<Peers>::clone(&peers),
@@ -186,9 +196,8 @@ pub async fn start(config: &Config, release: &Release) -> Result<RunningNode, No
     learn_own_node(foundation.own_node.clone(), store.status(), &service);
     foundation.start_queues(&store, &subscriptions)?;
     let catalog = store.catalog();
-    let administrator =
-        first_start::Administrator::new(catalog.clone(), foundation.own_node.clone(), config)?;
-    administrator.appoint(&store.lease(), &service).await?;
+    let token =
+        first_start::appoint_administrator(&store, foundation.own_node.clone(), config, &service).await?;
 
     let verifier = Arc::new(PasswordVerifier::start(VerifierSettings::default())?);
     let throttle = Arc::new(Throttle::new(ThrottleSettings::default()));
@@ -207,7 +216,7 @@ pub async fn start(config: &Config, release: &Release) -> Result<RunningNode, No
     let runtime = service.handle().clone();
     let drain = Drain::new(Arc::clone(&store), Arc::clone(&environment), runtime, config.node.drain_rate);
     let drain = Arc::new(drain);
-    let conditions = answer_questions(&peers, release, (&store, &environment, &drain), config)?;
+    let conditions = answer_questions(&peers, release, (&store, &environment, &drain), token, config)?;
     watch(&service, &store, &environment, config, origin);
 
     let parts = parts::ListenerParts {
@@ -230,6 +239,11 @@ impl RunningNode {
     pub fn listeners(&self) -> &[(&'static str, SocketAddr)] {
         &self.listeners.addresses
     }
+
+    /// Its place in the cluster, as that changes.
+    pub fn status(&self) -> watch::Receiver<NodeStatus> {
+        self.store.status()
+    }
 }
 
 /// Waits for something that happens on other threads.
@@ -245,7 +259,8 @@ fn store_options(
     config: &Config,
     release: &Release,
     origin: &first_start::NodeOrigin,
-) -> Result<store::StoreOptions, NodeStartError> {
+    peers: Option<PeerOptions>,
+) -> store::StoreOptions {
     let path = config.node.data_dir.join(store::STORAGE_DIRECTORY);
     let (name, keeps_name) = origin.node_name(config);
     let mut options = store::StoreOptions::new(path, name);
@@ -254,8 +269,8 @@ fn store_options(
     options.storage = config.queues.storage.clone();
     options.move_bytes_per_second = config.queues.move_bytes_per_second;
     options.node.release = release.clone();
-    options.node.peers = peers::options(config)?;
-    Ok(options)
+    options.node.peers = peers;
+    options
 }
 
 fn operators(
@@ -273,12 +288,14 @@ fn answer_questions(
     peers: &Peers,
     release: &Release,
     (store, environment, drain): (&Arc<store::Store>, &Arc<Environment>, &Arc<Drain>),
+    token: HeldToken,
     config: &Config,
 ) -> Result<NodeConditions, NodeStartError> {
     let audit_log = AuditLog::open(&config.node.data_dir.join("audit"));
     let conditions = NodeConditions {
         audit_log: audit_log.map_err(NodeStartError::system("audit log"))?,
         drain: Arc::clone(drain),
+        token,
         certificate: Arc::new(CertificateState::default()),
         trust: Arc::new(SharedTrust::new(Arc::clone(store), config)),
     };

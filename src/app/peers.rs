@@ -3,14 +3,18 @@
 use std::fs;
 use std::io;
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use futures::FutureExt as _;
+use rookery_background::task;
 use rookery_engine::input::text;
-use rookery_engine::store::{PeerOptions, STORAGE_DIRECTORY};
+use rookery_engine::store::{FoundingVeto, PeerOptions, STORAGE_DIRECTORY, SharedSecret};
 use zeroize::Zeroizing;
 
 use super::NodeStartError;
-use super::first_start::{IDENTITY_FILE, write_secret};
+use super::first_start::IDENTITY_FILE;
+use super::secret_file::{LOOK_INTERVAL, SecretFile, write_secret};
+use super::threads::Threads;
 use crate::config::Config;
 
 /// The file with the secret that admits nodes, in the data directory, if the operator gives none.
@@ -22,9 +26,17 @@ const SECRET_BYTES_MIN: usize = 16;
 /// Random bytes of a secret that the node makes, printed as hexadecimal digits.
 const SECRET_BYTES: usize = 32;
 
-/// Binds the listener for peers and reads what belongs to it; `None` if the node runs without.
-pub fn options(config: &Config) -> Result<Option<PeerOptions>, NodeStartError> {
+/// Binds the listener for peers and reads what belongs to it; `None` if the node runs without. From then on the
+/// secret follows its file.
+pub fn options(
+    config: &Config,
+    founding_veto: Option<FoundingVeto>,
+    service: &Threads,
+) -> Result<Option<PeerOptions>, NodeStartError> {
     let Some(listener) = bind(config)? else { return Ok(None) };
+    let file = SecretFile::new(&secret_path(config));
+    let join_secret = SharedSecret::new(join_secret(config)?);
+    service.spawn(task::optional("join secret", follow(file, join_secret.clone())).boxed());
     Ok(Some(PeerOptions {
         listener,
         advertise: config.cluster.advertise.clone().unwrap_or_default(),
@@ -32,7 +44,8 @@ pub fn options(config: &Config) -> Result<Option<PeerOptions>, NodeStartError> {
         expect_voters: config.cluster.expect_voters,
         voters: config.cluster.voters,
         never_votes: !config.cluster.vote,
-        join_secret: join_secret(config)?,
+        join_secret,
+        founding_veto,
         lease: config.cluster.lease,
     }))
 }
@@ -51,6 +64,24 @@ fn bind(config: &Config) -> Result<Option<TcpListener>, NodeStartError> {
             Ok(None)
         }
         Err(error) => Err(NodeStartError::Bind { name: "peer", address, error }),
+    }
+}
+
+fn secret_path(config: &Config) -> PathBuf {
+    config.cluster.join_secret_file.clone().unwrap_or_else(|| config.node.data_dir.join(JOIN_SECRET_FILE))
+}
+
+/// Replaces the secret whenever its file changes. Members know each other by certificates, so they do not notice.
+async fn follow(mut file: SecretFile, secret: SharedSecret) {
+    loop {
+        tokio::time::sleep(LOOK_INTERVAL).await;
+        match file.has_changed().then(|| read_secret(file.path()).map(|new| secret.replace(new))) {
+            Some(Ok(true)) => tracing::info!("a new join secret is in use"),
+            Some(Err(error)) => {
+                tracing::error!(%error, "the new join secret cannot be used; the old one stays")
+            }
+            Some(Ok(false)) | None => {}
+        }
     }
 }
 

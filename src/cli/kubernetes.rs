@@ -1,5 +1,7 @@
 //! Asks Kubernetes why a pod ends. A pod cannot tell a scale-down from a restart, and only a node that does not come
-//! back may leave the cluster.
+//! back may leave the cluster. [`record`] keeps there that a cluster exists.
+
+pub mod record;
 
 use std::env;
 use std::fs;
@@ -7,10 +9,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
 use hyper::header::RETRY_AFTER;
-use hyper::{Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use rookery_background::Backoff;
 use rookery_engine::clock;
@@ -87,6 +89,16 @@ pub enum KubernetesError {
         /// The set.
         set: String,
     },
+    /// The record of the cluster cannot be read or written.
+    #[error(
+        "the Kubernetes API answers {status} about the ConfigMap {name}: is it there, and may the pod's account get and patch it?"
+    )]
+    Record {
+        /// HTTP status.
+        status: u16,
+        /// The ConfigMap.
+        name: String,
+    },
     /// The answer makes no sense.
     #[error("the answer about {set} has no number of replicas")]
     Answer {
@@ -111,7 +123,7 @@ impl KubernetesError {
             // This may be an upgrade, in which the node must wait until the others can do without it.
             Self::Busy { .. } | Self::Unreachable { .. } | Self::Answer { .. } => PodFate::Returns,
             // Deleting the whole deployment also removes the set, and the permission to ask for it.
-            Self::NoSet { .. } | Self::Refused { .. } => PodFate::Stopped,
+            Self::NoSet { .. } | Self::Refused { .. } | Self::Record { .. } => PodFate::Stopped,
             Self::Variable(_) | Self::PodName(_) | Self::Account { .. } => PodFate::Stopped,
         }
     }
@@ -122,6 +134,8 @@ impl KubernetesError {
 pub enum PodFate {
     /// Its set is to have fewer replicas.
     Surplus,
+    /// Its set of nodes that never vote is scaled to zero, perhaps together with the voters.
+    Dispensable,
     /// Its set is stopped as a whole.
     Stopped,
     /// A new pod takes its place.
@@ -134,26 +148,32 @@ struct Pod {
     namespace: String,
     set: String,
     ordinal: u64,
+    never_votes: bool,
 }
 
 impl Pod {
     /// From the variables that the manifests set.
     fn from_environment() -> Result<Self, KubernetesError> {
-        Self::new(&variable("POD_NAME")?, variable("POD_NAMESPACE")?)
+        let never_votes =
+            variable("ROOKERY_CLUSTER__VOTE").is_ok_and(|vote| vote.eq_ignore_ascii_case("false"));
+        Ok(Self { never_votes, ..Self::new(&variable("POD_NAME")?, variable("POD_NAMESPACE")?)? })
     }
 
     fn new(name: &str, namespace: String) -> Result<Self, KubernetesError> {
         let parts = name.rsplit_once('-').and_then(|(set, ordinal)| Some((set, ordinal.parse().ok()?)));
         let (set, ordinal) = parts.ok_or_else(|| KubernetesError::PodName(name.to_owned()))?;
-        Ok(Self { namespace, set: set.to_owned(), ordinal })
+        Ok(Self { namespace, set: set.to_owned(), ordinal, never_votes: false })
     }
 
-    /// Decides by the spec of the set. A set scaled to zero keeps its members, so that it can start again as it was.
+    /// Decides by the spec of the set. Voters that are scaled to zero stay members, so that they can start again as
+    /// they were.
     fn fate(&self, set: &Value) -> Option<PodFate> {
         let replicas = set["spec"]["replicas"].as_u64()?;
         let first = set["spec"]["ordinals"]["start"].as_u64().unwrap_or_default();
         Some(match self.ordinal >= first + replicas {
-            _ if replicas == 0 || !set["metadata"]["deletionTimestamp"].is_null() => PodFate::Stopped,
+            _ if !set["metadata"]["deletionTimestamp"].is_null() => PodFate::Stopped,
+            _ if replicas == 0 && self.never_votes => PodFate::Dispensable,
+            _ if replicas == 0 => PodFate::Stopped,
             true => PodFate::Surplus,
             false => PodFate::Returns,
         })
@@ -171,11 +191,9 @@ fn variable(name: &'static str) -> Result<String, KubernetesError> {
 /// The last [`KubernetesError`]; then nothing is known.
 pub async fn fate(limit: Duration) -> Result<PodFate, KubernetesError> {
     let pod = Pod::from_environment()?;
-    let address =
-        format!("{}:{}", variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);
     let (begun, mut backoff) = (clock::monotonic(), BACKOFF);
     loop {
-        let error = match ask(&address, &pod).await {
+        let error = match ask(&pod).await {
             Ok(fate) => return Ok(fate),
             Err(error) => error,
         };
@@ -188,13 +206,9 @@ pub async fn fate(limit: Duration) -> Result<PodFate, KubernetesError> {
     }
 }
 
-async fn ask(address: &str, pod: &Pod) -> Result<PodFate, KubernetesError> {
-    let answer =
-        timeout(ANSWER_MAX, get(address, pod)).await.map_err(|_| KubernetesError::Unreachable {
-            address: address.to_owned(),
-            obstacle: Obstacle::Other,
-            reason: "no answer in time".to_owned(),
-        })??;
+async fn ask(pod: &Pod) -> Result<PodFate, KubernetesError> {
+    let path = format!("/apis/apps/v1/namespaces/{}/statefulsets/{}", pod.namespace, pod.set);
+    let answer = call(Method::GET, &path, String::new()).await?;
     let (status, set) = (answer.status(), pod.set.clone());
     match status {
         StatusCode::OK => {
@@ -212,7 +226,21 @@ async fn ask(address: &str, pod: &Pod) -> Result<PodFate, KubernetesError> {
     }
 }
 
-async fn get(address: &str, pod: &Pod) -> Result<Response<Bytes>, KubernetesError> {
+/// One request as the pod's account. A `body` is a merge patch.
+async fn call(method: Method, path: &str, body: String) -> Result<Response<Bytes>, KubernetesError> {
+    let address =
+        format!("{}:{}", variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);
+    let answer = timeout(ANSWER_MAX, exchange(&address, method, path, body)).await;
+    let reason = "no answer in time".to_owned();
+    answer.map_err(|_elapsed| KubernetesError::Unreachable { address, obstacle: Obstacle::Other, reason })?
+}
+
+async fn exchange(
+    address: &str,
+    method: Method,
+    path: &str,
+    body: String,
+) -> Result<Response<Bytes>, KubernetesError> {
     let unreachable = |error: &(dyn std::error::Error + 'static)| KubernetesError::Unreachable {
         address: address.to_owned(),
         obstacle: Obstacle::of(error),
@@ -227,12 +255,14 @@ async fn get(address: &str, pod: &Pod) -> Result<Response<Bytes>, KubernetesErro
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|error| unreachable(&error))?;
     let driven = tokio::spawn(connection);
-    let Pod { namespace, set, .. } = pod;
-    let request = Request::get(format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{set}"))
+    let request = Request::builder()
+        .method(method)
+        .uri(path)
         .header("host", host)
         .header("authorization", format!("Bearer {}", token.trim()))
         .header("accept", "application/json")
-        .body(Empty::<Bytes>::new())
+        .header("content-type", "application/merge-patch+json")
+        .body(Full::new(Bytes::from(body)))
         .map_err(|error| unreachable(&error))?;
     let response = sender.send_request(request).await.map_err(|error| unreachable(&error))?;
     let (head, body) = response.into_parts();
@@ -313,5 +343,7 @@ mod tests {
             json!({"metadata": {"deletionTimestamp": "2026-12-01T00:00:00Z"}, "spec": {"replicas": 4}});
         assert_eq!(fate(deleted), Some(PodFate::Stopped));
         assert_eq!(fate(json!({"kind": "Status"})), None);
+        let edge = Pod { never_votes: true, ..pod.clone() };
+        assert_eq!(edge.fate(&json!({"spec": {"replicas": 0}})), Some(PodFate::Dispensable));
     }
 }

@@ -9,7 +9,7 @@
 //! [`fleet`] and [`import`] are the commands for fleet files, which they read through [`tree`] and [`table`];
 //! [`source`] marks what an import has made; [`recover`] works on a data directory. The rest are small tools:
 //! [`entity`], [`pairs`], [`certificate`], [`secret`] and [`session_settings`] read arguments, [`confirm`] asks,
-//! [`next`] suggests commands, [`sealed`] encrypts backups, [`kubernetes`] asks why a pod ends.
+//! [`next`] suggests commands, [`sealed`] encrypts backups, [`kubernetes`] speaks to its API.
 //!
 //! Exit codes: 0 done; 1 refused by the server, or not possible; 2 wrong usage; 3 `apply --dry-run` found something
 //! to change.
@@ -23,7 +23,7 @@ mod entity;
 pub mod error;
 mod fleet;
 mod import;
-mod kubernetes;
+pub mod kubernetes;
 pub mod mqtt;
 pub mod next;
 pub mod output;

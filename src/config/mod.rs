@@ -152,6 +152,8 @@ pub struct Cluster {
     pub vote: bool,
     /// The secret that admits nodes; without it the node makes one on its first start.
     pub join_secret_file: Option<PathBuf>,
+    /// The ConfigMap, and the key in it, that says whether the cluster exists: then this node founds none.
+    pub kubernetes_record: Option<(String, String)>,
     /// A node that has not heard from a quorum for this long serves no clients. A new cluster begins with this and
     /// keeps it in its log; `None`: 2 s. As long as the cluster writes format 1, it must be the same on all nodes, and
     /// `None` is 5 s.
@@ -240,6 +242,11 @@ pub fn load(sources: &Sources) -> Result<Config, Problems> {
 pub fn collector_is_named() -> bool {
     let names = ["OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"];
     names.iter().any(|name| std::env::var_os(name).is_some())
+}
+
+/// `DEVICE:INODE` of the stream that leads to the journal, if systemd has started this process or one before it.
+pub fn journal_stream() -> Option<String> {
+    std::env::var("JOURNAL_STREAM").ok()
 }
 
 #[cfg(test)]

@@ -229,6 +229,8 @@ settings! {
         vote: bool = true;
         /// The secret that admits nodes. None: the node makes one.
         join_secret_file: Option<String> = None;
+        /// `CONFIGMAP/KEY` where Kubernetes keeps that the cluster exists.
+        kubernetes_record: Option<String> = None;
         /// The lease of a new cluster. None: that of the release.
         lease_ms: Option<u64> = None;
         /// A node that has not served for so long drops its clients.

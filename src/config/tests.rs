@@ -281,6 +281,8 @@ fn a_cluster_is_described_by_file_or_flags() {
         ("[cluster]\nvoters = 4\n", "cluster.voters"),
         ("[cluster]\nvote = false\n", "cluster.vote"),
         ("[cluster]\nvote = false\njoin = [\"a:1\"]\nexpect_voters = 3\n", "cluster.vote"),
+        ("[cluster]\njoin = [\"a:1\"]\nkubernetes_record = \"map\"\n", "cluster.kubernetes_record"),
+        ("[cluster]\nkubernetes_record = \"map/key\"\n", "cluster.kubernetes_record"),
         ("[cluster]\njoin_secret_file = \"/nonexistent\"\n", "cluster.join_secret_file"),
     ] {
         let problems = with_file(text).expect_err(key).0;

@@ -135,6 +135,10 @@ impl ProblemList {
             raw.join_secret_file.as_ref().map(|file| self.file("cluster.join_secret_file", file));
         let lease = raw.lease_ms.map(|lease| self.between("cluster.lease_ms", lease, LEASE_MS));
         Cluster {
+            kubernetes_record: raw
+                .kubernetes_record
+                .as_ref()
+                .map(|record| self.kubernetes_record(record, &join)),
             advertise: raw.advertise_peer.clone(),
             join,
             expect_voters,
@@ -145,6 +149,19 @@ impl ProblemList {
             fenced_drop: Duration::from_secs(raw.fenced_drop_s),
             hold_format: raw.hold_format,
         }
+    }
+
+    fn kubernetes_record(&mut self, record: &str, join: &[String]) -> (String, String) {
+        let (config_map, key) = record.split_once('/').unwrap_or_default();
+        let is_name = |name: &str| {
+            !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "-._".contains(it))
+        };
+        if !is_name(config_map) || !is_name(key) {
+            self.add("cluster.kubernetes_record", record, "must be CONFIGMAP/KEY");
+        } else if join.is_empty() {
+            self.add("cluster.kubernetes_record", record, "needs cluster.join");
+        }
+        (config_map.to_owned(), key.to_owned())
     }
 
     /// What other nodes dial: a name or an address, and a port.

@@ -1,7 +1,8 @@
 //! Setting up the log: lines on standard error, as text or JSON; and changing at run time what is logged.
 //!
-//! [`output`] writes the lines, also when their reader has stopped reading.
+//! [`output`] writes the lines, also when their reader has stopped reading. [`journal`] marks them for systemd.
 
+pub mod journal;
 pub mod output;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -101,10 +102,9 @@ pub fn start(json: bool, filter: &str, has_collector: bool) -> Result<FlushGuard
             "lines of the log were lost: they were not read in time, or could not be written"
         );
     })?;
-    let for_lines = output.clone();
     let is_line = filter_fn(|metadata| !matches!(metadata.target(), SPANS | SERVER_NAMES))
         .with_max_level_hint(LevelFilter::TRACE);
-    let lines = tracing_subscriber::fmt::layer().with_writer(move || for_lines.clone()).with_ansi(false);
+    let lines = tracing_subscriber::fmt::layer().with_writer(output.clone()).with_ansi(false);
     let lines = if json { lines.json().boxed() } else { lines.boxed() };
     let subscriber = tracing_subscriber::registry().with(lines.with_filter(filtering.and(is_line)));
     #[cfg(feature = "otlp")]

@@ -15,7 +15,7 @@ const RANKS: [(usize, &[&str]); 9] = [
     (4, &["actors"]),
     (5, &["net", "api", "ops"]),
     (6, &["app", "cli"]),
-    (7, &["demo", "doctor"]),
+    (7, &["demo", "doctor", "founding"]),
     (8, &["main", "run"]),
 ];
 

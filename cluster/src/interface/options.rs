@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::RwLock;
+use tokio::sync::watch;
 use zeroize::Zeroizing;
 
 use crate::interface::disk_space::{DiskProbe, StatvfsProbe};
@@ -54,6 +56,30 @@ pub struct NodeOptions {
 /// A callback that receives a duration.
 pub type SyncObserver = Arc<dyn Fn(Duration) + Send + Sync>;
 
+/// Why a node must not found a cluster at the moment, as far as its owner knows.
+pub type FoundingVeto = watch::Receiver<Option<String>>;
+
+/// A secret that its owner may replace while the node runs; clones share it.
+#[derive(Clone)]
+pub struct SharedSecret(Arc<RwLock<Zeroizing<Vec<u8>>>>);
+
+impl SharedSecret {
+    /// The first value.
+    pub fn new(secret: Zeroizing<Vec<u8>>) -> SharedSecret {
+        SharedSecret(Arc::new(RwLock::new(secret)))
+    }
+
+    /// From now on only this one counts. Returns whether it differs from the one before.
+    pub fn replace(&self, secret: Zeroizing<Vec<u8>>) -> bool {
+        let mut current = self.0.write();
+        std::mem::replace(&mut *current, secret) != *current
+    }
+
+    pub(crate) fn get(&self) -> Zeroizing<Vec<u8>> {
+        self.0.read().clone()
+    }
+}
+
 /// Settings of a node that has peers.
 pub struct PeerOptions {
     /// The listener for peers, bound by the owner. Peers are dialled from its address if that is a specific one.
@@ -71,7 +97,9 @@ pub struct PeerOptions {
     /// The node stays a learner: it carries connections and decides nothing. It founds no cluster.
     pub never_votes: bool,
     /// The secret with which nodes authenticate each other before they have certificates; at least 16 bytes.
-    pub join_secret: Zeroizing<Vec<u8>>,
+    pub join_secret: SharedSecret,
+    /// Heeded by a node that has nodes to [`Self::join`].
+    pub founding_veto: Option<FoundingVeto>,
     /// A node serves clients only for this long after it heard from a leader. This is the initial value of a new
     /// cluster (`None`: [`LEASE_OF_NEW_CLUSTERS`]); afterwards the log records the length. While the cluster writes
     /// format 1 the log does not record it, so it must be the same on all nodes; `None` then means 5 s.
@@ -96,7 +124,8 @@ pub(crate) struct PeerSettings {
     pub(crate) expect_voters: Option<u8>,
     pub(crate) voters: Option<u8>,
     pub(crate) never_votes: bool,
-    pub(crate) join_secret: Zeroizing<Vec<u8>>,
+    pub(crate) join_secret: SharedSecret,
+    pub(crate) founding_veto: Option<FoundingVeto>,
     pub(crate) lease: Option<Duration>,
 }
 
@@ -111,13 +140,22 @@ impl PeerOptions {
             voters,
             never_votes,
             join_secret,
+            founding_veto,
             lease,
         } = self;
         if advertise.is_empty() {
             advertise = listener.local_addr()?.to_string();
         }
-        let settings =
-            PeerSettings { advertise, join, expect_voters, voters, never_votes, join_secret, lease };
+        let settings = PeerSettings {
+            advertise,
+            join,
+            expect_voters,
+            voters,
+            never_votes,
+            join_secret,
+            founding_veto,
+            lease,
+        };
         Ok((listener, settings))
     }
 }

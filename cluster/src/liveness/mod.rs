@@ -228,6 +228,7 @@ impl LivenessControl {
             applied_index: answer.applied_index,
             may_register: answer.may_register,
             giving_up,
+            origins: Vec::new(),
         }
     }
 

@@ -173,7 +173,9 @@ async fn ask(
     let mut client = RaftClient::new(channel);
     let answered = timeout(ANSWER_MAX, client.renew_lease(request)).await;
     let response = answered.map_err(|_elapsed| "no answer in time".to_owned())?;
-    response.map(tonic::Response::into_inner).map_err(|status| status.to_string())
+    let response = response.map_err(|status| status.to_string())?.into_inner();
+    channels.origins().learn(&response.origins);
+    Ok(response)
 }
 
 impl Inner {

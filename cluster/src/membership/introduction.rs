@@ -20,9 +20,9 @@ use super::bootstrap::{LABEL_BYTES_MAX, OwnSettings, Sightings};
 use super::dial::MESSAGE_BYTES_MAX;
 use super::proof::{JoinSecret, SecretDiffers};
 use crate::interface::peer::BoxFuture;
-use crate::pki::SessionBinding;
 use crate::storage::join_request::REQUEST_ID_BYTES;
 use crate::transport::admission::PeerInfo;
+use crate::transport::origins::in_place_of_name;
 
 /// Admissions at the same time; further requests are refused and retried by the caller.
 const JOINS_MAX: usize = 16;
@@ -34,6 +34,8 @@ const PENALTIES_MAX: usize = 64;
 const LOG_AGAIN: Duration = Duration::from_secs(10);
 /// Addresses whose last log line is remembered.
 const LOGGED_MAX: usize = 256;
+/// Nodes without a cluster of which it is remembered from where they ask; further ones are found by name alone.
+const CALLERS_MAX: usize = 32;
 
 /// What a node offers to nodes without a certificate.
 pub(crate) trait Host: Send + Sync + 'static {
@@ -59,6 +61,8 @@ struct Inner {
     joins: Semaphore,
     penalties: Semaphore,
     logged: Mutex<HashMap<IpAddr, Instant>>,
+    /// By the address that they advertise.
+    callers: Mutex<HashMap<String, IpAddr>>,
 }
 
 impl Introducer {
@@ -73,6 +77,7 @@ impl Introducer {
                 joins: Semaphore::new(JOINS_MAX),
                 penalties: Semaphore::new(PENALTIES_MAX),
                 logged: Mutex::default(),
+                callers: Mutex::default(),
             }),
         }
     }
@@ -103,6 +108,19 @@ impl Introducer {
     pub(crate) fn candidates(&self) -> Vec<Candidate> {
         let seen = self.board(|board| board.sees());
         seen.into_iter().map(|label| Candidate { name: label.name, address: label.address }).collect()
+    }
+
+    /// Where the node that advertises `address` has asked from: DNS may not know it yet.
+    pub(crate) fn origin_of(&self, address: &str) -> Option<SocketAddr> {
+        in_place_of_name(address, *self.inner.callers.lock().get(address)?)
+    }
+
+    fn note_origin(&self, address: &str, ip: IpAddr) {
+        let mut callers = self.inner.callers.lock();
+        if address.len() <= LABEL_BYTES_MAX && (callers.len() < CALLERS_MAX || callers.contains_key(address))
+        {
+            callers.insert(address.to_owned(), ip);
+        }
     }
 
     fn member(&self) -> Option<(Arc<dyn Host>, String)> {
@@ -179,19 +197,20 @@ impl Introducer {
 
 impl Introduction for Introducer {
     async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloResponse>, Status> {
-        let (binding, remote) = connection(&request)?;
+        let PeerInfo { binding, remote, .. } = connection(&request)?;
         let request = request.into_inner();
         let secret = &self.inner.secret;
         if let Err(differs) = secret.verify_hello_request(binding, &request) {
             return Err(self.refuse(remote, differs).await);
         }
+        self.note_origin(&request.address, remote.ip());
         let mut response = self.answer_hello(&request);
         secret.sign_hello_response(binding, &request.nonce, &mut response);
         Ok(Response::new(response))
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        let (binding, remote) = connection(&request)?;
+        let PeerInfo { binding, remote, admission, .. } = connection(&request)?;
         let request = request.into_inner();
         let secret = &self.inner.secret;
         if let Err(differs) = secret.verify_join_request(binding, &request) {
@@ -199,13 +218,16 @@ impl Introduction for Introducer {
         }
         let nonce = request.nonce.clone();
         let mut response = self.answer_join(request).await?;
+        if !response.certificate.is_empty() {
+            // The new member calls nobody before it has got the log from this node.
+            admission.origins.note(response.node_id, remote.ip());
+        }
         secret.sign_join_response(binding, &nonce, &mut response);
         Ok(Response::new(response))
     }
 }
 
-fn connection<T>(request: &Request<T>) -> Result<(SessionBinding, SocketAddr), Status> {
+fn connection<T>(request: &Request<T>) -> Result<PeerInfo, Status> {
     let info = ConnectionInfo::get::<PeerInfo>(request.extensions());
-    let info = info.ok_or_else(|| Status::internal("the connection is not known"))?;
-    Ok((info.binding, info.remote))
+    info.cloned().ok_or_else(|| Status::internal("the connection is not known"))
 }

@@ -33,7 +33,7 @@ use crate::entries::nodes::Nodes;
 use crate::entries::raft::{Raft, RaftMember};
 use crate::interface::error::ClusterStartError;
 use crate::interface::formats::Release;
-use crate::interface::options::{NodeOptions, PeerSettings};
+use crate::interface::options::{FoundingVeto, NodeOptions, PeerSettings};
 use crate::pki::PeerCredentials;
 use crate::proposer::pause::Pause;
 use crate::storage::local_member::LocalMember;
@@ -62,6 +62,7 @@ pub(crate) struct MembershipModule {
     never_votes: bool,
     /// The name that the cluster has on record counts, see [`crate::NodeOptions::keeps_name`].
     keeps_name: bool,
+    veto: Option<FoundingVeto>,
     release: Release,
 }
 
@@ -102,8 +103,18 @@ impl MembershipModule {
         introducer.set_host(Arc::new(router.clone()));
         let PeerSettings { expect_voters, voters, never_votes, .. } = *settings;
         let voters_wanted = rules::voters_wanted(expect_voters, voters);
-        let keeps_name = options.keeps_name;
-        MembershipModule { introducer, dialer, router, me, voters_wanted, never_votes, keeps_name, release }
+        let (keeps_name, veto) = (options.keeps_name, settings.founding_veto.clone());
+        MembershipModule {
+            introducer,
+            dialer,
+            router,
+            me,
+            voters_wanted,
+            never_votes,
+            keeps_name,
+            veto,
+            release,
+        }
     }
 
     /// Adds the services of this module to those of the peer listener.
@@ -125,7 +136,8 @@ impl MembershipModule {
         data_dir: &Path,
         waits_for: &(dyn Fn(String) + Sync),
     ) -> Result<PeerCredentials, ClusterStartError> {
-        obtain::obtain_credentials(&self.introducer, &self.dialer, data_dir, &self.release, waits_for).await
+        let Self { introducer, dialer, release, veto, .. } = self;
+        obtain::obtain_credentials(introducer, dialer, data_dir, release, veto.as_ref(), waits_for).await
     }
 
     /// Keeps the membership in order; runs until it is aborted, beside a Raft core.

@@ -16,6 +16,7 @@ use super::proof::nonce;
 use crate::entries::nodes::FOUNDER_NODE_ID;
 use crate::interface::error::ClusterStartError;
 use crate::interface::formats::Release;
+use crate::interface::options::FoundingVeto;
 use crate::pki::{ClusterAuthority, NodeKey, PeerCredentials, PeerIdentity, PeerPkiError};
 use crate::storage::identity::new_cluster_id;
 use crate::storage::join_request;
@@ -37,15 +38,20 @@ pub(crate) async fn obtain_credentials(
     dialer: &Dialer,
     data_dir: &Path,
     release: &Release,
+    veto: Option<&FoundingVeto>,
     waits_for: &(dyn Fn(String) + Sync),
 ) -> Result<PeerCredentials, ClusterStartError> {
     let joining = Joining { introducer, dialer, data_dir, release };
     let mut report = Report::default();
     loop {
-        match introducer.board(|board| board.decide(Instant::now())) {
-            FoundingDecision::Found => return found().map_err(no_credentials(data_dir)),
-            FoundingDecision::Wait(reason) => report.waiting(&reason),
-            FoundingDecision::Join { cluster_id, addresses } => {
+        let vetoed = veto.and_then(|veto| veto.borrow().clone());
+        match (introducer.board(|board| board.decide(Instant::now())), vetoed) {
+            (FoundingDecision::Found, None) => return found().map_err(no_credentials(data_dir)),
+            (FoundingDecision::Found, Some(reason)) | (FoundingDecision::Wait(reason), None) => {
+                report.waiting(&reason);
+            }
+            (FoundingDecision::Wait(reason), Some(vetoed)) => report.waiting(&format!("{vetoed}; {reason}")),
+            (FoundingDecision::Join { cluster_id, addresses }, _) => {
                 match joining.join(&cluster_id, addresses).await? {
                     Ok(credentials) => return Ok(credentials),
                     Err(reason) => {
@@ -85,14 +91,13 @@ async fn ask_all(introducer: &Introducer, dialer: &Dialer, report: &mut Report) 
         instance: me.instance.clone().into(),
         ..HelloRequest::default()
     };
-    let asked = join_all(addresses.iter().map(|address| ask(dialer, address, &hello))).await;
+    let asked = join_all(addresses.iter().map(|address| ask(introducer, dialer, address, &hello))).await;
     let now = Instant::now();
     for (address, answers) in addresses.iter().zip(asked) {
         let problem = answers.iter().find_map(|answer| answer.as_ref().err());
         let silent = answers.iter().all(Result::is_err);
         match problem {
-            Some(DialError::Secret(differs)) => report.problem(address, &differs.to_string()),
-            Some(error) if silent => report.problem(address, &error.to_string()),
+            Some(error) if silent || matches!(error, DialError::Secret(_)) => report.problem(address, error),
             _ => report.answered(address),
         }
         let is_one_node = answers.len() == 1;
@@ -107,14 +112,26 @@ async fn ask_all(introducer: &Introducer, dialer: &Dialer, report: &mut Report) 
     }
 }
 
-/// Asks every node behind one address: a name may stand for several.
-async fn ask(dialer: &Dialer, address: &str, hello: &HelloRequest) -> Vec<Result<HelloResponse, DialError>> {
-    match Dialer::resolve(address).await {
-        Ok(found) => {
-            let each = |address| dialer.hello(address, HelloRequest { nonce: nonce(), ..hello.clone() });
-            join_all(found.into_iter().map(each)).await
-        }
+/// Asks every node behind one address: a name may stand for several. If it leads to none, the node of that name is
+/// asked where it has called from.
+async fn ask(
+    introducer: &Introducer,
+    dialer: &Dialer,
+    address: &str,
+    hello: &HelloRequest,
+) -> Vec<Result<HelloResponse, DialError>> {
+    let each = |address| dialer.hello(address, HelloRequest { nonce: nonce(), ..hello.clone() });
+    let answers = match Dialer::resolve(address).await {
+        Ok(found) => join_all(found.into_iter().map(each)).await,
         Err(error) => vec![Err(error)],
+    };
+    let Some(origin) = introducer.origin_of(address).filter(|_| answers.iter().all(Result::is_err)) else {
+        return answers;
+    };
+    match each(origin).await {
+        // Another node may have that IP address by now, and its answer says nothing about this one.
+        Ok(answer) if answer.address == address => vec![Ok(answer)],
+        _ => answers,
     }
 }
 
@@ -209,7 +226,12 @@ impl Joining<'_> {
 
     async fn ask(&self, address: &str, request: &JoinRequest) -> Result<JoinResponse, DialError> {
         let mut failure = DialError::Refused("the name has no address".to_owned());
-        for resolved in Dialer::resolve(address).await? {
+        let origin = self.introducer.origin_of(address);
+        let resolved = match Dialer::resolve(address).await {
+            Err(_unknown) if origin.is_some() => Vec::new(),
+            resolved => resolved?,
+        };
+        for resolved in resolved.iter().copied().chain(origin.filter(|origin| !resolved.contains(origin))) {
             let request = JoinRequest { nonce: nonce(), ..request.clone() };
             match self.dialer.join(resolved, request).await {
                 Ok(response) => return Ok(response),
@@ -255,11 +277,19 @@ impl Report {
         }
     }
 
-    fn problem(&mut self, address: &str, problem: &str) {
-        if self.problems.get(address).is_none_or(|known| known != problem) {
-            tracing::warn!(address, "a node cannot be asked about its cluster: {problem}");
-            self.problems.insert(address.to_owned(), problem.to_owned());
+    fn problem(&mut self, address: &str, error: &DialError) {
+        let problem = error.to_string();
+        if self.problems.get(address) == Some(&problem) {
+            return;
         }
+        match error {
+            DialError::Secret(_) => {
+                tracing::warn!(address, "a node cannot be asked about its cluster: {problem}");
+            }
+            // Nodes that found a cluster never start at the same moment.
+            _ => tracing::info!(address, "a node cannot be asked about its cluster: {problem}"),
+        }
+        self.problems.insert(address.to_owned(), problem);
     }
 
     /// What the node waits for, and what is wrong at each address.

@@ -12,8 +12,8 @@ use rookery_proto::rookery::cluster::v1::{
     Candidate, HelloRequest, HelloResponse, JoinRequest, JoinResponse,
 };
 use sha2::Sha256;
-use zeroize::Zeroizing;
 
+use crate::interface::options::SharedSecret;
 use crate::pki::SessionBinding;
 
 /// Length of a nonce in bytes.
@@ -21,7 +21,7 @@ pub(crate) const NONCE_BYTES: usize = 32;
 
 /// The shared secret of a cluster's nodes.
 #[derive(Clone)]
-pub(crate) struct JoinSecret(Zeroizing<Vec<u8>>);
+pub(crate) struct JoinSecret(SharedSecret);
 
 /// A proof was not made with this secret, on this connection, for this content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -87,7 +87,7 @@ impl Transcript {
 
 impl JoinSecret {
     /// The secret as it stands in its file.
-    pub(crate) fn new(secret: Zeroizing<Vec<u8>>) -> JoinSecret {
+    pub(crate) fn new(secret: SharedSecret) -> JoinSecret {
         JoinSecret(secret)
     }
 
@@ -162,7 +162,7 @@ impl JoinSecret {
     }
 
     fn begin(&self, role: ProofRole, binding: SessionBinding, nonce: &[u8]) -> Transcript {
-        let keyed = Hmac::<Sha256>::new_from_slice(&self.0).expect("a key of any length is taken");
+        let keyed = Hmac::<Sha256>::new_from_slice(&self.0.get()).expect("a key of any length is taken");
         Transcript(keyed).field(role.label()).field(binding).field(nonce)
     }
 
@@ -236,7 +236,7 @@ mod tests {
     const ELSEWHERE: SessionBinding = [2; 32];
 
     fn secret(text: &str) -> JoinSecret {
-        JoinSecret::new(Zeroizing::new(text.as_bytes().to_vec()))
+        JoinSecret::new(SharedSecret::new(text.as_bytes().to_vec().into()))
     }
 
     fn hello() -> HelloRequest {

@@ -20,6 +20,7 @@ use super::introduction::{Host, Introducer};
 use super::obtain::obtain_credentials;
 use super::proof::{JoinSecret, nonce, random};
 use crate::interface::formats::Release;
+use crate::interface::options::SharedSecret;
 use crate::interface::peer::BoxFuture;
 use crate::pki::{NodeKey, PeerCredentials, PeerIdentity, tls};
 use crate::storage::{credentials, join_request};
@@ -31,7 +32,7 @@ const SECRET: &str = "a secret of the cluster";
 const LIMIT: Duration = Duration::from_secs(30);
 
 fn secret(text: &str) -> JoinSecret {
-    JoinSecret::new(Zeroizing::new(text.as_bytes().to_vec()))
+    JoinSecret::new(SharedSecret::new(Zeroizing::new(text.as_bytes().to_vec())))
 }
 
 /// A listener that answers introductions, and the state behind it.
@@ -71,7 +72,7 @@ impl Peer {
         let (introducer, dialer) = (self.introducer.clone(), self.dialer.clone());
         let dir = self.dir.path().to_owned();
         tokio::spawn(async move {
-            obtain_credentials(&introducer, &dialer, &dir, &Release::default(), &drop).await.unwrap()
+            obtain_credentials(&introducer, &dialer, &dir, &Release::default(), None, &drop).await.unwrap()
         })
     }
 

@@ -53,7 +53,11 @@ impl Search {
                 continue;
             }
             let missing = self.search().await;
-            if !missing.is_empty() && reported.elapsed() >= REPORT {
+            let membership = Arc::clone(&self.raft.metrics().borrow().membership_config);
+            // A search takes seconds, in which a leader may have come.
+            if !self.heard.misses_leader(&self.raft) || has_majority(membership.voter_ids(), &missing) {
+                reported = Instant::now();
+            } else if reported.elapsed() >= REPORT {
                 reported = Instant::now();
                 tracing::warn!(
                     ?missing,
@@ -96,5 +100,27 @@ impl Search {
             Some((found, address.to_string()))
         });
         join_all(asked).await.into_iter().flatten().collect()
+    }
+}
+
+/// Whether the voters that answer can elect a leader, so that those that are missing are not what the cluster lacks.
+fn has_majority(voters: impl Iterator<Item = u64>, missing: &BTreeMap<u64, String>) -> bool {
+    let (gone, there): (Vec<u64>, Vec<u64>) = voters.partition(|voter| missing.contains_key(voter));
+    gone.is_empty() || there.len() > gone.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A leader that had just regained its quorum advised `cluster recover`, because the third voter was still away.
+    #[test]
+    fn missing_members_are_blamed_only_if_the_others_are_no_majority() {
+        let missing = |ids: &[u64]| ids.iter().map(|id| (*id, String::new())).collect();
+        assert!(has_majority(1..=3, &missing(&[3])));
+        assert!(has_majority(1..=3, &missing(&[3, 4, 5])), "learners do not count");
+        assert!(!has_majority(1..=3, &missing(&[2, 3])));
+        assert!(!has_majority(1..=2, &missing(&[2])));
+        assert!(has_majority(std::iter::empty(), &missing(&[])), "a new member knows nobody yet");
     }
 }

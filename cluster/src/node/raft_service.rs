@@ -8,6 +8,7 @@ use openraft::ServerState;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use rookery_proto::rookery::cluster::v1 as proto;
 use rookery_proto::rookery::cluster::v1::raft_server;
+use rookery_proto::transport::ConnectionInfo;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -24,6 +25,7 @@ use crate::proposer::intake::ProposalIntake;
 use crate::proposer::pause::Pause;
 use crate::reader::{NoIndex, ReadIndex};
 use crate::storage::disk::DiskGuard;
+use crate::transport::admission::PeerInfo;
 use crate::transport::authenticated;
 
 /// The service of replication. It exists before the node belongs to a cluster, and outlives its Raft cores.
@@ -184,7 +186,10 @@ impl raft_server::Raft for RaftService {
         request: Request<proto::RenewLeaseRequest>,
     ) -> Result<Response<proto::RenewLeaseResponse>, Status> {
         let from = authenticated(&request)?;
-        Ok(Response::new(self.liveness.answer(from, request.into_inner())))
+        let info = ConnectionInfo::get::<PeerInfo>(request.extensions());
+        let origins = info.map(|info| info.admission.origins.to_wire()).unwrap_or_default();
+        let answer = self.liveness.answer(from, request.into_inner());
+        Ok(Response::new(proto::RenewLeaseResponse { origins, ..answer }))
     }
 
     async fn read_index(

@@ -85,7 +85,7 @@ fn assemble(
     (replica, effects, service): (Box<AnyReplica>, Arc<Effects>, Arc<dyn PeerService>),
 ) -> SharedNode {
     let (local_member, commands) = (Arc::new(OnceLock::new()), Commands::new(&options, &guard));
-    let (admission, links) = (Arc::new(PeerAdmission::default()), Links::default());
+    let (admission, links) = (Arc::new(PeerAdmission::new(channels.origins().clone())), Links::default());
     let formats = options.release.formats;
     let applied =
         Applied::new(Arc::clone(&local_member), formats, effects, Arc::clone(&admission), links.clone());

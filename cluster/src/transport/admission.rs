@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Request, Status};
 
+use super::origins::Origins;
 use super::refusal::PeerRefusal;
 use crate::pki::{PeerIdentity, SessionBinding};
 
@@ -20,6 +21,8 @@ const LAST_WORDS: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct PeerAdmission {
     state: watch::Sender<State>,
+    /// From where the admitted nodes call.
+    pub(crate) origins: Origins,
 }
 
 #[derive(Debug, Default)]
@@ -59,11 +62,16 @@ pub(crate) fn authenticated<T>(request: &Request<T>) -> Result<u64, Status> {
 
 impl Default for PeerAdmission {
     fn default() -> PeerAdmission {
-        PeerAdmission { state: watch::channel(State::default()).0 }
+        PeerAdmission::new(Origins::default())
     }
 }
 
 impl PeerAdmission {
+    /// Admits nobody yet.
+    pub(crate) fn new(origins: Origins) -> PeerAdmission {
+        PeerAdmission { state: watch::channel(State::default()).0, origins }
+    }
+
     /// This node belongs to the cluster from now on.
     pub(crate) fn set_cluster(&self, cluster_id: &str) {
         self.state.send_modify(|state| state.cluster_id = Some(cluster_id.to_owned()));
@@ -71,6 +79,7 @@ impl PeerAdmission {
 
     /// The removed nodes have changed. Their connections end.
     pub(crate) fn set_removed(&self, removed: BTreeSet<u64>) {
+        self.origins.forget(&removed);
         self.state.send_if_modified(|state| {
             let changed = state.removed != removed;
             state.removed = removed;

@@ -9,6 +9,7 @@ use rustls::ClientConfig;
 use tonic::transport::Channel;
 
 use super::dial::{DialTarget, dial, lazy_channel};
+use super::origins::Origins;
 use crate::pki::name::server_name;
 
 /// What a channel is for. Each purpose has a connection of its own, so that bulk traffic never delays a heartbeat.
@@ -41,6 +42,7 @@ pub(crate) struct Channels {
 struct Inner {
     /// The address from which to dial.
     source: Option<IpAddr>,
+    origins: Origins,
     state: Mutex<State>,
 }
 
@@ -57,12 +59,17 @@ struct State {
 impl Channels {
     /// No channels yet. All will be dialled from `source`, if given.
     pub(crate) fn new(source: Option<IpAddr>) -> Channels {
-        Channels { inner: Arc::new(Inner { source, state: Mutex::default() }) }
+        Channels { inner: Arc::new(Inner { source, ..Inner::default() }) }
     }
 
     /// The address from which to dial.
     pub(crate) fn source(&self) -> Option<IpAddr> {
         self.inner.source
+    }
+
+    /// From where the members call; they are dialled there if their names fail.
+    pub(crate) fn origins(&self) -> &Origins {
+        &self.inner.origins
     }
 
     /// This node has become a member: what it presents from now on.
@@ -108,7 +115,9 @@ impl Channels {
     pub(crate) async fn answers_at(&self, node_id: u64, address: &str) -> bool {
         let target = self.target(&self.inner.state.lock(), node_id);
         match target {
-            Ok(target) => dial(DialTarget { address: address.to_owned(), ..target }).await.is_ok(),
+            Ok(target) => {
+                dial(DialTarget { address: address.to_owned(), elsewhere: None, ..target }).await.is_ok()
+            }
             Err(_no_member) => false,
         }
     }
@@ -140,6 +149,13 @@ impl Channels {
         let tls = state.tls.clone().ok_or(ChannelError::NoIdentity)?;
         let known = state.addresses.get(&node_id).ok_or(ChannelError::UnknownNode(node_id))?;
         let address = state.found.get(&node_id).unwrap_or(known).clone();
-        Ok(DialTarget { address, name: server_name(node_id), tls, source: self.inner.source })
+        let (origins, known) = (self.inner.origins.clone(), known.clone());
+        Ok(DialTarget {
+            address,
+            elsewhere: Some(Arc::new(move || origins.of(node_id, &known))),
+            name: server_name(node_id),
+            tls,
+            source: self.inner.source,
+        })
     }
 }

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either, select};
 use futures::{FutureExt as _, TryFutureExt as _};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
@@ -23,11 +23,16 @@ use crate::pki::{self, PeerIdentity, SessionBinding, session_binding};
 /// Name resolution, TCP and TLS together get this long.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long the address of a node is tried alone: one that a pod has left answers nothing, not even a refusal.
+const HEAD_START: Duration = Duration::from_millis(200);
+
 /// Where a connection goes, and how.
 #[derive(Clone)]
 pub(crate) struct DialTarget {
     /// `host:port`.
     pub(crate) address: String,
+    /// Where the node may be if it is not there. Asked at each attempt, because a channel keeps its target.
+    pub(crate) elsewhere: Option<Arc<dyn Fn() -> Option<SocketAddr> + Send + Sync>>,
     /// The name that the other end's certificate must carry.
     pub(crate) name: ServerName<'static>,
     pub(crate) tls: Arc<ClientConfig>,
@@ -38,10 +43,28 @@ pub(crate) struct DialTarget {
 /// Opens a connection.
 pub(crate) async fn dial(target: DialTarget) -> io::Result<TlsStream<TcpStream>> {
     let connecting = async {
-        let stream = connect(&target.address, target.source).await?;
-        TlsConnector::from(target.tls).connect(target.name, stream).await
+        let mut first = dial_at(&target, &target.address);
+        let Some(elsewhere) = target.elsewhere.as_ref().and_then(|find| find()) else { return first.await };
+        let elsewhere = elsewhere.to_string();
+        let second = dial_at(&target, &elsewhere);
+        match tokio::time::timeout(HEAD_START, &mut first).await {
+            Ok(Ok(stream)) => Ok(stream),
+            Ok(Err(error)) => second.await.or(Err(error)),
+            Err(_elapsed) => match select(first, second).await {
+                Either::Left((Ok(stream), _)) | Either::Right((Ok(stream), _)) => Ok(stream),
+                Either::Left((Err(error), second)) => second.await.or(Err(error)),
+                Either::Right((Err(_not_there), first)) => first.await,
+            },
+        }
     };
     tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(|_elapsed| io::ErrorKind::TimedOut)?
+}
+
+fn dial_at<'a>(target: &'a DialTarget, address: &'a str) -> BoxFuture<'a, io::Result<TlsStream<TcpStream>>> {
+    Box::pin(async move {
+        let stream = connect(address, target.source).await?;
+        TlsConnector::from(Arc::clone(&target.tls)).connect(target.name.clone(), stream).await
+    })
 }
 
 async fn connect(address: &str, source: Option<IpAddr>) -> io::Result<TcpStream> {
@@ -80,7 +103,7 @@ pub(crate) async fn introduction_channel(
 ) -> io::Result<(Channel, SessionBinding)> {
     let tls = pki::tls::introduction_client().map_err(io::Error::other)?;
     let name = pki::name::server_name(0);
-    let stream = dial(DialTarget { address: address.to_owned(), name, tls, source }).await?;
+    let stream = dial(DialTarget { address: address.to_owned(), elsewhere: None, name, tls, source }).await?;
     let binding = session_binding(stream.get_ref().1).map_err(io::Error::other)?;
     let mut stream = Some(stream);
     let once = move || ready(stream.take().ok_or_else(|| io::ErrorKind::NotConnected.into())).boxed();
@@ -96,7 +119,8 @@ pub(crate) async fn introduction_channel(
 pub(crate) async fn who_answers(address: SocketAddr, source: Option<IpAddr>) -> io::Result<PeerIdentity> {
     let tls = pki::tls::introduction_client().map_err(io::Error::other)?;
     let name = pki::name::server_name(0);
-    let stream = dial(DialTarget { address: address.to_string(), name, tls, source }).await?;
+    let stream =
+        dial(DialTarget { address: address.to_string(), elsewhere: None, name, tls, source }).await?;
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let certificate = certificate.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidData))?;
     PeerIdentity::of_certificate(certificate).map_err(io::Error::other)

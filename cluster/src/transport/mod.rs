@@ -2,12 +2,14 @@
 //!
 //! [`server`] accepts TLS connections and knows from their certificate which node calls ([`authenticated`]);
 //! [`admission`] decides which may, [`refusal`] encodes refusals that the caller acts on. [`dial`] connects,
-//! [`channels`] keeps the connections. [`ask`] carries questions of the owners of the nodes.
+//! also to the [`origins`] of members' calls; [`channels`] keeps the connections. [`ask`] carries questions of the
+//! owners of the nodes.
 
 pub(crate) mod admission;
 pub(crate) mod ask;
 pub(crate) mod channels;
 pub(crate) mod dial;
+pub(crate) mod origins;
 pub(crate) mod refusal;
 pub(crate) mod server;
 

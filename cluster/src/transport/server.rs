@@ -155,6 +155,9 @@ impl Acceptor {
         let identity = certificate.map(PeerIdentity::of_certificate).transpose().map_err(io::Error::other)?;
         let slots = if identity.is_some() { &self.members } else { &self.unknown };
         let slot = Arc::clone(slots).try_acquire_owned().map_err(io::Error::other)?;
+        if let Some(member) = identity.as_ref().filter(|identity| self.admission.check(identity).is_ok()) {
+            self.admission.origins.note(member.node_id, remote.ip());
+        }
         let refused = self.admission.until_refused(identity.as_ref().map(|identity| identity.node_id));
         let lifetime = if identity.is_some() { Duration::MAX } else { UNKNOWN_LIFETIME };
         let refused = Box::pin(async move {

@@ -4212,6 +4212,9 @@ pub struct DrainNodeRequest {
     /// Sessions ended per second; 0 means 500.
     #[prost(uint32, tag = "2")]
     pub sessions_per_second: u32,
+    /// What the caller waits for or has found; the node writes it into its log.
+    #[prost(string, tag = "3")]
+    pub note: ::prost::alloc::string::String,
 }
 impl ::prost::Name for DrainNodeRequest {
     const NAME: &'static str = "DrainNodeRequest";
@@ -4610,7 +4613,8 @@ pub mod node_service_client {
             self.inner.unary(req, path, codec).await
         }
         /// Ends some of the node's sessions at a bounded rate while it stays in service, so that their clients connect anew and a
-        /// load balancer gives them to nodes that have fewer. A call replaces the one before.
+        /// load balancer gives them to nodes that have fewer. Sessions of registries and live views stay. A call replaces the one
+        /// before.
         pub async fn shed(
             &mut self,
             request: impl tonic::IntoRequest<super::ShedNodeRequest>,
@@ -4777,7 +4781,8 @@ pub mod node_service_server {
             Output = Result<Response<super::EvacuateNodeResponse>, Status>,
         > + Send;
         /// Ends some of the node's sessions at a bounded rate while it stays in service, so that their clients connect anew and a
-        /// load balancer gives them to nodes that have fewer. A call replaces the one before.
+        /// load balancer gives them to nodes that have fewer. Sessions of registries and live views stay. A call replaces the one
+        /// before.
         fn shed(
             &self,
             request: Request<super::ShedNodeRequest>,

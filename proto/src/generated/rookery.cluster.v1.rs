@@ -316,7 +316,7 @@ impl ::prost::Name for RenewLeaseRequest {
         "type.googleapis.com/rookery.cluster.v1.RenewLeaseRequest".into()
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RenewLeaseResponse {
     #[prost(bool, tag = "1")]
     pub granted: bool,
@@ -339,6 +339,9 @@ pub struct RenewLeaseResponse {
     /// The sender's epoch is about to be ended: it gets no further lease in it.
     #[prost(bool, tag = "8")]
     pub giving_up: bool,
+    /// From where the members have called the leader: hints for those whose names lead nowhere yet.
+    #[prost(message, repeated, tag = "9")]
+    pub origins: ::prost::alloc::vec::Vec<MemberOrigin>,
 }
 impl ::prost::Name for RenewLeaseResponse {
     const NAME: &'static str = "RenewLeaseResponse";
@@ -348,6 +351,24 @@ impl ::prost::Name for RenewLeaseResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.cluster.v1.RenewLeaseResponse".into()
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemberOrigin {
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    /// An IP address, without a port.
+    #[prost(string, tag = "2")]
+    pub ip: ::prost::alloc::string::String,
+}
+impl ::prost::Name for MemberOrigin {
+    const NAME: &'static str = "MemberOrigin";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.MemberOrigin".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.MemberOrigin".into()
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -4,7 +4,7 @@
 pub struct Question {
     #[prost(
         oneof = "question::Question",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24, 30"
     )]
     pub question: ::core::option::Option<question::Question>,
 }
@@ -47,6 +47,9 @@ pub mod question {
         Backlogs(u32),
         #[prost(message, tag = "24")]
         Sessions(super::AskSessions),
+        /// SHA-256 of a token: whether the node's `security.admin_token_file` holds it.
+        #[prost(bytes, tag = "30")]
+        HoldsToken(::prost::bytes::Bytes),
     }
 }
 impl ::prost::Name for Question {
@@ -165,7 +168,7 @@ pub struct Answer {
     pub refused_code: i32,
     #[prost(
         oneof = "answer::Answer",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 20, 21, 22, 23"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 20, 21, 22, 23, 30"
     )]
     pub answer: ::core::option::Option<answer::Answer>,
 }
@@ -202,6 +205,8 @@ pub mod answer {
         RefusedClients(super::RefusedClients),
         #[prost(message, tag = "23")]
         Backlogs(super::Backlogs),
+        #[prost(bool, tag = "30")]
+        HoldsToken(bool),
     }
 }
 impl ::prost::Name for Answer {

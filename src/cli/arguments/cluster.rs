@@ -43,7 +43,8 @@ clusters, that is within three seconds. A short lease wants nodes that are never
     /// Spread clients evenly over the nodes: ends sessions on nodes that have more than their share, at a bounded rate
     #[command(after_help = "\
 The clients come back through the load balancer, which may give some of them to the same node again: look at the status, \
-and repeat the command if it was too many. A node that is draining or does not serve is left alone.")]
+and repeat the command if it was too many. A node that is draining or does not serve is left alone. Devices move \
+first, then clients of brokers, those with wildcards or shared subscriptions last. Sessions of registries stay.")]
     Rebalance {
         /// Sessions ended per second on each node
         #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=100_000))]

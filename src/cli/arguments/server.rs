@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use clap::builder::BoolishValueParser;
 
 use super::text::TextArguments;
 
@@ -63,6 +64,9 @@ pub struct ServeArguments {
     /// Further names and addresses by which clients reach this node, for the certificate that it makes
     #[arg(long, value_name = "HOST,...", value_delimiter = ',', conflicts_with = "tls_cert")]
     pub tls_names: Option<Vec<String>>,
+    /// Write nothing but the log: neither the listeners nor `ready` on standard output
+    #[arg(long, env = "ROOKERY_LOG_ONLY", hide_env_values = true, value_parser = BoolishValueParser::new())]
+    pub log_only: bool,
 }
 
 /// Try everything out: a node in a temporary directory, with devices that exchange messages

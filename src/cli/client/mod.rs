@@ -262,9 +262,15 @@ impl Client {
     }
 
     async fn connect(&mut self) -> Result<Channel, CliError> {
-        let channel = match self.tls.clone() {
-            Some(tls) => self.endpoint.connect_with_connector(tls.connector()).await,
-            None => self.endpoint.connect().await,
+        let mut backoff = RETRY;
+        let channel = loop {
+            let Some(tls) = self.tls.clone() else { break self.endpoint.connect().await };
+            match self.endpoint.connect_with_connector(tls.clone().connector()).await {
+                Err(error) if Obstacle::of(&error) != Obstacle::Other && tls.awaits_renewal() => {
+                    tokio::time::sleep(backoff.next_delay()).await;
+                }
+                connected => break connected,
+            }
         };
         let channel = channel.map_err(|error| self.unreachable(&error))?;
         self.channel = Some(channel.clone());

@@ -3,9 +3,10 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use hyper_util::rt::TokioIo;
+use rookery_engine::clock;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -13,7 +14,7 @@ use tokio_rustls::client::TlsStream;
 use tonic::codegen::http::Uri;
 use tower::Service;
 
-use super::trust::recognizing;
+use super::trust::{pinned_since, recognizing};
 use crate::error::CliError;
 
 /// Ports to try if the address has none: the default of `serve`, and that of earlier releases, where a proxy may
@@ -26,6 +27,9 @@ pub const PORTS_OF_URL: &[u16] = &[443];
 /// If a port does not answer within this time, the next one is tried.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// How long after a certificate file was written its server may still present the one before.
+const RENEWAL_MAX: Duration = Duration::from_secs(10);
+
 /// How to reach a server over TLS; clones share the configuration.
 #[derive(Clone)]
 pub struct TlsConnection {
@@ -34,6 +38,8 @@ pub struct TlsConnection {
     name: Option<ServerName<'static>>,
     /// Tried in this order if the address has none.
     ports: &'static [u16],
+    /// When the trusted file was written, if it holds the server's own certificate.
+    pinned_since: Option<SystemTime>,
 }
 
 impl TlsConnection {
@@ -49,7 +55,15 @@ impl TlsConnection {
                 value: name.to_owned(),
             })
         });
-        Ok(Self { connector: TlsConnector::from(Arc::new(config)), name: name.transpose()?, ports })
+        let (connector, pinned_since) =
+            (TlsConnector::from(Arc::new(config)), ca_file.and_then(pinned_since));
+        Ok(Self { connector, name: name.transpose()?, ports, pinned_since })
+    }
+
+    /// Whether a certificate that is refused may be the one that the server is about to replace by the trusted one.
+    pub fn awaits_renewal(&self) -> bool {
+        let age = self.pinned_since.and_then(|since| clock::system_time().duration_since(since).ok());
+        age.is_some_and(|age| age < RENEWAL_MAX)
     }
 
     /// Opens connections for the HTTP library.
@@ -60,7 +74,7 @@ impl TlsConnection {
     + Send
     + 'static {
         tower::service_fn(move |uri: Uri| {
-            let TlsConnection { connector, name, ports } = self.clone();
+            let TlsConnection { connector, name, ports, .. } = self.clone();
             async move {
                 let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
                 let name = match name {

@@ -5,8 +5,10 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use rookery_engine::input::file;
+use rookery_engine::verify::certificate::is_authority;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
@@ -63,6 +65,12 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, CliErro
     let text = file::chain(path).map_err(CliError::reading(path))?;
     let chain = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
     chain.map_err(|error| CliError::NotDone(format!("{}: {error}", path.display())))
+}
+
+/// When the file was written, if it begins with the certificate of a server and not with that of a CA.
+pub fn pinned_since(path: &Path) -> Option<SystemTime> {
+    let is_pinned = !is_authority(certificates(path).ok()?.first()?);
+    is_pinned.then(|| file::expand(path).metadata().ok()?.modified().ok())?
 }
 
 #[derive(Debug)]

@@ -1,15 +1,16 @@
 //! `rookery node leave`: removes a node gracefully and for good.
 
 mod hold;
+mod patience;
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rookery_engine::clock;
 use rookery_engine::store::departure;
 use serde_json::json;
-use tonic::Code;
 
+use self::patience::may_pass;
 use super::CommandContext;
 use crate::arguments::cluster::Confirmed;
 use crate::error::CliError;
@@ -20,12 +21,15 @@ use crate::output::value::Value;
 const CLUSTER: &str = "rookery.admin.v1.ClusterService";
 const NODE: &str = "rookery.admin.v1.NodeService";
 
-/// Time between two attempts to be removed.
+/// Time between two attempts.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Longest time in which Kubernetes is asked. It is also at most a quarter of the command's time: the rest is for
-/// draining.
+/// Longest time in which a hook tries to reach its node, and then Kubernetes. Each gets at most a quarter of the
+/// command's time: the rest is for draining.
 const ASKING_MAX: Duration = Duration::from_secs(60);
+
+/// How long a node tries to leave a cluster whose voters may have been stopped with it.
+const DISPENSABLE_MAX: Duration = Duration::from_secs(15);
 
 /// How a node leaves.
 pub(super) struct Leave<'a> {
@@ -45,44 +49,37 @@ impl CommandContext {
     /// do without it.
     pub(super) async fn leave(&mut self, leave: &Leave<'_>, if_scaled_down: bool) -> Result<(), CliError> {
         let begun = clock::monotonic();
-        let fate = match if_scaled_down {
-            false => PodFate::Surplus,
-            true => kubernetes::fate(ASKING_MAX.min(leave.limit / 4)).await.unwrap_or_else(|error| {
-                note(&format!("{error}; the node stays a member"));
-                error.assumed_fate()
-            }),
-        };
-        let asking = begun.elapsed();
-        let details = self.client.call(NODE, "GetStatus", json!({})).await?;
-        let details = Value::facts(&details, self.format.spelling())?;
-        let name = details.get("status").map(|status| status.text("name")).filter(|name| !name.is_empty());
-        let node = name.ok_or_else(|| CliError::Answer("a node without a name".to_owned()))?.to_owned();
-        if !if_scaled_down {
+        let patience = ASKING_MAX.min(leave.limit / 4);
+        // A person sees a failure at once, and can try again.
+        let node = self.own_name(if if_scaled_down { patience } else { Duration::ZERO }).await?;
+        let fate = if if_scaled_down {
+            self.ask_kubernetes(&node, leave, patience).await
+        } else {
             let question =
                 format!("{node} leaves its cluster for good, and its clients look for other nodes. Go on?");
             leave.confirmed.ask(&question)?;
+            PodFate::Surplus
+        };
+        self.tell(leave, &format!("{node} waits until its sessions have ended")).await;
+        let drained = self.drain_patiently(&node, leave, begun).await;
+        if let Err(error) = &drained {
+            self.tell(leave, &error.to_string()).await;
         }
-        let drained = self.drain(&node, leave.rate, Some(leave.limit.saturating_sub(asking))).await;
         if fate == PodFate::Returns {
-            self.wait_for_others(&node, leave.limit.saturating_sub(begun.elapsed())).await;
+            self.wait_for_others(&node, leave, begun).await;
         }
-        if fate != PodFate::Surplus {
-            return drained.map(|_| note(&format!("{node} is drained and stays a member")));
+        if matches!(fate, PodFate::Returns | PodFate::Stopped) {
+            drained?;
+            self.tell(leave, &format!("{node} is drained and stays a member")).await;
+            return Ok(());
         }
-        if let Err(error) = drained {
-            note(&error.to_string());
-        }
-        loop {
-            match self.client.call(CLUSTER, "RemoveMember", json!({ "node": node })).await {
-                Ok(_) => break,
-                // The answer may be lost with the connection to the cluster.
-                Err(_) if self.is_removed().await => break,
-                Err(error) if may_pass(&error) && begun.elapsed() < leave.limit => {
-                    note(&format!("{error}; trying again"))
-                }
-                Err(error) => return Err(error),
+        if fate == PodFate::Dispensable {
+            let brief = Leave { limit: leave.limit.min(begun.elapsed() + DISPENSABLE_MAX), ..*leave };
+            if self.remove_patiently(&node, &brief, begun).await.is_err() {
+                return Ok(());
             }
-            tokio::time::sleep(AGAIN).await;
+        } else {
+            self.remove_patiently(&node, leave, begun).await?;
         }
         note(&format!("{node} was removed from its cluster"));
         match leave.data_dir {
@@ -102,19 +99,45 @@ impl CommandContext {
 }
 
 impl CommandContext {
+    async fn ask_kubernetes(&mut self, node: &str, leave: &Leave<'_>, patience: Duration) -> PodFate {
+        self.tell(leave, &format!("{node} asks Kubernetes whether its pod comes back")).await;
+        match kubernetes::fate(patience).await {
+            Ok(fate) => fate,
+            Err(error) => {
+                self.tell(leave, &format!("{error}; the node stays a member")).await;
+                error.assumed_fate()
+            }
+        }
+    }
+
+    /// Removes the node from its cluster within what is left of the command's time.
+    async fn remove_patiently(
+        &mut self,
+        node: &str,
+        leave: &Leave<'_>,
+        begun: Instant,
+    ) -> Result<(), CliError> {
+        loop {
+            match self.client.call(CLUSTER, "RemoveMember", json!({ "node": node })).await {
+                Ok(_) => return Ok(()),
+                // The answer may be lost with the connection to the cluster.
+                Err(_) if self.is_removed().await => return Ok(()),
+                Err(error) if may_pass(&error) && begun.elapsed() < leave.limit => {
+                    self.tell(leave, &format!("{error}; trying again")).await;
+                }
+                Err(error) => {
+                    self.tell(leave, &format!("{node} stays a member: {error}")).await;
+                    return Err(error);
+                }
+            }
+            self.pause_and_reconnect().await;
+        }
+    }
+
     /// Whether the node knows that it was removed.
     async fn is_removed(&mut self) -> bool {
         let details = self.client.call(NODE, "GetStatus", json!({})).await;
         let details = details.and_then(|details| Value::facts(&details, self.format.spelling()));
         details.is_ok_and(|details| matches!(details.get("removed"), Some(Value::Bool(true))))
-    }
-}
-
-/// Whether the cluster may be able to remove the node on a retry: leadership may still be moving, for example.
-fn may_pass(error: &CliError) -> bool {
-    match error {
-        CliError::Refused { code, .. } => matches!(code, Code::FailedPrecondition | Code::Unavailable),
-        CliError::Unreachable { .. } => true,
-        _ => false,
     }
 }

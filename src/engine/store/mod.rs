@@ -47,8 +47,8 @@ pub use recovery::PartitionRecovery;
 pub use replica::ApplyObserver;
 pub use rookery_cluster::{
     AskError, Barrier, BoxFuture, ClusterEvent, ClusterMember, EffectGuard, Effects, FileOwner, Formats,
-    Lease, LeaseState, LinkLoad, LinkSource, Links, MemberRole, MembershipError, NoPeers, NodeState,
-    NodeStatus, PeerOptions, PeerService, ReadError, Recovered, Release, now_ns,
+    FoundingVeto, Lease, LeaseState, LinkLoad, LinkSource, Links, MemberRole, MembershipError, NoPeers,
+    NodeState, NodeStatus, PeerOptions, PeerService, ReadError, Recovered, Release, SharedSecret, now_ns,
 };
 pub use sessions::{ChangedSubscriptions, OpenedSession};
 

@@ -92,6 +92,11 @@ pub(crate) fn outline(der: &[u8]) -> Option<(&[u8], X509Certificate<'_>)> {
     X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok()
 }
 
+/// Whether it is the certificate of a CA, and not that of a server or client.
+pub fn is_authority(der: &[u8]) -> bool {
+    X509CertificateParser::new().parse(der).is_ok_and(|(_, certificate)| certificate.is_ca())
+}
+
 /// SHA-256 of a certificate's DER form, the key to look its owner up.
 pub fn sha256(der: &[u8]) -> [u8; 32] {
     Sha256::digest(der).into()

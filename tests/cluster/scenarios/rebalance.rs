@@ -6,14 +6,21 @@ use super::{on_three_nodes, site::Site};
 
 const CLIENTS: usize = 30;
 
+/// It took a node's first sessions whatever their kind, and so ended all back ends at once.
 #[test]
-fn a_node_with_too_many_clients_gives_away_what_is_above_its_share() {
+fn a_node_with_too_many_clients_gives_away_devices_and_keeps_back_ends() {
     on_three_nodes(|cluster| {
         run(async {
             let site = Site::create(cluster).await;
+            let mut back_ends = Vec::new();
+            for _ in 0..3 {
+                back_ends.push(site.subscriber(1, &site.registry, &site.topic("events")).await);
+                back_ends.push(site.subscriber(1, &site.broker, "plant/#").await);
+            }
             let mut clients = Vec::new();
-            for _ in 0..CLIENTS {
-                clients.push(site.connect(1, &site.registry).await);
+            while back_ends.len() + clients.len() < CLIENTS {
+                clients.push(site.connect(1, &site.device).await);
+                clients.push(site.connect(1, &site.broker).await);
             }
             let sessions = |node: usize| {
                 let status = cluster.status(0).ok()?;
@@ -37,6 +44,9 @@ fn a_node_with_too_many_clients_gives_away_what_is_above_its_share() {
             assert!(cluster.is_ready(1), "it stayed in service");
             let ended = futures::future::join_all(clients.iter_mut().map(is_ended)).await;
             assert_eq!(ended.iter().filter(|ended| **ended).count(), 20);
+            assert!(ended.iter().step_by(2).all(|ended| *ended), "devices go first: {ended:?}");
+            let ended = futures::future::join_all(back_ends.iter_mut().map(is_ended)).await;
+            assert_eq!(ended, [false; 6]);
             site.connect(1, &site.registry).await.fence().await;
         });
     });

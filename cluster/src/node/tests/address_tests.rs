@@ -1,6 +1,14 @@
-//! All members have other addresses than the log says.
+//! Members have other addresses than the log or DNS says.
 
+use std::net::TcpListener;
+use std::path::Path;
+
+use bytes::Bytes;
+
+use super::membership_tests::{self, Peer, listener, settings, start_release};
 use super::testbed::{Machines, until};
+use crate::interface::formats::Formats;
+use crate::interface::options::PeerOptions;
 
 /// A cluster whose addresses had all changed never had a leader again: each node dialled where the others had been.
 #[tokio::test(flavor = "multi_thread")]
@@ -24,4 +32,77 @@ async fn members_that_changed_places_find_each_other() {
     };
     until("new addresses in the log", is_known).await;
     machines.shutdown().await;
+}
+
+/// Where the name `localhost:PORT` leads: connections are taken and never answered, as at an address that a pod has
+/// left.
+struct StaleName {
+    _silent: TcpListener,
+    port: u16,
+}
+
+impl StaleName {
+    fn new() -> StaleName {
+        let (silent, _) = listener();
+        StaleName { port: silent.local_addr().unwrap().port(), _silent: silent }
+    }
+
+    fn address(&self) -> String {
+        format!("localhost:{}", self.port)
+    }
+
+    /// Starts a node that advertises this name and listens at `ip`.
+    async fn start(&self, ip: &str, dir: &Path, join: &[String], expect_voters: Option<u8>) -> Peer {
+        let socket = TcpListener::bind((ip, self.port)).unwrap();
+        let options = PeerOptions { advertise: self.address(), ..settings(socket, join, expect_voters) };
+        start_release(&format!("n{}", self.port), dir, options, Formats::new(1, 1)).await
+    }
+}
+
+async fn until_all_serve_and_reach_each_other(peers: &[&Peer]) {
+    for from in peers {
+        membership_tests::until("a lease", || from.node.lease().is_valid()).await;
+    }
+    for from in peers {
+        for to in peers.iter().filter(|to| to.id() != from.id()) {
+            let is_linked = || from.node.links().load(to.id()).is_connected;
+            membership_tests::until(&format!("a link from {} to {}", from.id(), to.id()), is_linked).await;
+        }
+        from.node.propose(Bytes::from_static(b"one")).await.unwrap();
+    }
+}
+
+/// New and restarted pods waited half a minute, until DNS caches had forgotten where they were not.
+#[tokio::test(flavor = "multi_thread")]
+async fn members_whose_names_lead_elsewhere_are_dialled_where_they_call_from() {
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let (socket, address) = listener();
+    let first = start_release("first", dirs[0].path(), settings(socket, &[], None), Formats::new(1, 1)).await;
+    let (names, join) = ([StaleName::new(), StaleName::new()], [address]);
+    let second = names[0].start("127.0.0.2", dirs[1].path(), &join, None).await;
+    let third = names[1].start("127.0.0.3", dirs[2].path(), &join, None).await;
+    until_all_serve_and_reach_each_other(&[&first, &second, &third]).await;
+    third.end().await;
+    let moved = names[1].start("127.0.0.4", dirs[2].path(), &join, None).await;
+    until_all_serve_and_reach_each_other(&[&first, &second, &moved]).await;
+    for peer in [first, second, moved] {
+        peer.end().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_is_founded_with_a_node_whose_name_leads_elsewhere() {
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let (name, (one, at_one), (two, at_two)) = (StaleName::new(), listener(), listener());
+    let join = [at_one, at_two, name.address()];
+    let formats = Formats::new(1, 1);
+    // Their names come last, so they have to ask the third for admission.
+    let one = start_release("y", dirs[0].path(), settings(one, &join, Some(3)), formats).await;
+    let two = start_release("z", dirs[1].path(), settings(two, &join, Some(3)), formats).await;
+    let founder = name.start("127.0.0.2", dirs[2].path(), &join, Some(3)).await;
+    until_all_serve_and_reach_each_other(&[&founder, &one, &two]).await;
+    assert_eq!(founder.id(), 1);
+    for peer in [founder, one, two] {
+        peer.end().await;
+    }
 }

@@ -10,7 +10,7 @@ use super::disk_tests::Counter;
 use super::*;
 use crate::interface::formats::Formats;
 use crate::interface::lease::{LeaseState, REMOVED};
-use crate::interface::options::PeerOptions;
+use crate::interface::options::{PeerOptions, SharedSecret};
 use crate::interface::peer::{MemberRole, NoPeers};
 use crate::recovery::recover::unsafe_new_cluster;
 use crate::storage::ownership::FileOwner;
@@ -52,7 +52,8 @@ pub(super) fn settings(
         expect_voters,
         voters: None,
         never_votes: false,
-        join_secret: Zeroizing::new(b"the secret of the tests".to_vec()),
+        join_secret: SharedSecret::new(Zeroizing::new(b"the secret of the tests".to_vec())),
+        founding_veto: None,
         lease: Some(Duration::from_secs(5)),
     }
 }

@@ -17,7 +17,7 @@ use crate::entries::raft::{Raft, RaftMember};
 use crate::interface::disk_space::{DiskProbe, DiskSpace};
 use crate::interface::effects::Effects;
 use crate::interface::options::NodeOptions;
-use crate::interface::options::PeerOptions;
+use crate::interface::options::{PeerOptions, SharedSecret};
 use crate::interface::peer::BoxFuture;
 use crate::interface::peer::LinkSource;
 use crate::interface::peer::PeerService;
@@ -151,7 +151,8 @@ pub(super) fn peers(address: &str) -> PeerOptions {
         expect_voters: None,
         voters: None,
         never_votes: false,
-        join_secret: Zeroizing::new(b"0123456789abcdef".to_vec()),
+        join_secret: SharedSecret::new(Zeroizing::new(b"0123456789abcdef".to_vec())),
+        founding_veto: None,
         lease: Some(Duration::from_secs(5)),
     }
 }

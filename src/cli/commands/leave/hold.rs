@@ -3,40 +3,33 @@
 //! Kubernetes replaces pods even if one is already down: two of three voters would be gone, and no client would be
 //! served until one of them was back.
 
-use std::time::Duration;
+use std::time::Instant;
 
-use rookery_engine::clock;
 use serde_json::json;
 
+use super::Leave;
 use crate::commands::CommandContext;
 use crate::error::CliError;
-use crate::output::note;
 use crate::output::value::Value;
 use crate::resource::entries;
 
 const CLUSTER: &str = "rookery.admin.v1.ClusterService";
 
-/// How often the cluster is polled.
-const POLL: Duration = Duration::from_secs(1);
-
 impl CommandContext {
-    /// Returns when the cluster can go on without `node`, or after `limit`.
-    pub(in crate::commands) async fn wait_for_others(&mut self, node: &str, limit: Duration) {
-        let begun = clock::monotonic();
+    /// Returns when the cluster can go on without `node`, or when the command's time is over.
+    pub(super) async fn wait_for_others(&mut self, node: &str, leave: &Leave<'_>, begun: Instant) {
         let mut told = false;
-        loop {
-            // A failed call counts as no majority: the unreachable node may be one of the missing voters.
-            if self.others_suffice(node).await.unwrap_or(false) {
-                return;
+        // A failed call counts as no majority: the unreachable node may be one of the missing voters.
+        while !self.others_suffice(node).await.unwrap_or(false) {
+            if begun.elapsed() >= leave.limit {
+                let text = format!("{node} ends although the others have no majority without it");
+                return self.tell(leave, &text).await;
             }
-            if begun.elapsed() >= limit {
-                return note(&format!("{node} ends although the others have no majority without it"));
+            if !std::mem::replace(&mut told, true) {
+                let text = format!("{node} waits for another voter: the others have no majority without it");
+                self.tell(leave, &text).await;
             }
-            if !told {
-                note(&format!("{node} waits for another voter: the others have no majority without it"));
-                told = true;
-            }
-            tokio::time::sleep(POLL).await;
+            self.pause_and_reconnect().await;
         }
     }
 

@@ -27,13 +27,17 @@ pub async fn watch(lease: Lease, shards: Shards, gate: Arc<ConnectGate>, drop_af
                 let reason = reason(&lease);
                 tracing::warn!(target: LOG_TARGET, reason, "this node serves no clients: it has lost its cluster");
             }
+            FenceAction::Begins => tracing::info!(target: LOG_TARGET, "this node serves clients"),
             FenceAction::Serves => tracing::info!(target: LOG_TARGET, "this node serves clients again"),
             FenceAction::Drop => {
-                tracing::warn!(
-                    target: LOG_TARGET,
-                    after_s = drop_after.as_secs(),
-                    "all clients are dropped: the cluster is gone"
-                );
+                // A node that still waits for its cluster has lost nothing, and says elsewhere what it waits for.
+                if fence.has_served {
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        after_s = drop_after.as_secs(),
+                        "all clients are dropped: the cluster is gone"
+                    );
+                }
                 for shard in shards.iter() {
                     shard.control(Control::CloseAll(CloseReason::Fenced));
                 }
@@ -57,6 +61,7 @@ pub fn reason(lease: &Lease) -> String {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FenceAction {
     None,
+    Begins,
     Fenced,
     Serves,
     Drop,
@@ -73,9 +78,11 @@ struct Fence {
 impl Fence {
     fn look(&mut self, serves: bool, now: Instant, drop_after: Duration) -> FenceAction {
         if serves {
-            let was_fenced = self.since.take().is_some() && self.has_served;
-            *self = Self { has_served: true, ..Self::default() };
-            return if was_fenced { FenceAction::Serves } else { FenceAction::None };
+            return match std::mem::replace(self, Self { has_served: true, ..Self::default() }) {
+                Self { has_served: false, .. } => FenceAction::Begins,
+                Self { since: Some(_), .. } => FenceAction::Serves,
+                Self { since: None, .. } => FenceAction::None,
+            };
         }
         let Some(since) = self.since else {
             self.since = Some(now);
@@ -100,7 +107,7 @@ mod tests {
         let mut look =
             |serves, second| fence.look(serves, start + Duration::from_secs(second), Duration::from_secs(30));
         let starting = [look(false, 0), look(false, 1), look(true, 2)];
-        assert_eq!(starting, [FenceAction::None, FenceAction::None, FenceAction::None]);
+        assert_eq!(starting, [FenceAction::None, FenceAction::None, FenceAction::Begins]);
         let short = [look(false, 10), look(false, 39), look(true, 40)];
         assert_eq!(short, [FenceAction::Fenced, FenceAction::None, FenceAction::Serves]);
         let long = [look(false, 50), look(false, 79), look(false, 80), look(false, 200), look(true, 201)];

@@ -1,0 +1,226 @@
+//! The administrator's token that the operator gives in a file: a new one replaces those that the file held before.
+//!
+//! Each node puts the token of its own file in force, and records in its data directory which tokens the file has held,
+//! so that a change while it was stopped counts too. It revokes an earlier one as soon as no other member has that in
+//! its file: while a change reaches the nodes one by one, the commands on each of them keep working. Both steps are
+//! commands that every release can apply.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use parking_lot::Mutex;
+use prost::Message as _;
+use rookery_engine::domain::id::TokenId;
+use rookery_engine::domain::token::TokenHash;
+use rookery_engine::input;
+use rookery_engine::store::{ClusterMember, Store, StoreError};
+use rookery_proto::rookery::node::v1::{Answer, Question, answer, question};
+use tokio::time::{sleep, timeout};
+
+use super::NodeStartError;
+use super::secret_file::{LOOK_INTERVAL, SecretFile, write_secret};
+use crate::api::access::hash_secret;
+
+/// The file in the data directory with the hashes of the tokens that the token file has held, one a line, newest last.
+const HISTORY_FILE: &str = "token-file.history";
+
+/// Tokens in that history; the oldest are forgotten.
+const HISTORY_MAX: usize = 32;
+
+/// An operator's token that is shorter than this causes a warning.
+const TOKEN_BYTES_ADVISED: usize = 16;
+
+/// How long another member may take to say whether it has a token.
+const REPLY_MAX: Duration = Duration::from_secs(2);
+
+/// The token that this node's file holds, for other members that ask; clones share it.
+#[derive(Clone, Default)]
+pub struct HeldToken(Arc<Mutex<Option<TokenHash>>>);
+
+impl HeldToken {
+    /// Whether it is the token with this hash.
+    pub fn is(&self, hash: &[u8]) -> bool {
+        self.0.lock().is_some_and(|held| held == hash)
+    }
+}
+
+/// Keeps the tokens of the cluster in step with one node's token file.
+pub struct TokenFile {
+    file: SecretFile,
+    store: Arc<Store>,
+    held: HeldToken,
+    history_path: PathBuf,
+    current: TokenHash,
+    /// What the file held before, oldest first.
+    earlier: Vec<TokenHash>,
+    /// Whether the cluster has still to be told of the current token. One that an operator revokes stays revoked while
+    /// the node runs.
+    is_new: bool,
+    /// What the log has last said is in the way.
+    obstacle: Option<String>,
+}
+
+impl TokenFile {
+    /// Reads the file and its history.
+    pub fn open(
+        path: &Path,
+        data_dir: &Path,
+        store: Arc<Store>,
+        held: HeldToken,
+    ) -> Result<Self, NodeStartError> {
+        let (file, history_path) = (SecretFile::new(path), data_dir.join(HISTORY_FILE));
+        let current = read_token(path)?;
+        let recorded = input::file::text(&history_path).unwrap_or_default();
+        let earlier = recorded.lines().filter_map(from_hexadecimal).collect();
+        let mut this =
+            Self { file, store, held, history_path, current, earlier, is_new: true, obstacle: None };
+        if this.earlier.last() == Some(&current) {
+            this.earlier.retain(|hash| *hash != current);
+        } else {
+            this.record();
+        }
+        *this.held.0.lock() = Some(current);
+        Ok(this)
+    }
+
+    /// Puts the file's token in force unless that was done.
+    ///
+    /// # Errors
+    /// The cluster has not stored it.
+    pub async fn put_in_force(&mut self) -> Result<(), StoreError> {
+        if self.is_new {
+            let token = self.store.catalog().ensure_token_of_file(self.current).await?;
+            tracing::info!(token = %token.id, "the token of the token file is in force");
+            self.is_new = false;
+        }
+        Ok(())
+    }
+
+    /// Runs as long as the node.
+    pub async fn run(mut self) {
+        let lease = self.store.lease();
+        loop {
+            if self.file.has_changed() {
+                self.read_again();
+            }
+            // Without a lease the catalog may be old, and nothing can be stored.
+            if lease.is_valid() {
+                let obstacle = self.step().await.err();
+                if let Some(new) = obstacle.as_ref().filter(|_| obstacle != self.obstacle) {
+                    tracing::info!("{new}");
+                }
+                self.obstacle = obstacle;
+            }
+            // A node that gets its lease is ready, so its token must not wait for the next look.
+            tokio::select! {
+                () = sleep(LOOK_INTERVAL) => {}
+                () = lease.until_valid(), if !lease.is_valid() => {}
+            }
+        }
+    }
+
+    fn read_again(&mut self) {
+        match read_token(self.file.path()) {
+            Ok(hash) if hash == self.current => {}
+            Ok(hash) => {
+                self.earlier.push(std::mem::replace(&mut self.current, hash));
+                *self.held.0.lock() = Some(hash);
+                self.is_new = true;
+                self.record();
+            }
+            Err(error) => tracing::error!(%error, "the new token cannot be used; the old one stays"),
+        }
+    }
+
+    fn record(&mut self) {
+        self.earlier.retain(|hash| *hash != self.current);
+        self.earlier.drain(..self.earlier.len().saturating_sub(HISTORY_MAX - 1));
+        let lines: Vec<String> = self.earlier.iter().chain([&self.current]).map(to_hexadecimal).collect();
+        if let Err(error) = write_secret(&self.history_path, &lines.join("\n")) {
+            tracing::warn!(%error, "a token that is replaced while this node is stopped will stay valid");
+        }
+    }
+
+    /// Does what is due, or says what is in the way.
+    async fn step(&mut self) -> Result<(), String> {
+        let stored = self.put_in_force().await;
+        stored.map_err(|error| format!("the token of the token file is not in force yet: {error}"))?;
+        let mut outcome = Ok(());
+        // An earlier token may also come back: with a backup, or with a node that starts with an old file.
+        for (hash, id) in self.earlier.iter().filter_map(|hash| Some((hash, self.made_by_a_node(hash)?))) {
+            if let Err(reason) = self.revoke(hash, &id).await {
+                outcome =
+                    Err(format!("the earlier token {id} of the token file stays valid for now: {reason}"));
+            }
+        }
+        outcome
+    }
+
+    /// The token with this hash, unless a person has created it: that one is theirs to revoke.
+    fn made_by_a_node(&self, hash: &TokenHash) -> Option<TokenId> {
+        let token = self.store.catalog().read(|catalog| catalog.token_by_hash(hash).cloned())?;
+        token.created_by.is_empty().then(|| token.id.clone())
+    }
+
+    async fn revoke(&self, hash: &TokenHash, id: &TokenId) -> Result<(), String> {
+        let (own_id, members) =
+            (self.store.status().borrow().node_id, Arc::clone(&self.store.members().borrow()));
+        // A node that is down must not keep a token alive. If it starts with the old file, it brings the token back.
+        let others = members.iter().filter(|member| member.node_id != own_id && member.epoch.is_some());
+        let objections = join_all(others.map(|member| self.objection(member, hash))).await;
+        let objections: Vec<String> = objections.into_iter().flatten().collect();
+        if !objections.is_empty() {
+            return Err(objections.join("; "));
+        }
+        match self.store.catalog().revoke_token(id.clone()).await {
+            Ok(_) => tracing::info!(token = %id, "an earlier token of the token file was revoked"),
+            // Another node was quicker.
+            Err(_) if self.made_by_a_node(hash).is_none() => {}
+            Err(error) => return Err(error.to_string()),
+        }
+        Ok(())
+    }
+
+    /// Why a token has to stay for the sake of this member.
+    async fn objection(&self, member: &ClusterMember, hash: &TokenHash) -> Option<String> {
+        let question = Question { question: Some(question::Question::HoldsToken(hash.to_vec().into())) };
+        let reply = timeout(REPLY_MAX, self.store.ask(member.node_id, question.encode_to_vec().into())).await;
+        let reply = reply.ok().and_then(Result::ok).and_then(|bytes| Answer::decode(bytes).ok());
+        let reason = match reply.map(|reply| reply.answer) {
+            Some(Some(answer::Answer::HoldsToken(false))) => return None,
+            Some(Some(answer::Answer::HoldsToken(true))) => "has it in its file",
+            Some(_) => "runs an older release, which reads its file only when it starts",
+            None => "does not answer",
+        };
+        Some(format!("{} {reason}", member.name))
+    }
+}
+
+fn read_token(file: &Path) -> Result<TokenHash, NodeStartError> {
+    let what = || format!("token file {}", file.display());
+    let text = input::file::text(file).map_err(NodeStartError::system(what()))?;
+    let token = text.trim();
+    if token.is_empty() {
+        let error = input::file::invalid("must hold a token, and is empty");
+        return Err(NodeStartError::System { what: what(), error });
+    }
+    if token.len() < TOKEN_BYTES_ADVISED {
+        tracing::warn!(
+            file = %file.display(),
+            "the administrator's token has fewer than {TOKEN_BYTES_ADVISED} characters and can be guessed: put a longer one \
+             there, such as the output of `openssl rand -hex 32`"
+        );
+    }
+    Ok(hash_secret(token.as_bytes()))
+}
+
+fn to_hexadecimal(hash: &TokenHash) -> String {
+    hash.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn from_hexadecimal(line: &str) -> Option<TokenHash> {
+    let byte = |place: usize| u8::from_str_radix(line.get(place..place + 2)?, 16).ok();
+    (0..line.len()).step_by(2).map(byte).collect::<Option<Vec<u8>>>()?.try_into().ok()
+}
