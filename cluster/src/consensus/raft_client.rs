@@ -16,7 +16,7 @@ use rookery_proto::rookery::cluster::v1::raft_client::RaftClient;
 use rookery_proto::rookery::cluster::v1::{SnapshotChunk, SnapshotHead};
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::transport::Channel;
@@ -33,6 +33,8 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// Time between calls to a node that cannot be reached.
 const BACKOFF: Duration = Duration::from_millis(200);
+/// A member that is out of reach for less is not worth a warning: one that was just admitted is still opening its log.
+const OUTAGE_MIN: Duration = Duration::from_secs(3);
 
 type CallError = RPCError<u64, RaftMember, RaftError<u64>>;
 
@@ -45,8 +47,21 @@ pub(crate) struct RaftClients {
 pub(crate) struct RaftPeer {
     channels: Channels,
     target: u64,
-    /// Whether the last call to replicate was answered.
-    is_reached: bool,
+    /// `None` if the last call to replicate was answered.
+    outage: Option<Outage>,
+}
+
+/// A time in which no call to replicate was answered.
+struct Outage {
+    since: Instant,
+    is_logged: bool,
+}
+
+impl Outage {
+    /// Whether to warn of a call that has failed now: once, when the outage has lasted.
+    fn is_due(&mut self, now: Instant) -> bool {
+        now - self.since >= OUTAGE_MIN && !std::mem::replace(&mut self.is_logged, true)
+    }
 }
 
 /// Why a call failed.
@@ -64,7 +79,7 @@ impl RaftNetworkFactory<TypeConfig> for RaftClients {
     type Network = RaftPeer;
 
     async fn new_client(&mut self, target: u64, _peer: &RaftMember) -> RaftPeer {
-        RaftPeer { channels: self.channels.clone(), target, is_reached: true }
+        RaftPeer { channels: self.channels.clone(), target, outage: None }
     }
 }
 
@@ -90,16 +105,14 @@ impl RaftPeer {
 
     /// Logs once that a member is unreachable, and once that it is back.
     fn note_reached(&mut self, failure: Option<&dyn std::error::Error>) {
-        match failure {
-            Some(error) if self.is_reached => {
+        let now = Instant::now();
+        if let Some(error) = failure {
+            if self.outage.get_or_insert(Outage { since: now, is_logged: false }).is_due(now) {
                 tracing::warn!(node_id = self.target, %error, "a member is out of reach of replication");
             }
-            None if !self.is_reached => {
-                tracing::info!(node_id = self.target, "a member is back in reach of replication");
-            }
-            _ => {}
+        } else if self.outage.take().is_some_and(|outage| outage.is_logged) {
+            tracing::info!(node_id = self.target, "a member is back in reach of replication");
         }
-        self.is_reached = failure.is_none();
     }
 
     async fn ask_vote(&self, request: &VoteRequest<u64>) -> Result<VoteResponse<u64>, CallFailure> {
@@ -224,4 +237,18 @@ async fn read_chunks(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Every first start of a cluster warned of the members that it had just admitted.
+    #[test]
+    fn an_outage_is_warned_of_once_and_only_if_it_lasts() {
+        let since = Instant::now();
+        let mut outage = Outage { since, is_logged: false };
+        let due = [0, 1, 3, 4].map(|second| outage.is_due(since + Duration::from_secs(second)));
+        assert_eq!(due, [false, false, true, false]);
+    }
 }
