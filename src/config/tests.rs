@@ -347,3 +347,14 @@ fn the_documentation_has_each_key_with_its_default_and_range() {
         }
     }
 }
+
+#[test]
+fn a_node_stores_if_it_may_vote_unless_it_says_otherwise() {
+    let storage = |text: &str| with_file(text).map(|config| config.queues.storage);
+    let edge = "cluster.vote = false\ncluster.join = ['n1:8550']\n";
+    assert!(storage("queues.zone = ''").is_ok_and(|it| it.stores && it.zone.is_empty()));
+    assert!(storage(edge).is_ok_and(|it| !it.stores));
+    assert!(storage(&format!("{edge}queues.store = true")).is_ok_and(|it| it.stores));
+    let problems = storage("queues.replicas = 4\nqueues.zone = 'a b'").expect_err("two mistakes").0;
+    assert_eq!(problems.iter().map(|it| &it.key).collect::<Vec<_>>(), ["queues.replicas", "queues.zone"]);
+}

@@ -31,10 +31,12 @@ async fn publish(node: &Node, login: &str, numbers: impl Iterator<Item = u8>) {
     }
 }
 
-fn restored(file: &Path) -> Node {
+/// A new node with what a backup of `old` has, and the file of its token.
+fn restored(old: &Node, file: &Path) -> Node {
     let data = janitor::new_directory("restored-");
     let output = bare(&["backup", "restore"]).arg(file).arg("--to").arg(&data).output().expect("it starts");
     assert!(output.status.success(), "{}", text(&output.stderr));
+    fs::write(data.join("admin.token"), old.admin_token()).expect("it is written");
     Node::start_in(BINARY, &data, &[])
 }
 
@@ -63,11 +65,11 @@ fn sessions_and_groups_get_what_waited_also_from_a_backup_of_what_was_restored()
         let made = back_up(&node, &first);
         assert_eq!([&made["sessions"], &made["queued_messages"]], [3, 3 * u64::from(MESSAGES)], "{made}");
 
-        let node = restored(&first);
+        let node = restored(&node, &first);
         publish(&node, &login, MESSAGES..MESSAGES + 1).await;
         assert_eq!(back_up(&node, &second)["content_hash"], made["content_hash"]);
 
-        let node = restored(&second);
+        let node = restored(&node, &second);
         publish(&node, &login, MESSAGES + 1..MESSAGES + 2).await;
         let node = node.kill_and_restart();
         for (client_id, ..) in SUBSCRIBERS {

@@ -18,7 +18,7 @@ use super::checkpoint::{Checkpoints, JobDone, Jobs};
 use super::core::{GroupCore, Surroundings};
 use super::export::Exports;
 use super::group::Group;
-use super::intake::SnapshotIntake;
+use super::intake::PieceIntake;
 use super::leadership::Leadership;
 use super::options::PartitionOptions;
 use super::owner::{Asker, node_of};
@@ -66,7 +66,7 @@ pub(super) struct Groups {
     /// Numbers calls and Raft cores.
     serial: u64,
     deferred: VecDeque<FrameItem>,
-    intake: SnapshotIntake,
+    intake: PieceIntake,
     exports: Exports,
 }
 
@@ -96,7 +96,7 @@ impl Groups {
             sync_observer: Arc::clone(&options.sync_observer),
             calls: BTreeMap::new(),
             deferred: VecDeque::new(),
-            intake: SnapshotIntake::new(options.move_bytes_per_second, around.peers.now),
+            intake: PieceIntake::new(options.move_bytes_per_second, around.peers.now),
             exports: Exports::default(),
         }
     }

@@ -14,7 +14,7 @@ const AHEAD: Duration = Duration::from_millis(100);
 /// A transfer whose next piece stays away for so long loses its turn.
 const STALLED: Duration = Duration::from_secs(3);
 
-pub(super) struct SnapshotIntake {
+pub(super) struct PieceIntake {
     bytes_per_second: u64,
     /// At most one piece of each partition, the oldest first.
     waiting: VecDeque<FrameItem>,
@@ -24,10 +24,10 @@ pub(super) struct SnapshotIntake {
     paid_at: Instant,
 }
 
-impl SnapshotIntake {
-    pub(super) fn new(bytes_per_second: u64, now: Instant) -> SnapshotIntake {
+impl PieceIntake {
+    pub(super) fn new(bytes_per_second: u64, now: Instant) -> PieceIntake {
         let bytes_per_second = bytes_per_second.max(1);
-        SnapshotIntake { bytes_per_second, waiting: VecDeque::new(), current: None, paid_at: now }
+        PieceIntake { bytes_per_second, waiting: VecDeque::new(), current: None, paid_at: now }
     }
 
     /// Takes a piece. If another of its partition waits, the sender has given that one up.
@@ -74,7 +74,7 @@ mod tests {
     #[test]
     fn one_snapshot_arrives_at_a_time_and_at_its_rate() {
         let start = Instant::now();
-        let (mut intake, at) = (SnapshotIntake::new(1000, start), |ms| start + Duration::from_millis(ms));
+        let (mut intake, at) = (PieceIntake::new(1000, start), |ms| start + Duration::from_millis(ms));
         [piece(1, 0, false), piece(2, 0, false)].into_iter().for_each(|item| intake.offer(item));
         assert_eq!(intake.next(at(0)), Some(piece(1, 0, false)));
         assert_eq!(intake.next(at(1000)), None, "it is not the turn of the other");
@@ -87,7 +87,7 @@ mod tests {
     #[test]
     fn a_sender_that_stalls_loses_its_turn_and_a_repeated_piece_keeps_its_place() {
         let start = Instant::now();
-        let mut intake = SnapshotIntake::new(u64::MAX, start);
+        let mut intake = PieceIntake::new(u64::MAX, start);
         let pieces = [piece(1, 0, false), piece(2, 5, false), piece(3, 0, true), piece(2, 0, true)];
         pieces.into_iter().for_each(|item| intake.offer(item));
         assert_eq!([intake.next(start), intake.next(start)], [Some(piece(1, 0, false)), None]);

@@ -5,7 +5,7 @@
 //! * from outside: [`owner`] is the machine and what it is told, [`handle`] takes commands and requests, and
 //!   [`environment`] is all that touches the world, for which [`system`] is the real one; [`options`] are the settings;
 //! * one node: [`host`] is the loop, [`peers`] what it hears and says, [`client`] the way to the leaders, and
-//!   [`groups`] the replicas with their [`storage`], [`checkpoint`]s, the [`intake`] of snapshots, and their [`export`];
+//!   [`groups`] the replicas with their [`storage`], [`checkpoint`]s, [`intake`] of snapshots and [`export`];
 //! * one replica: [`group`] joins its [`core`] with [`election`], [`leadership`] and [`transfer`] of snapshots;
 //! * after a disaster: a [`survivor`] is continued, also one that comes from a [`backup`];
 //! * below Raft: [`raft`] has its types and [`adapters`] its network and machine, over [`log`], [`applied`] and

@@ -1,8 +1,8 @@
 //! Backups: a snapshot of one node, kept outside of the cluster, and a new cluster made out of it.
 //!
 //! A snapshot file has everything that is replicated, at one log index, under a checksum, so a backup is that
-//! file, perhaps with an attachment. What it says about nodes is of no use in another cluster: [`restore`] makes a directory that looks like one of
-//! a former member and lets it continue alone, see [`crate::recovery::recover`].
+//! file, perhaps with an attachment. What it says about nodes is of no use in another cluster: [`restore`] makes a
+//! directory that looks like one of a former member and lets it continue alone, see [`crate::recovery::recover`].
 
 use std::fs;
 use std::io::{self, BufRead, Read};

@@ -139,8 +139,8 @@ pub enum NodeCommand {
     },
     /// Move a node's replicas of the queues to other nodes, and give it no new ones; it goes on serving clients
     Evacuate(EvacuateArguments),
-    /// Drain and evacuate a node and remove it from its cluster, for good; its data directory is marked, so that its next start
-    /// joins anew
+    /// Drain and evacuate a node and remove it from its cluster, for good; its data directory is marked, so that its
+    /// next start joins anew
     #[command(
         after_help = "On the node's own machine, with its --data-dir; it goes on running and serves nobody. Kubernetes \
         calls this with --if-scaled-down before it ends a pod."

@@ -2,6 +2,7 @@
 
 mod hold;
 mod patience;
+mod replicas;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -67,6 +68,7 @@ impl CommandContext {
         }
         if fate == PodFate::Returns {
             self.wait_for_others(&node, leave, begun).await;
+            self.wait_for_replicas(&node, leave, begun).await;
         }
         if matches!(fate, PodFate::Returns | PodFate::Stopped) {
             drained?;
@@ -79,6 +81,7 @@ impl CommandContext {
                 return Ok(());
             }
         } else {
+            self.hand_over_replicas(&node, leave, begun).await;
             self.remove_patiently(&node, leave, begun).await?;
         }
         note(&format!("{node} was removed from its cluster"));

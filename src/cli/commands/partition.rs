@@ -8,7 +8,6 @@ use rookery_proto::rookery::admin::v1 as pb;
 use serde_json::json;
 
 use super::CommandContext;
-use super::cluster::NODE;
 use crate::arguments::Format;
 use crate::arguments::cluster::EvacuateArguments;
 use crate::arguments::queue::PartitionCommand;
@@ -18,6 +17,7 @@ use crate::output::value::Value;
 use crate::output::{counted, note, print_object, remark};
 use crate::resource::{entries, typed};
 
+const NODE: &str = "rookery.admin.v1.NodeService";
 const PARTITIONS: &str = "rookery.admin.v1.PartitionService";
 
 /// How often the progress of moves is asked for.
@@ -110,30 +110,35 @@ impl CommandContext {
         for node in if nodes.is_empty() { &own[..] } else { nodes } {
             names.push(self.set_evacuated(node, (!cancel).then(|| duration.unwrap_or(0).into())).await?);
         }
+        if !(*cancel || *no_wait) {
+            self.wait_until_evacuated(&names, Duration::from_secs(*timeout)).await?;
+        }
+        print_object(self.format, &Value::Object(Vec::new()))
+    }
+
+    async fn wait_until_evacuated(&mut self, names: &[String], limit: Duration) -> Result<(), CliError> {
         let (begun, mut told) = (clock::monotonic(), 0);
-        while !(*cancel || *no_wait) {
+        loop {
             let list = self.partitions().await?;
-            let left = replicas_on(&list, &names);
+            let left = replicas_on(&list, names);
             if left == 0 {
                 if list.partitions.iter().any(|partition| partition.wanted.len() < 3) {
                     note(
                         "warning: fewer than three nodes store now, so the queues survive the loss of no node",
                     );
                 }
-                break;
+                return Ok(());
             }
             let text = format!("{} left", counted(left, "replica"));
-            if begun.elapsed().as_secs() >= *timeout {
-                return Err(CliError::NotDone(format!(
-                    "{text}, which go on moving; `rookery partition list` shows them"
-                )));
+            if begun.elapsed() >= limit {
+                let text = format!("{text}, which go on moving; `rookery partition list` shows them");
+                return Err(CliError::NotDone(text));
             }
             if std::mem::replace(&mut told, left) != left {
                 note(&text);
             }
             tokio::time::sleep(MOVE_POLL).await;
         }
-        print_object(self.format, &Value::Object(Vec::new()))
     }
 }
 

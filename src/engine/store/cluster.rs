@@ -1,5 +1,6 @@
 //! The cluster that the store belongs to: its members, their health, and changes of both.
 
+use std::fmt::Display;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -14,6 +15,9 @@ use zeroize::Zeroizing;
 
 use super::departure;
 use super::open::{STORAGE_DIRECTORY, Store};
+use super::planner::replica_hosts;
+use super::recovery::{self, PartitionRecovery};
+use crate::domain::catalog::Command;
 
 impl Store {
     /// The members, now and whenever they change.
@@ -51,6 +55,32 @@ impl Store {
     pub async fn remove_node(&self, node_id: u64) -> Result<ChangeReport, MembershipError> {
         self.make_dispensable(node_id).await?;
         self.node.remove(node_id).await
+    }
+
+    /// Gives up the replicas of the nodes that are down, where partitions have no majority without them.
+    ///
+    /// # Errors
+    /// [`MembershipError::Unavailable`] if that cannot be found out or stored.
+    pub async fn recover_partitions(&self, is_dry: bool) -> Result<Vec<PartitionRecovery>, MembershipError> {
+        let unavailable = |reason: &dyn Display| MembershipError::Unavailable { reason: reason.to_string() };
+        self.catalog().catch_up(None).await.map_err(|error| unavailable(&error))?;
+        let before = self.catalog().view();
+        let hosts = replica_hosts(&before, &self.members().borrow());
+        let changes = recovery::of_stuck(&before, &hosts, &self.queues().status())
+            .ok_or_else(|| unavailable(&"not every node that serves has told yet which replicas it has"))?;
+        let recoveries: Vec<_> =
+            changes.iter().filter_map(|change| recovery::describe(&before, change)).collect();
+        if !is_dry && !changes.is_empty() {
+            let command = Command::Place(changes);
+            self.catalog().propose_essential(&command).await.map_err(|error| unavailable(&error))?;
+            let after = self.catalog().view();
+            let mut numbers = recoveries.iter().map(|it| usize::from(it.partition));
+            if numbers.any(|it| before.placements()[it].voters == after.placements()[it].voters) {
+                return Err(unavailable(&"the placement has changed meanwhile"));
+            }
+            recovery::log(&before, &command);
+        }
+        Ok(recoveries)
     }
 
     /// Makes a learner a voter.

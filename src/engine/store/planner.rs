@@ -18,7 +18,7 @@ const SETTINGS_WAIT: Duration = Duration::from_secs(2);
 /// What to do now.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum PlanStep {
-    Propose(Command),
+    Propose(Box<Command>),
     /// Nothing, but time or heartbeats may change that.
     LookAgain,
     /// Nothing until the catalog or the members change.
@@ -70,7 +70,7 @@ impl Planner {
         }
         let mut hosts = replica_hosts(catalog, members);
         if let Some(command) = outdated(catalog, &hosts) {
-            return PlanStep::Propose(command);
+            return PlanStep::Propose(command.into());
         }
         // Else the partitions would be founded on the quickest node, and move at once.
         let is_untold = catalog.epochs().any(|(node, _)| catalog.storage_of(node).is_none());
@@ -89,7 +89,7 @@ impl Planner {
             changes = plan(catalog.placements(), size, &hosts, rand::random);
         }
         match changes.is_empty() {
-            false => PlanStep::Propose(Command::Place(changes)),
+            false => PlanStep::Propose(Command::Place(changes).into()),
             true if is_counting || is_searching || catalog.evacuations().next().is_some() => {
                 PlanStep::LookAgain
             }
@@ -122,4 +122,54 @@ fn outdated(catalog: &Catalog, hosts: &[ReplicaHost]) -> Option<Command> {
     ended
         .map(|(node, _)| Command::Evacuate { node, until: None })
         .or_else(|| left().map(|(node, _)| Command::SetStorage { node, settings: None }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::catalog::Record;
+    use crate::domain::placement::node_of;
+
+    /// Nodes 1 to 4, of which the first three vote, with one partition that is not placed yet.
+    fn cluster(stores: [Option<bool>; 4]) -> (Catalog, Vec<ClusterMember>) {
+        let partitions = Record::Partitions { taken: vec![0.into()].into(), placements: Vec::new().into() };
+        let epochs = (1..=4).map(|node| Record::Epoch { node, epoch: 1 });
+        let settings = (1..).zip(stores).filter_map(|(node, stores)| {
+            Some(Record::Storage {
+                node,
+                settings: StorageSettings { stores: stores?, ..Default::default() },
+            })
+        });
+        let member = |node_id| {
+            let role = if node_id < 4 { MemberRole::Voter } else { MemberRole::Learner };
+            ClusterMember { node_id, name: String::new(), address: String::new(), role, epoch: Some(1) }
+        };
+        let catalog = Catalog::from_records(1, epochs.chain([partitions]).chain(settings)).unwrap();
+        (catalog, (1..=4).map(member).collect())
+    }
+
+    fn placed(step: PlanStep) -> Vec<u32> {
+        let PlanStep::Propose(command) = step else { return Vec::new() };
+        let Command::Place(changes) = *command else { panic!("{command:?}") };
+        changes[0].wanted.iter().copied().map(node_of).collect()
+    }
+
+    #[test]
+    fn the_voters_store_only_if_nobody_wants_to() {
+        for (stores, nodes) in [([false, true, false, true], &[2, 4][..]), ([false; 4], &[1, 2, 3])] {
+            let (catalog, members) = cluster(stores.map(Some));
+            let step =
+                Planner::default().step(&catalog, &members, &PartitionStatus::default(), clock::monotonic());
+            assert_eq!(placed(step), nodes);
+        }
+    }
+
+    #[test]
+    fn the_first_plan_waits_briefly_for_a_node_that_has_not_told_its_settings() {
+        let ((catalog, members), start) =
+            (cluster([Some(true), None, Some(true), Some(true)]), clock::monotonic());
+        let (mut planner, status) = (Planner::default(), PartitionStatus::default());
+        assert_eq!(planner.step(&catalog, &members, &status, start), PlanStep::LookAgain);
+        assert_eq!(placed(planner.step(&catalog, &members, &status, start + SETTINGS_WAIT)), [1, 3, 4]);
+    }
 }

@@ -2,11 +2,8 @@
 //!
 //! That happens by itself when the lost nodes are no members any more, and at an operator's word while they still are.
 
-use rookery_cluster::MembershipError;
 use rookery_cluster::partitions::PartitionStatus;
 
-use super::open::Store;
-use super::planner::replica_hosts;
 use crate::domain::catalog::{Catalog, Command};
 use crate::domain::placement::plan::{HostPresence, ReplicaHost};
 use crate::domain::placement::{Placement, PlacementChange, PlacementKind, node_of};
@@ -62,7 +59,25 @@ pub(super) fn of_lost(
     (ready.filter_map(|it| change(*it, hosts, status)).collect(), !lost.is_empty())
 }
 
-fn describe(catalog: &Catalog, change: &PlacementChange) -> Option<PartitionRecovery> {
+/// The changes for the partitions that have no leader, and no majority among the nodes that serve. `None` while not all
+/// of those have told which replicas they have.
+pub(super) fn of_stuck(
+    catalog: &Catalog,
+    hosts: &[ReplicaHost],
+    status: &PartitionStatus,
+) -> Option<Vec<PlacementChange>> {
+    let is_stuck = |(partition, placement): &(u16, &Placement)| {
+        let holds =
+            |node| status.held.iter().any(|it| (it.partition, it.node_id) == (*partition, u64::from(node)));
+        status.leaders.get(usize::from(*partition)) == Some(&None) && !placement.keeps_majority(holds)
+    };
+    let stuck = (0..).zip(catalog.placements()).filter(is_stuck);
+    let is_known = catalog.placements().is_empty() || is_searched(catalog, status);
+    is_known.then(|| stuck.filter_map(|it| change(it, hosts, status)).collect())
+}
+
+/// What a change loses, if it is a recovery. `catalog` is the one before it.
+pub(super) fn describe(catalog: &Catalog, change: &PlacementChange) -> Option<PartitionRecovery> {
     let kept = match change.kind {
         PlacementKind::Continue(replica) => Some(replica),
         PlacementKind::Restart => None,
@@ -102,48 +117,5 @@ pub(super) fn log(catalog: &Catalog, command: &Command) {
             sessions,
             "no replica of these partitions is left: they begin anew, and their sessions have ended"
         );
-    }
-}
-
-impl Store {
-    /// Recovers the partitions that have no leader, and no majority among the nodes that serve.
-    ///
-    /// # Errors
-    /// [`MembershipError::Unavailable`] if that cannot be found out or stored.
-    pub async fn recover_partitions(&self, is_dry: bool) -> Result<Vec<PartitionRecovery>, MembershipError> {
-        let unavailable = |reason: String| MembershipError::Unavailable { reason };
-        self.catalog().catch_up(None).await.map_err(|error| unavailable(error.to_string()))?;
-        let (catalog, status) = (self.catalog().view(), self.queues().status());
-        if !catalog.placements().is_empty() && !is_searched(&catalog, &status) {
-            return Err(unavailable(
-                "not every node that serves has told yet which replicas it has".to_owned(),
-            ));
-        }
-        let hosts = replica_hosts(&catalog, &self.members().borrow());
-        let is_stuck = |(partition, placement): &(u16, &Placement)| {
-            let holds = |node: u32| {
-                status.held.iter().any(|it| it.partition == *partition && it.node_id == u64::from(node))
-            };
-            status.leaders.get(usize::from(*partition)) == Some(&None) && !placement.keeps_majority(holds)
-        };
-        let stuck = (0..).zip(catalog.placements()).filter(is_stuck);
-        let changes: Vec<_> = stuck.filter_map(|it| change(it, &hosts, &status)).collect();
-        let recoveries = changes.iter().filter_map(|change| describe(&catalog, change)).collect();
-        if !is_dry && !changes.is_empty() {
-            let command = Command::Place(changes.clone());
-            self.catalog()
-                .propose_essential(&command)
-                .await
-                .map_err(|error| unavailable(error.to_string()))?;
-            let is_made = |now: &Catalog, change: &PlacementChange| {
-                let voters = |of: &Catalog| of.placements()[usize::from(change.partition)].voters.clone();
-                voters(now) != voters(&catalog)
-            };
-            if !self.catalog().read(|now| changes.iter().all(|change| is_made(now, change))) {
-                return Err(unavailable("the placement has changed meanwhile".to_owned()));
-            }
-            log(&catalog, &command);
-        }
-        Ok(recoveries)
     }
 }

@@ -1,8 +1,8 @@
 //! What changes in a partition that is continued from a survivor, or from a backup.
 //!
-//! The lost replicas may have given out further numbers, and acknowledgements of those may still be on their way. So all
-//! numbers are raised beyond them, and no place is taken twice. The stamps may be of a catalog that was further, or of
-//! another cluster's, so none stays above the present.
+//! The lost replicas may have given out further numbers, and acknowledgements of those may still be on their way. So
+//! all numbers are raised beyond them, and no place is taken twice. The stamps may be of a catalog that was further, or
+//! of another cluster's, so none stays above the present.
 
 use std::ops::Range;
 

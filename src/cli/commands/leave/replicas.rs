@@ -1,0 +1,89 @@
+//! A node that goes waits for the queues: until its replicas have moved or, if it comes back, until the others are
+//! current. If time runs out it goes all the same; partitions may then pause, and lose nothing.
+
+use std::time::{Duration, Instant};
+
+use rookery_proto::rookery::admin::v1 as pb;
+
+use super::Leave;
+use crate::commands::CommandContext;
+use crate::commands::partition::{MOVE_POLL, replicas_on};
+use crate::output::counted;
+
+/// For how long after the command's time the node stays evacuated, in case its removal is still under way.
+const EVACUATED_LONGER: Duration = Duration::from_secs(90);
+
+impl CommandContext {
+    /// Moves the node's replicas away. A quarter of the command's time is kept for the removal, which is refused if the
+    /// partitions still need them.
+    pub(super) async fn hand_over_replicas(&mut self, node: &str, leave: &Leave<'_>, begun: Instant) {
+        let (names, mut is_marked) = ([node.to_owned()], false);
+        while begun.elapsed() < leave.limit.mul_f32(0.75) {
+            // A release without queues does not know the call.
+            let Ok(list) = self.partitions().await else { return };
+            let left = replicas_on(&list, &names);
+            if left == 0 {
+                return;
+            }
+            if !std::mem::replace(&mut is_marked, true) {
+                let duration = leave.limit + EVACUATED_LONGER;
+                if let Err(error) = self.set_evacuated(node, Some(duration.as_secs())).await {
+                    return self.tell(leave, &format!("{node} keeps its replicas: {error}")).await;
+                }
+                self.tell(leave, &format!("{node} waits until its {} have moved", counted(left, "replica")))
+                    .await;
+            }
+            tokio::time::sleep(MOVE_POLL).await;
+        }
+    }
+
+    /// Returns when no partition would pause without the node, or when the command's time is over.
+    pub(super) async fn wait_for_replicas(&mut self, node: &str, leave: &Leave<'_>, begun: Instant) {
+        let mut is_told = false;
+        while let Ok(list) = self.partitions().await {
+            let needy = list.partitions.iter().filter(|partition| needs(partition, node)).count() as u64;
+            if needy == 0 {
+                return;
+            }
+            let needy = counted(needy, "partition");
+            if begun.elapsed() >= leave.limit {
+                return self
+                    .tell(leave, &format!("{node} ends although {needy} will pause without it"))
+                    .await;
+            }
+            if !std::mem::replace(&mut is_told, true) {
+                self.tell(leave, &format!("{node} waits until other replicas of {needy} are current")).await;
+            }
+            tokio::time::sleep(MOVE_POLL).await;
+        }
+    }
+}
+
+/// Whether a partition that works would stop without `node`, although waiting could help.
+fn needs(partition: &pb::Partition, node: &str) -> bool {
+    let pb::Partition { replicas, missing, behind, leader, .. } = partition;
+    let others = || replicas.iter().filter(|other| *other != node);
+    let current = others().filter(|other| !missing.contains(other) && !behind.contains(other)).count();
+    let majority = replicas.len() / 2 + 1;
+    !leader.is_empty() && (majority..replicas.len()).contains(&others().count()) && current < majority
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn partition(replicas: &str, missing: &str, behind: &str) -> pb::Partition {
+        let [replicas, missing, behind] =
+            [replicas, missing, behind].map(|it| it.chars().map(String::from).collect());
+        pb::Partition { replicas, missing, behind, leader: "a".to_owned(), ..pb::Partition::default() }
+    }
+
+    #[test]
+    fn a_node_is_needed_while_another_replica_is_away_or_behind() {
+        assert!(needs(&partition("abc", "b", ""), "a") && needs(&partition("abc", "", "c"), "a"));
+        assert!(!needs(&partition("abc", "", "a"), "a") && !needs(&partition("abcde", "b", ""), "a"));
+        assert!(!needs(&partition("abc", "b", ""), "d"), "it has no replica of it");
+        assert!(!needs(&partition("ab", "", ""), "a"), "waiting cannot help");
+        assert!(!needs(&pb::Partition { leader: String::new(), ..partition("abc", "bc", "") }, "a"));
+    }
+}
