@@ -7,6 +7,7 @@ import contextlib
 import json
 import os
 import pathlib
+import re
 import subprocess
 import sys
 import tarfile
@@ -56,6 +57,12 @@ def from_deb(packages, directory):
     assert "rookery" in accounts and (directory / "etc/rookery").stat().st_mode & 0o7777 == 0o2750
     unit = (directory / "lib/systemd/system/rookery.service").read_text()
     assert "ExecStart=/usr/bin/rookery " in unit
+    # The README once linked to a guide that the package lacked.
+    pages = directory / "usr/share/doc/rookery"
+    for page in pages.rglob("*.md"):
+        linked = [page.parent / it for it in re.findall(r"\]\(([^):#]+)[#)]", page.read_text())]
+        missing = [it for it in linked if it.resolve().is_relative_to(pages.resolve() / "docs") and not it.exists()]
+        assert not missing, (page, missing)
     # Whoever installs it again, as an upgrade does, keeps what they have written.
     settings = directory / "etc/rookery/rookery.toml"
     settings.write_text(settings.read_text() + "# mine\n")
