@@ -1,9 +1,8 @@
-//! The deployment files: valid manifests, and a cluster that is scaled and restarted as Kubernetes would.
+//! The deployment files: valid manifests, packages that work, and the chart on a real Kubernetes.
 //!
 //! The work is done by Python programs beside this file, because their tools are: Helm and the schemas of Kubernetes
 //! come from PyPI, and the devices are Paho's.
 
-use std::env;
 use std::path::Path;
 
 use rookery_harness::{janitor, script};
@@ -26,11 +25,6 @@ fn the_manifests_are_valid_and_agree_with_each_other() {
 }
 
 #[test]
-fn an_upgrade_scales_nobody_back_and_replaces_no_secret() {
-    python("upgrades.py", &[&path("deploy/helm/rookery")]);
-}
-
-#[test]
 fn the_packages_install_outside_of_the_checkout_and_work() {
     let directory = janitor::new_directory("packages-").display().to_string();
     python("packages.py", &[env!("CARGO_BIN_EXE_rookery"), REPOSITORY, &directory]);
@@ -49,12 +43,6 @@ fn a_device_outlives_its_node_in_a_cluster_on_fresh_machines() {
 }
 
 #[test]
-fn nodes_come_and_go_as_the_manifests_say_and_nothing_acknowledged_is_lost() {
-    let directory = janitor::new_directory("kubelet-").display().to_string();
-    let chart = path("deploy/helm/rookery");
-    let mut arguments = vec![env!("CARGO_BIN_EXE_rookery"), &chart, &directory];
-    if env::var_os("ROOKERY_DEPLOY_FULL").is_some() {
-        arguments.push("--full");
-    }
-    python("scaling.py", &arguments);
+fn the_commands_of_the_manual_work_on_a_real_kubernetes_and_lose_nothing() {
+    python("kubernetes/main.py", &[env!("CARGO_BIN_EXE_rookery")]);
 }

@@ -14,8 +14,6 @@ import tempfile
 import kubernetes_validate
 import yaml
 
-from kubelet import render
-
 # The oldest version that the chart allows, and the newest that the schemas know.
 VERSIONS = ["1.27.0", kubernetes_validate.latest_version()]
 
@@ -23,6 +21,7 @@ VARIANTS = {
     "defaults": [],
     "one node": ["voters.replicas=1", "voters.persistence.enabled=false"],
     "five voters": ["voters.replicas=5"],
+    "nine voters": ["voters.replicas=9", "voters.zoneFrom=spec.nodeName"],
     "everything": [
         "edge.replicas=2", "edge.autoscaling.enabled=true", "edge.autoscaling.targetConnectionsPerPod=40000",
         "mqtt.plain.enabled=true", "mqtt.service.type=LoadBalancer", "mqtt.service.loadBalancerSourceRanges[0]=10.0.0.0/8",
@@ -31,7 +30,7 @@ VARIANTS = {
         "networkPolicy.metricsFrom[0].matchLabels.name=monitoring", "imagePullSecrets[0].name=pull",
         "backup.enabled=true", "backup.existingClaim=mine",
     ],
-    "backups": ["backup.enabled=true", "backup.storageClass=slow", "backup.keySecret=mine", "networkPolicy.apiFrom[0].podSelector.matchLabels.role=operator", "fullnameOverride=plant"],
+    "backups": ["backup.enabled=true", "backup.files.enabled=true", "backup.queues=true", "backup.storageClass=slow", "backup.keySecret=mine", "networkPolicy.apiFrom[0].podSelector.matchLabels.role=operator", "fullnameOverride=plant"],
     "restore": [
         "restore.enabled=true", "voters.replicas=0", "backup.enabled=true", "backup.keySecret=mine",
         "restore.file=rookery-20261126T230405Z.backup",
@@ -41,6 +40,19 @@ VARIANTS = {
 
 # Not part of Kubernetes, so there is no schema.
 FOREIGN = {"ServiceMonitor", "PrometheusRule"}
+
+
+def template(chart, namespace, values):
+    helm = os.path.join(os.path.dirname(os.path.abspath(sys.executable)), "helm")
+    sets = [word for value in values for word in ("--set", value)]
+    return subprocess.run([helm, "template", "rookery", chart, "--namespace", namespace, *sets], capture_output=True, text=True)
+
+
+def render(chart, namespace, values):
+    """The documents that Helm makes of the chart, each time with new secrets."""
+    done = template(chart, namespace, ["secrets.generate=true", *values])
+    assert done.returncode == 0, done.stderr
+    return [it for it in yaml.safe_load_all(done.stdout) if it]
 
 
 def main(chart, kustomize, repository):
@@ -56,6 +68,7 @@ def main(chart, kustomize, repository):
         backups_reach_the_api(documents)
         print(f"{name}: {len(documents)} documents")
     secrets_restart_nobody(chart)
+    secrets_are_made_only_where_they_can_be_kept(chart)
     plain_manifests_are_those_of_the_chart(kustomize)
     metrics_exist(chart, repository)
 
@@ -81,6 +94,8 @@ def pods_are_hardened(documents):
 
 
 def pod_template(document):
+    if document["kind"] == "Pod":
+        return document
     spec = document.get("spec", {})
     if document["kind"] == "CronJob":
         spec = spec["jobTemplate"]["spec"]
@@ -93,7 +108,7 @@ def services_find_only_nodes(documents):
     for document in documents:
         labels = pod_template(document).get("metadata", {}).get("labels", {})
         is_found = [selector.items() <= labels.items() for selector in selectors]
-        assert not labels or all(is_found) == any(is_found) == (document["kind"] == "StatefulSet"), document["metadata"]
+        assert any(is_found) == (document["kind"] == "StatefulSet"), document["metadata"]
 
 
 def nothing_names_the_namespace_where_it_cannot_be_changed(documents):
@@ -125,11 +140,18 @@ def secrets_restart_nobody(chart):
     assert pods() == pods()
 
 
+def secrets_are_made_only_where_they_can_be_kept(chart):
+    blind = template(chart, "iot", [])
+    assert blind.returncode != 0 and "secrets.generate=true" in blind.stderr, blind.stderr
+    given = template(chart, "iot", ["secrets.existingSecret=mine", "tls.secretName=mine"])
+    assert given.returncode == 0 and "kind: Secret" not in given.stdout, given.stderr
+
+
 def plain_manifests_are_those_of_the_chart(kustomize):
     helm = os.path.join(os.path.dirname(os.path.abspath(sys.executable)), "helm")
-    written = [os.path.join(kustomize, "base", "rookery.yaml"), os.path.join(kustomize, "restore.yaml")]
+    written = [os.path.join(kustomize, it) for it in ("base/rookery.yaml", "restore.yaml", "restore-volume.yaml")]
     with tempfile.TemporaryDirectory() as folder:
-        rendered = [os.path.join(folder, "all"), os.path.join(folder, "restore")]
+        rendered = [os.path.join(folder, it) for it in ("all", "restore", "volume")]
         subprocess.run([os.path.join(kustomize, "render"), *rendered], env={**os.environ, "HELM": helm}, check=True)
         texts = [pathlib.Path(path).read_text(encoding="utf-8") for path in rendered]
     for path, text in zip(written, texts):

@@ -1,5 +1,5 @@
-# Everything that can be set. The defaults are for production, except that certificates and secrets are made by the
-# chart when none are given.
+# Everything that can be set. The defaults are for production, except that voters request little CPU, and that certificates and
+# secrets are made by the chart when none are given.
 
 image:
   repository: rookery
@@ -14,13 +14,17 @@ clusterDomain: cluster.local
 # Where the nodes listen. "[::]" where pods have IPv6 addresses only.
 listen: 0.0.0.0
 
-# Nodes that decide, 1, 3 or 5. More than three take part in decisions by themselves. Scale with `kubectl scale` or
-# `helm upgrade --set voters.replicas=5`, never with an autoscaler; an upgrade keeps the number that there is until this value
-# changes.
+# Nodes that decide and store: 1, or 3 and more. Three or five of them vote, and all hold replicas of the queues. Scale with
+# `helm upgrade --set voters.replicas=6` or `kubectl scale`, never with an autoscaler; an upgrade keeps the number that there is
+# until this value changes.
 voters:
   replicas: 3
+  # The field of a pod that names its zone; the replicas of a partition avoid sharing one. Kubernetes sets this label from 1.35
+  # on. Before that, spec.nodeName makes each machine a zone, if its name has at most 63 characters.
+  zoneFrom: metadata.labels['topology.kubernetes.io/zone']
+  # Three of these fit on two cores. Under load, request the CPU that the nodes use: a starved node loses its lease.
   resources:
-    requests: {cpu: "1", memory: 1Gi}
+    requests: {cpu: 250m, memory: 1Gi}
     limits: {memory: 2Gi}
   persistence:
     # Off only for trying it out: a voter that loses its disk has to be replaced.
@@ -37,7 +41,7 @@ voters:
   affinity: {}
   podAnnotations: {}
 
-# Nodes that only carry connections. They hold the whole state but no vote, so they may come and go.
+# Nodes that only carry connections. They have no vote and no replicas of the queues, so they may come and go.
 edge:
   replicas: 0
   resources:
@@ -88,8 +92,8 @@ tls:
   # Not needed: the pods know their own certificate. Accepted because earlier values name them.
   caKey: ca.crt
   serverName: ""
-  # Without secretName the chart makes a CA and a certificate, valid for this many days, for these names besides those of
-  # its services. They stay the same when the chart is upgraded.
+  # Without secretName the chart makes a CA and a certificate, valid for this many days, for these names and addresses besides
+  # those of its services. When either changes, the same CA issues a new certificate.
   days: 3650
   names: []
 
@@ -109,18 +113,22 @@ drain:
   sessionsPerSecond: 500
   # Of which 30 s are kept for ending in order.
   terminationGracePeriodSeconds: 300
+  # How long `helm upgrade` may move replicas away from voters that it is about to end. Helm's own --timeout must allow for it.
+  evacuationSeconds: 3600
 
 # How long a node may take to replay its log, in steps of 5 s.
 startup:
   failureThreshold: 120
 
-# Backups of everything on a schedule, into a volume of their own. Copy them elsewhere: a volume of the same Kubernetes is lost
-# with it.
+# Backups of everything on a schedule, and one at once, into a volume of their own. Copy them elsewhere: a volume of the same
+# Kubernetes is lost with it.
 backup:
   enabled: false
   schedule: "15 3 * * *"
   # Backups that are kept, the newest.
   keep: 7
+  # Also persistent sessions, groups and the messages that wait for them. Mind the size.
+  queues: false
   size: 20Gi
   storageClass: ""
   # A claim of yours instead of one that the chart makes; size and storageClass do not count then.
@@ -132,6 +140,10 @@ backup:
   resources:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 2Gi}
+  # A pod with the volume, through which `kubectl cp` copies backups out and in. Its image needs sleep and tar.
+  files:
+    enabled: false
+    image: busybox:1.37
 
 # Restores a backup into the first voter's volume, once, while both sets are scaled to 0. The steps before and after:
 # deploy/README.md.

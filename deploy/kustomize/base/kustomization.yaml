@@ -4,6 +4,10 @@ kind: Kustomization
 namespace: rookery
 resources:
   - rookery.yaml
+# Scale here: applying puts back what `kubectl scale` has changed.
+replicas:
+  - {name: rookery, count: 3}
+  - {name: rookery-edge, count: 0}
 images:
   - name: rookery
     newName: rookery

@@ -73,6 +73,20 @@ metadata:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/version: "0.3.0"
 ---
+# The nodes note here that their cluster exists. From then on a pod with an empty volume only joins, and founds no second one.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: rookery-cluster
+  labels:
+    app.kubernetes.io/name: rookery
+    app.kubernetes.io/instance: rookery
+    app.kubernetes.io/version: "0.3.0"
+  annotations:
+    # It stays as long as the volumes do.
+    helm.sh/resource-policy: keep
+    rookery/key: cluster-1
+---
 # A pod that ends asks whether its set is to have fewer replicas: only then does it leave the cluster.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -87,6 +101,11 @@ rules:
     resources: [statefulsets]
     resourceNames: [rookery, rookery-edge]
     verbs: [get]
+  # Where the nodes note that their cluster exists.
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [rookery-cluster]
+    verbs: [get, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -124,6 +143,26 @@ spec:
   ports:
     - {name: peer, port: 8550, targetPort: peer}
     - {name: ops, port: 8080, targetPort: ops}
+---
+# All voters under one name, through which a node with an empty volume finds its cluster. Without the edge nodes: a cluster is
+# founded only when all who answer expect the same.
+apiVersion: v1
+kind: Service
+metadata:
+  name: rookery-voters
+  labels:
+    app.kubernetes.io/name: rookery
+    app.kubernetes.io/instance: rookery
+    app.kubernetes.io/version: "0.3.0"
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: rookery
+    app.kubernetes.io/instance: rookery
+    app.kubernetes.io/component: voter
+  ports:
+    - {name: peer, port: 8550, targetPort: peer}
 ---
 apiVersion: v1
 kind: Service
@@ -193,8 +232,8 @@ spec:
         app.kubernetes.io/component: voter
     spec:
       serviceAccountName: rookery
-      enableServiceLinks: false
       terminationGracePeriodSeconds: 300
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -236,27 +275,26 @@ spec:
             - --ops=0.0.0.0:8080
             - --peer=0.0.0.0:8550
             - --advertise-peer=$(POD_NAME).rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550
-            - --join=rookery-0.rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550,rookery-1.rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550,rookery-2.rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550
+            - --join=rookery-0.rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550,rookery-1.rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550,rookery-2.rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550,rookery-voters.$(POD_NAMESPACE).svc.cluster.local:8550
             - --expect-voters=3
             - --join-secret-file=/etc/rookery/secrets/join.secret
             - --admin-token-file=/etc/rookery/secrets/admin.token
-            - --tls-cert=/etc/rookery/tls/tls.crt
-            - --tls-key=/etc/rookery/tls/tls.key
           env:
-            - name: POD_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - name: POD_NAMESPACE
-              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            # With five nodes five voters, and back, without a restart.
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: "metadata.name"}}}
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: "metadata.namespace"}}}
+            - {name: ROOKERY_QUEUES__ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
+            - {name: ROOKERY_CA_FILE, value: "/etc/rookery/tls/tls.crt"}
+            - {name: ROOKERY_CLUSTER__JOIN, value: "rookery-0.rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550,rookery-1.rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550,rookery-2.rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550,rookery-voters.$(POD_NAMESPACE).svc.cluster.local:8550"}
+            - {name: ROOKERY_CLUSTER__KUBERNETES_RECORD, value: "rookery-cluster/cluster-1"}
             - {name: ROOKERY_CLUSTER__VOTERS, value: "5"}
-            - {name: ROOKERY_LOG__FORMAT, value: json}
-            - {name: ROOKERY_NODE__DRAIN_RATE, value: "500"}
-            # For the commands that run in the pod.
-            - {name: ROOKERY_DATA_DIR, value: /var/lib/rookery}
+            - {name: ROOKERY_DATA_DIR, value: "/var/lib/rookery"}
             - {name: ROOKERY_ENDPOINT, value: "127.0.0.1:8443"}
-            - {name: ROOKERY_TOKEN_FILE, value: /etc/rookery/secrets/admin.token}
-            # A pod that talks to itself knows its certificate, whoever issued it and for whatever name.
-            - {name: ROOKERY_CA_FILE, value: /etc/rookery/tls/tls.crt}
+            - {name: ROOKERY_LOG_ONLY, value: "true"}
+            - {name: ROOKERY_LOG__FORMAT, value: "json"}
+            - {name: ROOKERY_NODE__DRAIN_RATE, value: "500"}
+            - {name: ROOKERY_SECURITY__TLS_CERT, value: "/etc/rookery/tls/tls.crt"}
+            - {name: ROOKERY_SECURITY__TLS_KEY, value: "/etc/rookery/tls/tls.key"}
+            - {name: ROOKERY_TOKEN_FILE, value: "/etc/rookery/secrets/admin.token"}
           ports:
             - {name: mqtts, containerPort: 8883}
             - {name: api, containerPort: 8443}
@@ -265,8 +303,8 @@ spec:
           # The process is up and its log is open; replaying a long one takes its time.
           startupProbe:
             httpGet: {path: /livez, port: ops}
-            periodSeconds: 5
-            failureThreshold: 120
+            periodSeconds: 1
+            failureThreshold: 600
           # It does its work. Never depends on the other nodes.
           livenessProbe:
             httpGet: {path: /livez, port: ops}
@@ -276,9 +314,9 @@ spec:
           # It has its place in the cluster, a lease, and does not drain.
           readinessProbe:
             httpGet: {path: /readyz, port: ops}
-            periodSeconds: 5
+            periodSeconds: 2
             timeoutSeconds: 3
-            failureThreshold: 2
+            failureThreshold: 4
           lifecycle:
             preStop:
               exec:
@@ -297,7 +335,7 @@ spec:
             limits:
               memory: 2Gi
             requests:
-              cpu: "1"
+              cpu: 250m
               memory: 1Gi
           volumeMounts:
             - {name: data, mountPath: /var/lib/rookery}
@@ -352,8 +390,8 @@ spec:
         app.kubernetes.io/component: edge
     spec:
       serviceAccountName: rookery
-      enableServiceLinks: false
       terminationGracePeriodSeconds: 300
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -395,25 +433,23 @@ spec:
             - --ops=0.0.0.0:8080
             - --peer=0.0.0.0:8550
             - --advertise-peer=$(POD_NAME).rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550
-            - --join=rookery-0.rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550,rookery-1.rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550,rookery-2.rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550
+            - --join=rookery-0.rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550,rookery-1.rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550,rookery-2.rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550,rookery-voters.$(POD_NAMESPACE).svc.cluster.local:8550
             - --join-secret-file=/etc/rookery/secrets/join.secret
             - --admin-token-file=/etc/rookery/secrets/admin.token
-            - --tls-cert=/etc/rookery/tls/tls.crt
-            - --tls-key=/etc/rookery/tls/tls.key
           env:
-            - name: POD_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - name: POD_NAMESPACE
-              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: "metadata.name"}}}
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: "metadata.namespace"}}}
+            - {name: ROOKERY_CA_FILE, value: "/etc/rookery/tls/tls.crt"}
+            - {name: ROOKERY_CLUSTER__JOIN, value: "rookery-0.rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550,rookery-1.rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550,rookery-2.rookery-peers.$(POD_NAMESPACE).svc.cluster.local:8550,rookery-voters.$(POD_NAMESPACE).svc.cluster.local:8550"}
             - {name: ROOKERY_CLUSTER__VOTE, value: "false"}
-            - {name: ROOKERY_LOG__FORMAT, value: json}
-            - {name: ROOKERY_NODE__DRAIN_RATE, value: "500"}
-            # For the commands that run in the pod.
-            - {name: ROOKERY_DATA_DIR, value: /var/lib/rookery}
+            - {name: ROOKERY_DATA_DIR, value: "/var/lib/rookery"}
             - {name: ROOKERY_ENDPOINT, value: "127.0.0.1:8443"}
-            - {name: ROOKERY_TOKEN_FILE, value: /etc/rookery/secrets/admin.token}
-            # A pod that talks to itself knows its certificate, whoever issued it and for whatever name.
-            - {name: ROOKERY_CA_FILE, value: /etc/rookery/tls/tls.crt}
+            - {name: ROOKERY_LOG_ONLY, value: "true"}
+            - {name: ROOKERY_LOG__FORMAT, value: "json"}
+            - {name: ROOKERY_NODE__DRAIN_RATE, value: "500"}
+            - {name: ROOKERY_SECURITY__TLS_CERT, value: "/etc/rookery/tls/tls.crt"}
+            - {name: ROOKERY_SECURITY__TLS_KEY, value: "/etc/rookery/tls/tls.key"}
+            - {name: ROOKERY_TOKEN_FILE, value: "/etc/rookery/secrets/admin.token"}
           ports:
             - {name: mqtts, containerPort: 8883}
             - {name: api, containerPort: 8443}
@@ -422,8 +458,8 @@ spec:
           # The process is up and its log is open; replaying a long one takes its time.
           startupProbe:
             httpGet: {path: /livez, port: ops}
-            periodSeconds: 5
-            failureThreshold: 120
+            periodSeconds: 1
+            failureThreshold: 600
           # It does its work. Never depends on the other nodes.
           livenessProbe:
             httpGet: {path: /livez, port: ops}
@@ -433,9 +469,9 @@ spec:
           # It has its place in the cluster, a lease, and does not drain.
           readinessProbe:
             httpGet: {path: /readyz, port: ops}
-            periodSeconds: 5
+            periodSeconds: 2
             timeoutSeconds: 3
-            failureThreshold: 2
+            failureThreshold: 4
           lifecycle:
             preStop:
               exec:

@@ -6,7 +6,6 @@
 {{- $isVoter := eq .component "voter" -}}
 {{- $isPersistent := or (not $isVoter) .nodes.persistence.enabled -}}
 {{- $listen := $values.listen -}}
-{{- $loopback := ternary "[::1]" "127.0.0.1" (hasPrefix "[" $listen) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -46,18 +45,8 @@ spec:
       {{- end }}
     spec:
       serviceAccountName: {{ $full }}
-      enableServiceLinks: false
       terminationGracePeriodSeconds: {{ $values.drain.terminationGracePeriodSeconds }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
-      {{- with $values.imagePullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "rookery.pod" $root | nindent 6 }}
       {{- with .nodes.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -85,8 +74,7 @@ spec:
               app.kubernetes.io/component: {{ .component }}
       containers:
         - name: rookery
-          image: "{{ $values.image.repository }}:{{ $values.image.tag | default $root.Chart.AppVersion }}"
-          imagePullPolicy: {{ $values.image.pullPolicy }}
+          {{- include "rookery.image" $root | nindent 10 }}
           command: [rookery]
           args:
             - serve
@@ -106,30 +94,7 @@ spec:
             {{- end }}
             - --join-secret-file=/etc/rookery/secrets/join.secret
             - --admin-token-file=/etc/rookery/secrets/admin.token
-            - --tls-cert=/etc/rookery/tls/tls.crt
-            - --tls-key=/etc/rookery/tls/tls.key
-          env:
-            - name: POD_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - name: POD_NAMESPACE
-              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            {{- if $isVoter }}
-            # With five nodes five voters, and back, without a restart.
-            - {name: ROOKERY_CLUSTER__VOTERS, value: "5"}
-            {{- else }}
-            - {name: ROOKERY_CLUSTER__VOTE, value: "false"}
-            {{- end }}
-            - {name: ROOKERY_LOG__FORMAT, value: json}
-            - {name: ROOKERY_NODE__DRAIN_RATE, value: {{ $values.drain.sessionsPerSecond | quote }}}
-            # For the commands that run in the pod.
-            - {name: ROOKERY_DATA_DIR, value: /var/lib/rookery}
-            - {name: ROOKERY_ENDPOINT, value: "{{ $loopback }}:8443"}
-            - {name: ROOKERY_TOKEN_FILE, value: /etc/rookery/secrets/admin.token}
-            # A pod that talks to itself knows its certificate, whoever issued it and for whatever name.
-            - {name: ROOKERY_CA_FILE, value: /etc/rookery/tls/tls.crt}
-            {{- range $name, $value := $values.settings }}
-            - {name: {{ $name }}, value: {{ $value | quote }}}
-            {{- end }}
+          env: {{- include "rookery.environment" . | nindent 12 }}
           ports:
             - {name: mqtts, containerPort: 8883}
             {{- if $values.mqtt.plain.enabled }}
@@ -141,8 +106,8 @@ spec:
           # The process is up and its log is open; replaying a long one takes its time.
           startupProbe:
             httpGet: {path: /livez, port: ops}
-            periodSeconds: 5
-            failureThreshold: {{ $values.startup.failureThreshold }}
+            periodSeconds: 1
+            failureThreshold: {{ mul 5 $values.startup.failureThreshold }}
           # It does its work. Never depends on the other nodes.
           livenessProbe:
             httpGet: {path: /livez, port: ops}
@@ -152,9 +117,9 @@ spec:
           # It has its place in the cluster, a lease, and does not drain.
           readinessProbe:
             httpGet: {path: /readyz, port: ops}
-            periodSeconds: 5
+            periodSeconds: 2
             timeoutSeconds: 3
-            failureThreshold: 2
+            failureThreshold: 4
           lifecycle:
             preStop:
               exec:
@@ -165,10 +130,7 @@ spec:
                   - --if-scaled-down
                   - --rate={{ $values.drain.sessionsPerSecond }}
                   - --timeout={{ sub ($values.drain.terminationGracePeriodSeconds | int) 30 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+          {{- include "rookery.confined" . | nindent 10 }}
           {{- with .nodes.resources }}
           resources: {{- toYaml . | nindent 12 }}
           {{- end }}
@@ -189,12 +151,6 @@ spec:
   volumeClaimTemplates:
     - metadata:
         name: data
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .nodes.persistence.storageClass }}
-        storageClassName: {{ . }}
-        {{- end }}
-        resources:
-          requests: {storage: {{ .nodes.persistence.size }}}
+      spec: {{- include "rookery.claim" .nodes.persistence | nindent 8 }}
   {{- end }}
 {{- end -}}

@@ -21,6 +21,11 @@ rules:
     resources: [statefulsets]
     resourceNames: [{{ $full }}, {{ $full }}-edge]
     verbs: [get]
+  # Where the nodes note that their cluster exists.
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [{{ $full }}-cluster]
+    verbs: [get, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -56,6 +61,10 @@ spec:
         - {port: api}
       {{- with .Values.networkPolicy.apiFrom }}
       from: {{- toYaml . | nindent 8 }}
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: {{ $full }}-evacuate
+              app.kubernetes.io/instance: {{ $.Release.Name }}
         {{- if $.Values.backup.enabled }}
         - podSelector:
             matchLabels:

@@ -1,104 +1,78 @@
-{{- with .Values.backup }}
-{{- if .enabled }}
-{{- $full := include "rookery.fullname" $ -}}
-# Not one of the nodes: the services must not find its pods.
+{{- /* The pod that makes a backup. Its labels are not those of the nodes: the services must not find it. */ -}}
+{{- define "rookery.backupPod" -}}
+{{- $backup := .root.Values.backup -}}
+metadata:
+  labels:
+    app.kubernetes.io/name: {{ include "rookery.fullname" .root }}-backup
+    app.kubernetes.io/instance: {{ .root.Release.Name }}
+spec:
+  restartPolicy: {{ .restartPolicy }}
+  automountServiceAccountToken: false
+  {{- include "rookery.pod" .root | nindent 2 }}
+  containers:
+    - name: backup
+      {{- include "rookery.image" .root | nindent 6 }}
+      command: [rookery]
+      args: [backup, create, --directory=/backups, --keep={{ $backup.keep }}{{ if $backup.queues }}, --queues{{ end }}]
+      env: {{- include "rookery.caller.env" .root | nindent 8 }}
+        {{- if $backup.keySecret }}
+        - {name: ROOKERY_BACKUP_KEY_FILE, value: /etc/rookery/backup/backup.key}
+        {{- end }}
+      {{- include "rookery.confined" . | nindent 6 }}
+      {{- with $backup.resources }}
+      resources: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      volumeMounts: {{- include "rookery.caller.mounts" . | nindent 8 }}
+        - {name: backups, mountPath: /backups}
+        {{- if $backup.keySecret }}
+        - {name: key, mountPath: /etc/rookery/backup, readOnly: true}
+        {{- end }}
+  volumes: {{- include "rookery.caller.volumes" .root | nindent 4 }}
+    - name: backups
+      persistentVolumeClaim: {claimName: {{ include "rookery.backupClaimName" .root }}}
+    {{- with $backup.keySecret }}
+    - name: key
+      secret: {secretName: {{ . }}, defaultMode: 0440}
+    {{- end }}
+{{- end -}}
+
+{{- if .Values.backup.enabled }}
+{{- $full := include "rookery.fullname" . }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
   name: {{ $full }}-backup
-  labels: {{- include "rookery.labels" $ | nindent 4 }}
+  labels: {{- include "rookery.labels" . | nindent 4 }}
     app.kubernetes.io/component: backup
 spec:
-  schedule: {{ .schedule | quote }}
+  schedule: {{ .Values.backup.schedule | quote }}
   concurrencyPolicy: Forbid
   successfulJobsHistoryLimit: 1
   failedJobsHistoryLimit: 3
   jobTemplate:
     spec:
-      backoffLimit: 3
+      # Long enough for a new token or certificate to reach the nodes.
+      backoffLimit: 5
       activeDeadlineSeconds: 3600
-      template:
-        metadata:
-          labels:
-            app.kubernetes.io/name: {{ $full }}-backup
-            app.kubernetes.io/instance: {{ $.Release.Name }}
-        spec:
-          restartPolicy: Never
-          automountServiceAccountToken: false
-          enableServiceLinks: false
-          securityContext:
-            runAsNonRoot: true
-            runAsUser: 10001
-            runAsGroup: 10001
-            fsGroup: 10001
-            fsGroupChangePolicy: OnRootMismatch
-            seccompProfile: {type: RuntimeDefault}
-          {{- with $.Values.imagePullSecrets }}
-          imagePullSecrets: {{- toYaml . | nindent 12 }}
-          {{- end }}
-          containers:
-            - name: backup
-              image: "{{ $.Values.image.repository }}:{{ $.Values.image.tag | default $.Chart.AppVersion }}"
-              imagePullPolicy: {{ $.Values.image.pullPolicy }}
-              command: [rookery]
-              args: [backup, create, --directory=/backups, --keep={{ .keep }}]
-              env:
-                - {name: ROOKERY_ENDPOINT, value: "{{ $full }}-api.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}:{{ $.Values.api.service.port }}"}
-                - {name: ROOKERY_TOKEN_FILE, value: /etc/rookery/secrets/admin.token}
-                - {name: ROOKERY_CA_FILE, value: /etc/rookery/tls/tls.crt}
-                {{- if .keySecret }}
-                - {name: ROOKERY_BACKUP_KEY_FILE, value: /etc/rookery/backup/backup.key}
-                {{- end }}
-              securityContext:
-                allowPrivilegeEscalation: false
-                readOnlyRootFilesystem: true
-                capabilities: {drop: [ALL]}
-              {{- with .resources }}
-              resources: {{- toYaml . | nindent 16 }}
-              {{- end }}
-              volumeMounts:
-                - {name: backups, mountPath: /backups}
-                - {name: secrets, mountPath: /etc/rookery/secrets, readOnly: true}
-                - {name: tls, mountPath: /etc/rookery/tls, readOnly: true}
-                {{- if .keySecret }}
-                - {name: key, mountPath: /etc/rookery/backup, readOnly: true}
-                {{- end }}
-          volumes:
-            - name: backups
-              persistentVolumeClaim: {claimName: {{ .existingClaim | default (printf "%s-backups" $full) }}}
-            - name: secrets
-              secret:
-                secretName: {{ include "rookery.secretName" $ }}
-                defaultMode: 0440
-                items: [{key: admin.token, path: admin.token}]
-            # The certificate without its key: a backup only has to recognize the nodes.
-            - name: tls
-              secret:
-                secretName: {{ include "rookery.tlsSecretName" $ }}
-                defaultMode: 0440
-                items: [{key: tls.crt, path: tls.crt}]
-            {{- with .keySecret }}
-            - name: key
-              secret: {secretName: {{ . }}, defaultMode: 0440}
-            {{- end }}
-{{- if not .existingClaim }}
+      template: {{- include "rookery.backupPod" (dict "root" . "restartPolicy" "Never") | nindent 8 }}
+{{- $isScheduled := lookup "batch/v1" "CronJob" .Release.Namespace (printf "%s-backup" $full) }}
+{{- $claim := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (include "rookery.backupClaimName" .) }}
+{{- $isBound := eq (dig "status" "phase" "" $claim) "Bound" }}
+{{- if and (ne (include "rookery.voters" .) "0") (not (and $isScheduled $isBound)) }}
+{{- $pod := include "rookery.backupPod" (dict "root" . "restartPolicy" "OnFailure") }}
 ---
-apiVersion: v1
-kind: PersistentVolumeClaim
+# A first backup shows that backups work. And most storage binds a claim only when a pod uses it, which `helm --wait` waits for.
+apiVersion: batch/v1
+kind: Job
 metadata:
-  name: {{ $full }}-backups
-  labels: {{- include "rookery.labels" $ | nindent 4 }}
+  # The pod of a job cannot be changed, so another pod is another job.
+  name: {{ $full }}-backup-first-{{ sha256sum $pod | trunc 5 }}
+  labels: {{- include "rookery.labels" . | nindent 4 }}
     app.kubernetes.io/component: backup
-  annotations:
-    # What is kept for the day when everything else is gone outlives the release.
-    helm.sh/resource-policy: keep
 spec:
-  accessModes: [ReadWriteOnce]
-  {{- with .storageClass }}
-  storageClassName: {{ . }}
-  {{- end }}
-  resources:
-    requests: {storage: {{ .size }}}
-{{- end }}
+  # The cluster may still be forming.
+  backoffLimit: 10
+  activeDeadlineSeconds: 3600
+  template: {{- $pod | nindent 4 }}
 {{- end }}
 {{- end }}

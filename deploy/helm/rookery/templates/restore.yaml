@@ -2,7 +2,7 @@
 {{- if .enabled }}
 {{- $full := include "rookery.fullname" $ -}}
 {{- $backup := $.Values.backup -}}
-{{- $voters := include "rookery.replicas" (dict "root" $ "component" "voter" "suffix" "" "nodes" $.Values.voters) -}}
+{{- $voters := include "rookery.voters" $ -}}
 {{- $edge := include "rookery.replicas" (dict "root" $ "component" "edge" "suffix" "-edge" "nodes" $.Values.edge) -}}
 {{- if or (ne $voters "0") (not (has $edge (list "0" ""))) }}
 {{- fail (printf "restore.enabled needs a cluster that is stopped: there are %s voters and %s edge nodes" $voters $edge) }}
@@ -25,31 +25,17 @@ spec:
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
-      enableServiceLinks: false
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
-      {{- with $.Values.imagePullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "rookery.pod" $ | nindent 6 }}
       containers:
         - name: restore
-          image: "{{ $.Values.image.repository }}:{{ $.Values.image.tag | default $.Chart.AppVersion }}"
-          imagePullPolicy: {{ $.Values.image.pullPolicy }}
+          {{- include "rookery.image" $ | nindent 10 }}
           command: [rookery]
           args: [backup, restore, {{ printf "/backups/%s" (.file | default "") | trimSuffix "/" | quote }}, --to=/var/lib/rookery, --replace]
           {{- if $backup.keySecret }}
           env:
             - {name: ROOKERY_BACKUP_KEY_FILE, value: /etc/rookery/backup/backup.key}
           {{- end }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+          {{- include "rookery.confined" . | nindent 10 }}
           {{- with $backup.resources }}
           resources: {{- toYaml . | nindent 12 }}
           {{- end }}
@@ -63,7 +49,7 @@ spec:
         - name: data
           persistentVolumeClaim: {claimName: data-{{ $full }}-0}
         - name: backups
-          persistentVolumeClaim: {claimName: {{ $backup.existingClaim | default (printf "%s-backups" $full) }}}
+          persistentVolumeClaim: {claimName: {{ include "rookery.backupClaimName" $ }}}
         {{- with $backup.keySecret }}
         - name: key
           secret: {secretName: {{ . }}, defaultMode: 0440}

@@ -14,6 +14,21 @@ spec:
     - {name: peer, port: 8550, targetPort: peer}
     - {name: ops, port: 8080, targetPort: ops}
 ---
+# All voters under one name, through which a node with an empty volume finds its cluster. Without the edge nodes: a cluster is
+# founded only when all who answer expect the same.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $full }}-voters
+  labels: {{- include "rookery.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "rookery.selector" . | nindent 4 }}
+    app.kubernetes.io/component: voter
+  ports:
+    - {name: peer, port: 8550, targetPort: peer}
+---
 apiVersion: v1
 kind: Service
 metadata:

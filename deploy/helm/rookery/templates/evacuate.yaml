@@ -1,0 +1,54 @@
+{{- $full := include "rookery.fullname" . -}}
+{{- $staying := include "rookery.voters" . | int -}}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $full -}}
+{{- $leaving := list -}}
+{{- /* A set that is scaled to 0 keeps its replicas. */ -}}
+{{- if and $staying (include "rookery.isRecent" .) -}}
+{{- range $ordinal := untilStep $staying (dig "spec" "replicas" 0 $live | int) 1 -}}
+{{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $full $ordinal) -}}
+{{- /* A pod that is not ready may never have joined, and one of an earlier release has no queues. */ -}}
+{{- range dig "status" "conditions" list $pod -}}
+{{- if and (eq .type "Ready") (eq .status "True") (contains "ROOKERY_QUEUES__ZONE" (toJson $pod.spec)) -}}
+{{- $leaving = append $leaving $pod.metadata.name -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- if $leaving }}
+{{- $seconds := .Values.drain.evacuationSeconds | default 3600 | int }}
+# Moves the replicas of the pods that this upgrade ends. Their own hooks would too, but have only the grace period.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $full }}-evacuate
+  labels: {{- include "rookery.labels" . | nindent 4 }}
+    app.kubernetes.io/component: evacuate
+  annotations:
+    helm.sh/hook: pre-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: 4
+  activeDeadlineSeconds: {{ $seconds }}
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: {{ $full }}-evacuate
+        app.kubernetes.io/instance: {{ .Release.Name }}
+    spec:
+      restartPolicy: Never
+      automountServiceAccountToken: false
+      {{- include "rookery.pod" . | nindent 6 }}
+      containers:
+        - name: evacuate
+          {{- include "rookery.image" . | nindent 10 }}
+          command: [rookery]
+          # With a duration, so that the nodes get their share again if the upgrade is given up.
+          args: [node, evacuate, {{ join ", " $leaving }}, --timeout={{ $seconds }}, --duration={{ add $seconds (int .Values.drain.terminationGracePeriodSeconds) }}]
+          env: {{- include "rookery.caller.env" . | nindent 12 }}
+          {{- include "rookery.confined" . | nindent 10 }}
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+            limits: {memory: 256Mi}
+          volumeMounts: {{- include "rookery.caller.mounts" . | nindent 12 }}
+      volumes: {{- include "rookery.caller.volumes" . | nindent 8 }}
+{{- end }}

@@ -1,0 +1,19 @@
+---
+# The first voter's claim, as its StatefulSet would make it. The job that restores is the first to use it, so the volume is made in
+# the zone of the backups.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: data-rookery-0
+  labels:
+    app.kubernetes.io/name: rookery
+    app.kubernetes.io/instance: rookery
+    app.kubernetes.io/component: voter
+  annotations:
+    # It stays when the restore is switched off.
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests: {storage: 20Gi}
