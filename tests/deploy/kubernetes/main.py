@@ -22,6 +22,7 @@ from traffic import Traffic
 STEPS = [
     rotation.replace_token,
     routine.scale,
+    routine.scale_by_hand,
     routine.add_edge_nodes,
     routine.restart,
     routine.evict,

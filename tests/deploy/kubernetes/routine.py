@@ -31,6 +31,15 @@ def scale(release, traffic):
     assert "rookery-evacuate" in release.run(f"helm get hooks rookery --namespace {release.namespace}")
 
 
+def scale_by_hand(release, traffic):
+    """On the volumes of nodes that have left. Two pods that left at once lost the partitions that they shared."""
+    release.kubectl("scale statefulset rookery --replicas=5")
+    release.settles(voters=5)
+    wait(lambda: len(holders(release)) == 5, "all five hold replicas")
+    traffic.flows()
+    release.kubectl("scale statefulset rookery --replicas=3")
+
+
 def holders(release):
     """The zones of the nodes that hold replicas, by name."""
     return {it["name"]: it["zone"] for it in release.ask("partition list --by-node") or [] if it["replicas"]}
