@@ -48,7 +48,7 @@ impl Store {
         self.node.ask(node_id, question).await
     }
 
-    /// Removes a node for good, after its replicas have moved if partitions need them.
+    /// Removes a node for good, after its replicas have moved, as far as they can in time.
     ///
     /// # Errors
     /// [`MembershipError`], which names the rule.

@@ -1,4 +1,4 @@
-//! Replicas leave a node: at an operator's word, and before it is removed if partitions need them.
+//! Replicas leave a node: at an operator's word, and before it is removed.
 
 use std::time::Duration;
 
@@ -85,7 +85,7 @@ impl Store {
         })
     }
 
-    /// Moves replicas away from a node if partitions cannot do without it.
+    /// Moves the replicas of a node away while it has them, and refuses if partitions cannot do without it.
     pub(super) async fn make_dispensable(&self, node_id: u64) -> Result<(), MembershipError> {
         let (catalog, Ok(node)) = (self.catalog(), u32::try_from(node_id)) else { return Ok(()) };
         if !catalog.writes_sessions() {
@@ -96,22 +96,24 @@ impl Store {
         }
         let mut placement = catalog.waits().placement.subscribe();
         let count = || catalog.read(|catalog| endangered(catalog, node));
+        // The leader is not removed anyway. Any other node that serves is marked before it is counted on: of two that
+        // are removed at once, each would else rely on the other.
+        let leads = self.status().borrow().leader_id == Some(node_id);
+        let has_replicas = |it: &Catalog| it.placements().iter().any(|it| it.replica_on(node).is_some());
+        let is_busy = || !leads && catalog.read(|it| it.epoch_of_node(node).is_some() && has_replicas(it));
         let members = self.members().borrow().clone();
-        let Some(member) = members.iter().find(|member| member.node_id == node_id).filter(|_| count() > 0)
-        else {
-            return Ok(());
-        };
-        if self.has_other_host(node) {
+        let Some(member) = members.iter().find(|member| member.node_id == node_id) else { return Ok(()) };
+        if (is_busy() || count() > 0) && self.has_other_host(node) {
             let was_evacuated = catalog.read(|it| it.evacuated_until(node).is_some());
             self.evacuate(node_id, Evacuation::For(EVACUATED_S)).await?;
-            let moved = async { while count() > 0 && placement.changed().await.is_ok() {} };
-            if timeout(EVACUATION_MAX, moved).await.is_ok() {
-                return Ok(());
-            }
-            if !was_evacuated {
+            let moved = async { while (is_busy() || count() > 0) && placement.changed().await.is_ok() {} };
+            if timeout(EVACUATION_MAX, moved).await.is_err() && count() > 0 && !was_evacuated {
                 // If this fails, the evacuation ends by its time.
                 let _ = catalog.propose_essential(&Command::Evacuate { node, until: None }).await;
             }
+        }
+        if count() == 0 {
+            return Ok(());
         }
         let reason = format!(
             "without {}, {} partitions of the queues would have no majority, and their replicas could not be moved: \

@@ -34,16 +34,16 @@ fn replicas_and_leaders_spread_over_five_nodes_and_return_to_three() {
             cluster.run(4, &["node", "evacuate", "--cancel"]);
             assert_eq!(rows(cluster, 4, &["partition", "list", "--by-node"])[4]["role"], "stores");
 
-            // Both at once, as a StatefulSet that is scaled down does it.
+            // Both at once: neither may count on the replicas of the other.
+            let directory = cluster.data_directory(3).display().to_string();
+            let removed = name(4);
             std::thread::scope(|scope| {
-                for node in [3, 4] {
-                    scope.spawn(move || {
-                        let directory = cluster.data_directory(node).display().to_string();
-                        cluster.run(node, &["node", "leave", "--data-dir", &directory]);
-                        cluster.kill(node);
-                    });
-                }
+                scope.spawn(|| cluster.run(3, &["node", "leave", "--data-dir", &directory]));
+                cluster.wait_until("the node is removed", || {
+                    cluster.command(0, &["cluster", "remove", &removed]).status.success()
+                });
             });
+            [3, 4].into_iter().for_each(|node| cluster.kill(node));
             wait_until_placed(cluster, &[0, 1, 2]);
             backlog.fetch(&[0, 1, 2]).await;
         });
