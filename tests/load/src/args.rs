@@ -87,11 +87,11 @@ pub struct QueuesArguments {
     /// Messages for each of them.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=10_000))]
     pub messages: u64,
-    /// Messages that wait when all nodes are killed.
+    /// Messages that wait when all nodes are killed, and when replicas move.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     pub backlog: u64,
     /// End the whole program after this many seconds, whatever happens.
-    #[arg(long, default_value_t = 1800.0)]
+    #[arg(long, default_value_t = 3600.0)]
     pub hard_stop: f64,
 }
 

@@ -39,6 +39,7 @@ mod sleepers;
 mod stamp;
 mod suite;
 mod target;
+mod throttle;
 mod tls;
 mod traffic;
 mod transport;
@@ -203,7 +204,10 @@ fn lose_nodes(arguments: &LossArguments) -> anyhow::Result<ExitCode> {
 
 fn measure_queues(arguments: &QueuesArguments) -> anyhow::Result<ExitCode> {
     process::raise_descriptor_limit()?;
-    run::hard_stop(arguments.hard_stop, children::kill_all);
+    run::hard_stop(arguments.hard_stop, || {
+        children::kill_all();
+        throttle::remove_groups();
+    });
     let mut heading = format!("Machine: {}.\n\n", suite::machine());
     let rivals = [arguments.mosquitto.clone().map(Kind::Mosquitto), arguments.nats.clone().map(Kind::Nats)];
     for kind in [Kind::Rookery(arguments.rookery.clone())].into_iter().chain(rivals.into_iter().flatten()) {

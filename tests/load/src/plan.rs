@@ -279,6 +279,8 @@ impl Plan {
             Placement::Apart => 0,
         };
         let reader_node = |index: u32| match scenario.placement {
+            // A group has few members, which would not reach all nodes in the slower steps.
+            Placement::Spread if scenario.shape == Shape::Shared => index as usize % nodes,
             // A step slower than the publishers, so that the pairs make all combinations.
             Placement::Spread => index as usize / nodes % nodes,
             Placement::Apart => 1 % nodes,

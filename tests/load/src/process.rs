@@ -125,6 +125,21 @@ pub fn peak_resident_bytes(pids: &[u32]) -> anyhow::Result<u64> {
     sum_kib(pids, "status", "VmHWM:")
 }
 
+/// Bytes that each of `pids` has sent on their way to a disk so far, in whole pages. `None` if one does not tell: it
+/// has ended, or is another user's.
+pub fn written_bytes(pids: &[u32]) -> Option<Vec<u64>> {
+    let of = |pid: &u32| {
+        let text = fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
+        text.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.parse().ok()
+    };
+    pids.iter().map(of).collect()
+}
+
+/// What each of `pids` has written since [`written_bytes`] has answered `before`.
+pub fn written_since(before: &[u64], pids: &[u32]) -> Option<Vec<u64>> {
+    Some(written_bytes(pids)?.iter().zip(before).map(|(now, before)| now.saturating_sub(*before)).collect())
+}
+
 /// Whether the process has not ended; one that was not waited for has no memory and no threads either.
 fn is_there(pid: u32) -> bool {
     let state = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();

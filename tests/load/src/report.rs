@@ -60,6 +60,8 @@ pub struct Measured {
     pub broker: Option<CpuUsed>,
     /// The same for each node, in the order of the processes.
     pub nodes: Vec<CpuUsed>,
+    /// Bytes that each node has written to disk, in the same order.
+    pub written_bytes: Option<Vec<u64>>,
     /// CPU of the broker for each message received, in microseconds.
     pub broker_us_per_message: Option<f64>,
     /// CPU of all drivers.
@@ -250,6 +252,11 @@ impl Measured {
         if self.nodes.len() > 1 {
             let cores: Vec<_> = self.nodes.iter().map(|node| format!("{:.2}", node.cores)).collect();
             let _ = writeln!(text, "              cores of each node: {}", cores.join(", "));
+            if let Some(written) = &self.written_bytes {
+                let rate = |bytes: &u64| format!("{:.2}", *bytes as f64 / 1e6 / self.seconds);
+                let rates: Vec<_> = written.iter().map(rate).collect();
+                let _ = writeln!(text, "              MB/s that each writes: {}", rates.join(", "));
+            }
         }
         if self.busiest_driver_cores > GENERATOR_CORES_MAX {
             let _ =

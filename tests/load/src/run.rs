@@ -61,6 +61,7 @@ struct Run<'a> {
 struct Before {
     drivers: CpuSample,
     broker: Option<CpuSample>,
+    written_bytes: Option<Vec<u64>>,
     status: Status,
     start_ns: u64,
 }
@@ -227,10 +228,11 @@ impl Run<'_> {
     /// Begins a window of a length, or one that is ended by [`Command::EndRecord`].
     fn begin(&mut self, length_ns: Option<u64>) -> anyhow::Result<Before> {
         let (drivers, broker) = (CpuSample::take(&self.crew.pids())?, self.broker_cpu()?);
+        let written_bytes = process::written_bytes(&self.setting.broker_pids);
         let start_ns = now_ns();
         let until_ns = length_ns.map_or(u64::MAX, |length_ns| start_ns + length_ns);
         let answer = self.crew.all(Command::Record { from_ns: start_ns, until_ns })?;
-        Ok(Before { drivers, broker, status: answer.status, start_ns })
+        Ok(Before { drivers, broker, written_bytes, status: answer.status, start_ns })
     }
 
     /// The costs of a window and the messages in it; the latencies come at the end of the run.
@@ -238,6 +240,10 @@ impl Run<'_> {
         let status = self.advance(0)?;
         let end_ns = now_ns();
         let (broker_after, drivers_after) = (self.broker_cpu()?, CpuSample::take(&self.crew.pids())?);
+        let written_bytes = before
+            .written_bytes
+            .as_ref()
+            .and_then(|it| process::written_since(it, &self.setting.broker_pids));
         let seconds = (end_ns - before.start_ns) as f64 / SECOND_NS as f64;
         let (after, before_counts) = (status.counts, before.status.counts);
         let delivered = after.delivered - before_counts.delivered;
@@ -258,6 +264,7 @@ impl Run<'_> {
                 .map(|broker| broker.on_cpu_ns as f64 / 1e3 / delivered as f64),
             broker,
             nodes,
+            written_bytes,
             generator: before.drivers.until(&drivers_after),
             busiest_driver_cores: drivers.iter().map(|driver| driver.cores).fold(0.0, f64::max),
             latency: None,

@@ -246,7 +246,7 @@ impl Scenario {
             self.topics != Topics::Free || self.certificate.is_none(),
             "only devices have certificates: topics must be events, me or state"
         );
-        ensure!(matches!(self.nodes, 1 | 3 | 5), "nodes must be 1, 3 or 5 (got {})", self.nodes);
+        ensure!(matches!(self.nodes, 1 | 3..=9), "nodes must be 1, or 3 to 9 (got {})", self.nodes);
         match self.shape {
             Shape::Idle => ensure!(self.connections > 0, "connections must be at least 1"),
             Shape::Pairs if self.publishers != self.subscribers => {

@@ -107,20 +107,30 @@ impl Suite {
     /// Starts a broker and runs a scenario against it, once.
     pub fn run_once(&self, kind: &Kind, scenario: &Scenario) -> anyhow::Result<Report> {
         let broker = Broker::start(kind, scenario, self.broker_cpu)?;
-        let trust = Trust::Authority(broker.authority.clone());
-        let setting = Setting {
-            target: Target {
-                addresses: broker.addresses(scenario.tls)?,
-                tls: scenario.tls.then(|| (trust, "localhost".to_owned())),
-            },
-            access: broker.access.clone(),
-            broker_pids: broker.pids(),
-            kill: Some(&|node| broker.kill(node)),
-            durations: self.durations,
-            drivers: self.drivers,
-        };
-        run::run(scenario, &setting).inspect_err(|_| eprintln!("{}", broker.last_words()))
+        run_on(&broker, scenario, self.durations, self.drivers)
     }
+}
+
+/// Runs a scenario against a broker that was started for it.
+pub fn run_on(
+    broker: &Broker,
+    scenario: &Scenario,
+    durations: Durations,
+    drivers: u32,
+) -> anyhow::Result<Report> {
+    let trust = Trust::Authority(broker.authority.clone());
+    let setting = Setting {
+        target: Target {
+            addresses: broker.addresses(scenario.tls)?,
+            tls: scenario.tls.then(|| (trust, "localhost".to_owned())),
+        },
+        access: broker.access.clone(),
+        broker_pids: broker.pids(),
+        kill: Some(&|node| broker.kill(node)),
+        durations,
+        drivers,
+    };
+    run::run(scenario, &setting).inspect_err(|_| eprintln!("{}", broker.last_words()))
 }
 
 /// One reader that stalls stops all of the relay. NATS is here for its replicated sessions only.

@@ -56,7 +56,7 @@ impl<'a> Cluster<'a> {
         secret_file(self.directory)
     }
 
-    /// Starts the nodes, all of them voters, and waits until all serve. `program` makes the bare command.
+    /// Starts the nodes and waits until all serve. `program` makes the bare command.
     pub(super) fn start(&self, nodes: usize, program: impl Fn() -> Command) -> anyhow::Result<Vec<Node>> {
         fs::write(self.secret_file(), SECRET)?;
         self.start_at(&(0..nodes).map(|_| free_port()).collect::<anyhow::Result<Vec<_>>>()?, program)
@@ -68,30 +68,36 @@ impl<'a> Cluster<'a> {
         peers: &[SocketAddr],
         program: impl Fn() -> Command,
     ) -> anyhow::Result<Vec<Node>> {
-        let nodes = peers.len();
+        let voters = voters_among(peers.len());
         let spawn = |(index, peer): (usize, &SocketAddr)| {
             let mut command = program();
             self.serve(&mut command, index, *peer);
-            if nodes > 1 {
-                let join: Vec<_> = peers.iter().map(SocketAddr::to_string).collect();
-                command.arg("--join").arg(join.join(",")).arg("--expect-voters").arg(nodes.to_string());
+            if voters > 1 {
+                let join: Vec<_> = peers[..voters].iter().map(SocketAddr::to_string).collect();
+                command.arg("--join").arg(join.join(","));
+                if index < voters {
+                    command.arg("--expect-voters").arg(voters.to_string());
+                }
             }
             Node::spawn(&format!("n{}", index + 1), command, self.directory)
         };
-        // All are started before the first is awaited, because they wait for each other.
-        let spawned = peers.iter().enumerate().map(spawn).collect::<anyhow::Result<Vec<_>>>()?;
         let mut nodes = Vec::new();
-        for node in spawned {
-            nodes.push(node.wait_until_listening(None)?);
-        }
-        for node in &mut nodes {
-            let operations = node.address("ops")?;
-            node.wait_until("serves", |_| Ok(serves(operations)))?;
+        // Voters found no cluster while they hear from a node that does not expect them, so the others come later.
+        for together in [0..voters, voters..peers.len()] {
+            // All are started before the first is awaited, because they wait for each other.
+            let spawned = peers.iter().enumerate().filter(|(index, _)| together.contains(index)).map(spawn);
+            for node in spawned.collect::<anyhow::Result<Vec<_>>>()? {
+                nodes.push(node.wait_until_listening(None)?);
+            }
+            for node in &mut nodes[together] {
+                let operations = node.address("ops")?;
+                node.wait_until("serves", |_| Ok(serves(operations)))?;
+            }
         }
         Ok(nodes)
     }
 
-    /// Waits until all nodes vote. They serve before that, and queues would begin with fewer replicas.
+    /// Waits until all voters vote. They serve before that, and queues would begin with fewer replicas.
     pub(super) fn await_voters(&self, nodes: &[Node]) -> anyhow::Result<()> {
         let first = nodes.first().context("a cluster has a node")?;
         let voters = || -> anyhow::Result<usize> {
@@ -100,8 +106,8 @@ impl<'a> Cluster<'a> {
             Ok(members.iter().filter(|member| member["role"] == "voter").count())
         };
         let deadline = Instant::now() + START_MAX;
-        while voters().context("cluster members")? < nodes.len() {
-            ensure!(Instant::now() < deadline, "not all nodes have become voters");
+        while voters().context("cluster members")? < voters_among(nodes.len()) {
+            ensure!(Instant::now() < deadline, "too few nodes have become voters");
             std::thread::sleep(LOOK);
         }
         Ok(())
@@ -109,7 +115,7 @@ impl<'a> Cluster<'a> {
 
     fn serve(&self, command: &mut Command, index: usize, peer: SocketAddr) {
         let name = format!("n{}", index + 1);
-        command.arg("serve").arg("--data-dir").arg(self.directory.join(format!("data-{name}")));
+        command.arg("serve").arg("--data-dir").arg(data_directory(self.directory, &name));
         command.arg("--node-name").arg(name).arg("--peer").arg(peer.to_string());
         for listener in ["--mqtt", "--mqtts", "--api", "--ops"] {
             command.args([listener, "127.0.0.1:0"]);
@@ -233,11 +239,22 @@ impl<'a> Cluster<'a> {
     }
 }
 
+/// One, three or five nodes all vote. Other clusters have three voters, as one has that has grown from three.
+fn voters_among(nodes: usize) -> usize {
+    if nodes == 5 { 5 } else { nodes.min(3) }
+}
+
+/// Where the node of this name keeps its data.
+pub(super) fn data_directory(directory: &Path, node: &str) -> PathBuf {
+    directory.join(format!("data-{node}"))
+}
+
 fn secret_file(directory: &Path) -> PathBuf {
     directory.join("secret")
 }
 
-fn call(
+/// See [`Cluster::call`].
+pub(super) fn call(
     program: &Path,
     directory: &Path,
     authority: &Path,

@@ -1,13 +1,15 @@
 //! Starts the broker under test as fresh processes, makes it ready for a run, and stops it again.
 //!
 //! A broker is one or more *nodes*, each a process: [`node`] starts, awaits and stops one, [`cluster`] makes a
-//! cluster of several and the resources that a run needs, [`fleet`] the devices among them, [`peers`] starts the
-//! brokers of others. Only processes started here are ever signalled, by their ids.
+//! cluster of several and the resources that a run needs, [`fleet`] the devices among them, [`replicas`] awaits
+//! and moves the queues' replicas, [`peers`] starts the brokers of others. Only processes started here are ever
+//! signalled, by their ids.
 
 mod cluster;
 mod fleet;
 mod node;
 mod peers;
+mod replicas;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -194,7 +196,12 @@ impl Broker {
     /// So many clients with persistent sessions, none of which has connected yet.
     pub fn sleepers(&self, count: u32) -> anyhow::Result<Sleepers> {
         let Addressing::Free(login) = &self.access.addressing else { bail!("sleepers need free topics") };
-        Ok(Sleepers { addresses: self.addresses(false)?, login: login.clone(), count })
+        Ok(Sleepers {
+            addresses: self.addresses(false)?,
+            login: login.clone(),
+            count,
+            is_incompressible: false,
+        })
     }
 
     /// Kills all nodes of a Rookery at once, starts them again as `program` and waits until they serve. They then take

@@ -1,12 +1,16 @@
 //! What persistent sessions cost and survive: one run, one table of figures beside their goals.
 //!
-//! [`rates`] compares scenarios and brokers, [`backlog`] leaves messages waiting, [`failover`] kills a node under
-//! publishers, [`idle`] does nothing at all. Each writes its rows into the [`table`].
+//! [`rates`] compares scenarios and brokers, [`scale`] clusters of several sizes, [`backlog`] leaves messages waiting,
+//! [`moving`] moves them to other nodes, [`failover`] kills a node under publishers, [`idle`] does nothing at all.
+//! [`others`] are the clients that should not feel such work. Each part writes its rows into the [`table`].
 
 mod backlog;
 mod failover;
 mod idle;
+mod moving;
+mod others;
 mod rates;
+mod scale;
 mod table;
 
 use std::time::Instant;
@@ -43,6 +47,12 @@ pub enum Part {
     Crash,
     /// Memory of sleeping sessions, and what others feel when all wake.
     Sleepers,
+    /// CPU and writes of the busiest of 3, 6 and 9 nodes.
+    Scale,
+    /// The rates of 3 and 9 nodes whose disks are slow.
+    SlowDisks,
+    /// What others feel while replicas with a backlog move.
+    Move,
 }
 
 /// Runs the chosen parts. One that fails leaves a row that says so, and the others go on.
@@ -61,12 +71,16 @@ pub fn measure(arguments: &QueuesArguments) -> Table {
             Part::Failover => failover::measure,
             Part::Crash => backlog::crash,
             Part::Sleepers => backlog::sleepers,
+            Part::Scale => scale::costs,
+            Part::SlowDisks => scale::slow_disks,
+            Part::Move => moving::measure,
         };
-        let (name, began) = (format!("{part:?}").to_lowercase(), Instant::now());
+        let value = part.to_possible_value().expect("no part is hidden");
+        let (name, began) = (value.get_name(), Instant::now());
         eprintln!("[{name}]");
         if let Err(error) = measure(arguments, &mut table) {
             eprintln!("  FAILED      {error:#}");
-            table.fault(&name, format!("{error:#}").lines().next().unwrap_or_default());
+            table.fault(name, format!("{error:#}").lines().next().unwrap_or_default());
         }
         eprintln!("[{name}] took {:.0} s", began.elapsed().as_secs_f64());
     }
@@ -75,6 +89,16 @@ pub fn measure(arguments: &QueuesArguments) -> Table {
 
 fn named(name: &str) -> anyhow::Result<Scenario> {
     scenario::find(&scenario::built_in()?, name)
+}
+
+/// The result of `work`, and the seconds that it took.
+fn timed<T>(work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<(T, f64)> {
+    let began = Instant::now();
+    Ok((work()?, began.elapsed().as_secs_f64()))
+}
+
+fn mebibytes(bytes: u64) -> f64 {
+    bytes as f64 / f64::from(1 << 20)
 }
 
 /// Does `work` on new nodes that keep sessions; an error has their last words.
@@ -86,5 +110,8 @@ fn on_nodes<T>(
     let scenario = Scenario { nodes, ..named("persistent")? };
     let kind = Kind::Rookery(arguments.rookery.clone());
     let mut broker = Broker::start(&kind, &scenario, None).context("starting the nodes")?;
-    work(&mut broker).inspect_err(|_| eprintln!("{}", broker.last_words()))
+    let result = work(&mut broker).inspect_err(|_| eprintln!("{}", broker.last_words()));
+    // Their data is thrown away. Nodes that stop in order would hand each other their partitions first.
+    (0..nodes as usize).try_for_each(|node| broker.kill(node))?;
+    result
 }

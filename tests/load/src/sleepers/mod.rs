@@ -5,6 +5,7 @@
 
 mod client;
 
+use std::hash::{DefaultHasher, Hasher};
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::plan::Login;
 use crate::sequence::{Arrival, Sequence};
-use crate::stamp::Stamp;
+use crate::stamp::{STAMP_BYTES, Stamp};
 
 use self::client::Client;
 
@@ -46,6 +47,8 @@ pub struct Sleepers {
     pub login: Option<Login>,
     /// How many.
     pub count: u32,
+    /// Payloads are noise instead of the alphabet, so a backlog is as large on disk as the worst one of a user.
+    pub is_incompressible: bool,
 }
 
 /// What the sleepers found when they woke.
@@ -165,7 +168,8 @@ impl Sleepers {
         let address = self.addresses[number as usize % self.addresses.len()];
         let connect = self.connect_packet(&format!("publisher{number}"), true);
         let sleepers = (number..self.count).step_by(publishers as usize).collect();
-        Ok(Publisher { client: Client::connect(address, number, &connect).await?, sleepers, sent: 0 })
+        let client = Client::connect(address, number, &connect).await?;
+        Ok(Publisher { client, sleepers, sent: 0, is_incompressible: self.is_incompressible })
     }
 
     /// All come back, each at another node than before, and leave when they have their `messages`. At most `at_once`
@@ -266,12 +270,13 @@ pub struct Publisher {
     client: Client,
     sleepers: Vec<u32>,
     sent: u64,
+    is_incompressible: bool,
 }
 
 impl Publisher {
     /// Sends each of its sleepers the messages with these numbers, and counts the PUBACKs until all have come.
     pub async fn publish(&mut self, numbers: Range<u64>, acknowledged: &AtomicU64) -> anyhow::Result<()> {
-        let Self { client, sleepers, sent } = self;
+        let Self { client, sleepers, sent, is_incompressible } = self;
         let count = sleepers.len() as u64;
         let mut messages = numbers.start * count..numbers.end * count;
         let (mut open, mut packets) = (0, Vec::new());
@@ -280,7 +285,12 @@ impl Publisher {
                 && let Some(message) = messages.next()
             {
                 let (sleeper, sequence) = (sleepers[(message % count) as usize], message / count);
-                packets.extend(packet(Stamp { publisher: sleeper, sequence, due_ns: 0 }, *sent));
+                let stamp = Stamp { publisher: sleeper, sequence, due_ns: 0 };
+                packets.extend(packet(stamp, *sent));
+                if *is_incompressible {
+                    let behind_stamp = packets.len() - (PAYLOAD_BYTES - STAMP_BYTES);
+                    fill_with_noise(&mut packets[behind_stamp..], stamp);
+                }
                 (open, *sent) = (open + 1, *sent + 1);
             }
             if open == 0 {
@@ -311,6 +321,16 @@ fn packet(stamp: Stamp, sent: u64) -> Vec<u8> {
     template.bytes
 }
 
+/// Bytes that differ from message to message.
+fn fill_with_noise(bytes: &mut [u8], stamp: Stamp) {
+    let mut hasher = DefaultHasher::new();
+    hasher.write_u32(stamp.publisher);
+    for chunk in bytes.chunks_mut(8) {
+        hasher.write_u64(stamp.sequence);
+        chunk.copy_from_slice(&hasher.finish().to_le_bytes()[..chunk.len()]);
+    }
+}
+
 fn topic(sleeper: u32) -> String {
     format!("sleepers/{sleeper}")
 }
@@ -323,6 +343,16 @@ pub fn runtime() -> anyhow::Result<Runtime> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn noise_repeats_neither_within_a_message_nor_between_messages() {
+        let mut words = std::collections::HashSet::new();
+        for (publisher, sequence) in [(0, 0), (0, 1), (1, 0)] {
+            let mut bytes = [0; 84];
+            fill_with_noise(&mut bytes, Stamp { publisher, sequence, due_ns: 0 });
+            assert!(bytes.chunks(4).all(|word| words.insert(word.to_vec())));
+        }
+    }
 
     #[test]
     fn every_kind_of_wrong_arrival_is_a_fault() {
