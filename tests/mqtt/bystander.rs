@@ -2,8 +2,9 @@
 
 use rookery_harness::{
     client::Client,
-    fixture::{Fixture, Role},
+    fixture::{Fixture, Role, unique_client_id},
     ops,
+    packet::Connect,
 };
 
 /// D2 of a fixture publishing to R, connected before the attack starts.
@@ -28,8 +29,11 @@ impl Bystander {
     /// Connects both and sends one message.
     pub async fn connect(fixture: &Fixture<'_>) -> Self {
         let topic = fixture.expand("$devices/{D2}/events/bystander");
-        let backend = fixture.subscriber(Role::R, &topic).await;
-        let device = fixture.connect(Role::D2).await;
+        // Both are silent during the attack, which on a busy machine may outlast the usual keep-alive.
+        let patient = || Connect::new(&unique_client_id()).version_5(fixture.speaks_5).keep_alive_s(1200);
+        let mut backend = fixture.connect_with(Role::R, &patient()).await;
+        assert_eq!(backend.subscribe_one(&topic).await, 1);
+        let device = fixture.connect_with(Role::D2, &patient()).await;
         let refusals = REFUSALS.map(|name| count(fixture, name)).into();
         let mut bystander = Self { device, backend, topic, sent: 0, refusals };
         bystander.exchange().await;
