@@ -32,6 +32,7 @@ use rookery_engine::observe::connection_log::ConnectionLog;
 use rookery_engine::store::{self, FORMATS, Release, StoreOptions};
 use rookery_engine::verify::password::{PasswordVerifier, VerifierSettings};
 use rookery_engine::verify::throttle::{Throttle, ThrottleSettings};
+use tokio::runtime::Builder;
 
 use crate::client::Client;
 
@@ -78,7 +79,12 @@ impl World {
         let observer = foundation.observer(&effects, TopicOptions::default());
         let mut options = StoreOptions::new(data.path().join("raft"), "instructions".to_owned());
         options.node.release = Release { version: env!("CARGO_PKG_VERSION").to_owned(), formats: FORMATS };
-        let store = store::open(options, Arc::new(observer), effects, Arc::new(store::NoPeers)).await?;
+        // On a thread of its own, as in the product. Else its timers would be counted, the more the busier the machine.
+        let service =
+            Box::leak(Box::new(Builder::new_multi_thread().worker_threads(1).enable_all().build()?));
+        let store = service
+            .spawn(store::open(options, Arc::new(observer), effects, Arc::new(store::NoPeers)))
+            .await??;
         foundation.own_node.set(u32::try_from(store.status().borrow().node_id)?);
         let catalog = store.catalog();
         let certificate = PeerCertificate { digest: [7; 32], fingerprint: Fingerprint::from_sha1(&[7; 20]) };
