@@ -23,12 +23,10 @@ PACKAGES = {
     "ca-certificates": "/etc/ssl/certs/ca-certificates.crt",
     "chromium": "chromium",
     "chromium-driver": "chromedriver",
-    "conntrack": "conntrack",
     "curl": "curl",
     "gcc": "cc",
     "haproxy": "haproxy",
     "iproute2": "ip",
-    "iptables": "iptables",
     "libc6-dev": "/usr/include/stdio.h",
     "libnginx-mod-stream": "/usr/lib/nginx/modules/ngx_stream_module.so",
     "mosquitto": "mosquitto",
@@ -42,7 +40,14 @@ PACKAGES = {
     "procps": "ps",
     "valgrind": "valgrind",
 }
-PACKAGES_OF_ALL = {"default-jdk-headless": "javac", "g++": "c++", "golang-go": "go", "maven": "mvn"}
+PACKAGES_OF_ALL = {
+    "conntrack": "conntrack",
+    "default-jdk-headless": "javac",
+    "g++": "c++",
+    "golang-go": "go",
+    "iptables": "iptables",
+    "maven": "mvn",
+}
 
 # The Go of Debian 12 is too old for today's modules, but it can fetch this one, which is published as a module.
 GO_VERSION = (1, 26, 8)
