@@ -27,6 +27,7 @@ use crate::storage::{credentials, join_request};
 use crate::transport::PeerAdmission;
 use crate::transport::dial::introduction_channel;
 use crate::transport::server::PeerServer;
+use crate::transport::test_ports::listener;
 
 const SECRET: &str = "a secret of the cluster";
 const LIMIT: Duration = Duration::from_secs(30);
@@ -87,12 +88,6 @@ impl Peer {
         self.introducer.set_host(Arc::clone(&host) as Arc<dyn Host>);
         host
     }
-}
-
-fn listener() -> (std::net::TcpListener, String) {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    (listener, address)
 }
 
 /// Admits every node, like a leader would, without a log.

@@ -12,6 +12,8 @@ pub(crate) mod dial;
 pub(crate) mod origins;
 pub(crate) mod refusal;
 pub(crate) mod server;
+#[cfg(test)]
+pub(crate) mod test_ports;
 
 pub(crate) use admission::{PeerAdmission, authenticated};
 pub(crate) use channels::{ChannelError, Channels, Purpose};

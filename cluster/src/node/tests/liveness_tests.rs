@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tempfile::TempDir;
 
 use super::proxies::{Proxies, home};
-use super::testbed::{CLUSTER, Journal, PATIENCE, certify, command, peers, until};
+use super::testbed::{CLUSTER, Journal, PATIENCE, bind, certify, command, peers, until};
 use super::*;
 use crate::entries::raft::RaftMember;
 use crate::interface::events::ClusterEventKind;
@@ -17,6 +17,7 @@ use crate::interface::peer::NoPeers;
 use crate::node::starting;
 use crate::pki::{PeerCredentials, PeerIdentity};
 use crate::storage::identity::DataDir;
+use crate::transport::test_ports;
 
 struct Running {
     node: ClusterNode<Journal>,
@@ -39,7 +40,7 @@ impl Cluster {
             PeerCredentials::found(&PeerIdentity { cluster_id: CLUSTER.to_owned(), node_id: 1 }).unwrap();
         let mut listeners = BTreeMap::new();
         for node_id in 1..=3 {
-            listeners.insert(node_id, std::net::TcpListener::bind((home(node_id), 0)).unwrap());
+            listeners.insert(node_id, test_ports::listener_at(home(node_id)));
         }
         let targets: BTreeMap<u64, SocketAddr> =
             listeners.iter().map(|(node_id, listener)| (*node_id, listener.local_addr().unwrap())).collect();
@@ -126,6 +127,25 @@ impl Cluster {
     /// Waits until the node serves in a later epoch.
     async fn serves_again(&self, node_id: u64, after: u64) -> u64 {
         until("later epoch", || self.epoch(node_id).filter(|epoch| *epoch > after)).await
+    }
+
+    /// Makes `node_id` say that it cannot reach `other`, whatever its links report meanwhile. Awaiting the result
+    /// takes that back.
+    fn insist(&self, node_id: u64, other: u64) -> impl Future<Output = ()> + use<> {
+        let said = self.node(node_id).shared.liveness.unreachable().clone();
+        let saying = said.clone();
+        let task = tokio::spawn(async move {
+            let mut changes = saying.subscribe();
+            loop {
+                saying.send_if_modified(|unreachable| unreachable.insert(other));
+                changes.changed().await.unwrap();
+            }
+        });
+        async move {
+            task.abort();
+            let _aborted = task.await;
+            said.send_replace(BTreeSet::new());
+        }
     }
 
     async fn shutdown(self) {
@@ -289,24 +309,24 @@ async fn of_two_that_cannot_reach_each_other_one_goes_until_they_can() {
     let epochs = cluster.all_serve().await;
     let leader = cluster.leader().await;
     let pair: Vec<u64> = (1..=3).filter(|node_id| *node_id != leader).collect();
-    let says = |node_id: u64, unreachable: &[u64]| {
-        let control = &cluster.node(node_id).shared.liveness;
-        control.unreachable().send_replace(unreachable.iter().copied().collect());
-    };
-    says(pair[0], &[pair[1]]);
-    says(pair[1], &[pair[0]]);
+    let first_misses_second = cluster.insist(pair[0], pair[1]);
+    let second_misses_first = cluster.insist(pair[1], pair[0]);
     let text = cluster.evicted(leader, pair[1], epochs[&pair[1]]).await;
     assert!(text.contains("cannot reach each other"), "{text}");
-    says(pair[1], &[]);
+    second_misses_first.await;
     let reason = cluster.fenced(pair[1], "joining again").await;
     assert!(cluster.epoch(pair[1]).is_none(), "the other still cannot reach it: {reason}");
     assert_eq!(cluster.epoch(pair[0]), Some(epochs[&pair[0]]));
-    let rows = cluster.node(leader).liveness().nodes;
-    let row = rows.iter().find(|row| row.node_id == pair[0]).unwrap();
-    assert_eq!(row.unreachable, BTreeSet::from([pair[1]]));
+    let reported = || {
+        let mut rows = cluster.running.values().flat_map(|running| running.node.liveness().nodes);
+        rows.find(|row| {
+            row.node_id == pair[0] && row.is_reachable && row.unreachable == BTreeSet::from([pair[1]])
+        })
+    };
+    let row = until("report of the node that stays", reported).await;
     assert_eq!(row.formats, Some(crate::Formats::new(1, 1)));
-    assert!(row.is_reachable && row.version == "test" && row.epoch == Some(epochs[&pair[0]]));
-    says(pair[0], &[]);
+    assert!(row.version == "test" && row.epoch == Some(epochs[&pair[0]]));
+    first_misses_second.await;
     cluster.serves_again(pair[1], epochs[&pair[1]]).await;
     cluster.shutdown().await;
 }
@@ -353,7 +373,7 @@ async fn nobody_waits_for_a_process_whose_successor_has_the_directory() {
     let killed = cluster.leader().await % 3 + 1;
     let other = (1..=3).find(|node_id| *node_id != killed).unwrap();
     cluster.running.remove(&killed).unwrap().node.die().await;
-    let listener = std::net::TcpListener::bind(cluster.targets[&killed]).unwrap();
+    let listener = bind(&cluster.targets[&killed].to_string());
     let advertise = cluster.proxies.address(killed);
     let settings = PeerOptions { listener, advertise, lease: Some(lease), ..peers("127.0.0.1:0") };
     // The new process cannot serve yet, and yet the epoch of the one before ends.

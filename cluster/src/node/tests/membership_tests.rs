@@ -14,6 +14,7 @@ use crate::interface::options::{PeerOptions, SharedSecret};
 use crate::interface::peer::{MemberRole, NoPeers};
 use crate::recovery::recover::unsafe_new_cluster;
 use crate::storage::ownership::FileOwner;
+pub(super) use crate::transport::test_ports::listener;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -22,12 +23,6 @@ pub(super) struct Peer {
     pub(super) node: ClusterNode<Counter>,
     counter: Arc<Counter>,
     name: String,
-}
-
-pub(super) fn listener() -> (std::net::TcpListener, String) {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    (listener, address)
 }
 
 async fn start(

@@ -27,6 +27,7 @@ use crate::node::starting;
 use crate::pki::PeerCredentials;
 use crate::pki::{ClusterAuthority, NodeKey, PeerIdentity};
 use crate::storage::identity::DataDir;
+use crate::transport::test_ports;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -129,8 +130,8 @@ impl PeerService for Echo {
     }
 }
 
-/// A listener. A port that a node had before may be taken briefly by an outgoing connection.
-fn bind(address: &str) -> TcpListener {
+/// A listener. The node that had the port before may not have closed it yet.
+pub(super) fn bind(address: &str) -> TcpListener {
     let deadline = Instant::now() + PATIENCE;
     loop {
         match TcpListener::bind(address) {
@@ -220,7 +221,7 @@ impl Machines {
             let data_dir = DataDir::lock(&machines.dir.path().join(node_id.to_string())).unwrap();
             starting::settle(&data_dir, &credentials).unwrap();
             drop(data_dir);
-            machines.addresses.insert(node_id, "127.0.0.1:0".to_owned());
+            machines.addresses.insert(node_id, test_ports::listener().1);
             machines.start(node_id).await;
         }
         let raft = machines.raft(1);
