@@ -17,7 +17,7 @@ use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::forward::Forwarding;
 use crate::actors::routing::dispatcher::Dispatcher;
 use crate::actors::shard::inbox::ShardHandle;
-use crate::actors::shard::{Control, ShardState};
+use crate::actors::shard::{Control, ShardState, flusher};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::principal::SpaceId;
 
@@ -82,9 +82,7 @@ impl Logged {
         shard: &Arc<ShardHandle>,
         slot: OutboxSlot,
     ) -> RetainedInFlight {
-        if self.count.messages.fetch_add(1, Ordering::SeqCst) == 0 {
-            self.topics.clear();
-        }
+        self.count.messages.fetch_add(1, Ordering::SeqCst);
         if self.topics.len() < TOPICS_MAX {
             self.topics.insert(topic.shared());
         }
@@ -99,8 +97,8 @@ impl Logged {
 
     /// Whether a message of this topic may go straight to its subscribers. If not, [`Control::GoOn`] says when.
     #[inline]
-    pub fn lets_pass(&mut self, topic: &str) -> bool {
-        self.is_empty() || self.has_arrived(topic)
+    pub fn lets_pass(&mut self, shard: &mut ShardState, topic: &str) -> bool {
+        self.is_empty() || self.has_arrived(shard, topic)
     }
 
     /// A message goes straight to its subscribers.
@@ -116,6 +114,7 @@ impl Logged {
         forwarding: &Arc<Forwarding>,
         slot: OutboxSlot,
     ) -> bool {
+        self.settle(shard);
         if self.has_passed.get() && !self.is_forgotten {
             let Some(tickets) = shard.send_ahead(slot) else { return false };
             self.has_passed.set(false);
@@ -132,9 +131,20 @@ impl Logged {
         self.are_taken.is_none() || self.is_forgotten
     }
 
-    fn has_arrived(&mut self, topic: &str) -> bool {
-        if self.is_forgotten || self.count.messages.load(Ordering::SeqCst) == 0 {
+    /// Whether nothing is in flight any more. What has arrived may still lie in the inbox of this shard, and the next
+    /// message goes straight to the shard's subscribers: so the inbox is emptied first.
+    #[inline(never)]
+    fn settle(&mut self, shard: &mut ShardState) -> bool {
+        let is_over = self.is_forgotten || self.count.messages.load(Ordering::SeqCst) == 0;
+        if is_over && !self.is_empty() {
             self.topics.clear();
+            flusher::take_in(shard);
+        }
+        is_over
+    }
+
+    fn has_arrived(&mut self, shard: &mut ShardState, topic: &str) -> bool {
+        if self.settle(shard) {
             return true;
         }
         if self.topics.len() < TOPICS_MAX && !self.topics.contains(topic) {
@@ -142,8 +152,7 @@ impl Logged {
         }
         self.count.is_awaited.store(true, Ordering::SeqCst);
         // The last message may have arrived meanwhile. It sends no wake-up only if it has not seen the flag.
-        let is_over = self.count.messages.load(Ordering::SeqCst) == 0;
-        is_over && self.count.is_awaited.swap(false, Ordering::SeqCst)
+        self.settle(shard) && self.count.is_awaited.swap(false, Ordering::SeqCst)
     }
 
     /// The client is gone: from now on nothing waits.

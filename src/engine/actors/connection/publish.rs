@@ -125,7 +125,7 @@ impl LiveSession {
         };
         let is_stored = route.is_stored(packet.retain);
         if !is_stored {
-            if !self.logged.lets_pass(route.topic.as_str()) {
+            if !self.logged.lets_pass(shard, route.topic.as_str()) {
                 return Flow::Later;
             }
             if let Some(queued) = route.queued.as_deref().filter(|_| packet.qos != QoS::AtMostOnce) {
