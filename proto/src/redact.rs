@@ -7,6 +7,7 @@ use crate::rookery::admin::v1 as admin;
 use crate::rookery::cluster::v1 as cluster;
 use crate::rookery::fleet::v1 as fleet;
 use crate::rookery::node::v1 as node;
+use crate::rookery::outputs::v1 as outputs;
 use crate::rookery::storage::v1 as storage;
 use crate::yandex::cloud::iam::v1 as iam;
 use crate::yandex::cloud::iot::broker::v1 as broker;
@@ -34,7 +35,9 @@ redact!(
     admin::CreateTokenResponse,
     cluster::JoinResponse,
     fleet::Password,
+    node::SecretKeys,
     node::Trust,
+    outputs::Output,
     storage::ApiToken,
     storage::NewPassword,
     storage::Password,

@@ -14,7 +14,7 @@ use protox::prost_reflect::prost::Message as _;
 use protox::prost_reflect::{DescriptorPool, DynamicMessage, Value};
 
 /// These get a `Debug` that shows no field, in `proto/src/redact.rs`.
-const MESSAGES_WITH_SECRETS: [&str; 15] = [
+const MESSAGES_WITH_SECRETS: [&str; 17] = [
     ".yandex.cloud.iot.devices.v1.CreateDeviceRequest",
     ".yandex.cloud.iot.devices.v1.AddDevicePasswordRequest",
     ".yandex.cloud.iot.devices.v1.CreateRegistryRequest",
@@ -26,16 +26,19 @@ const MESSAGES_WITH_SECRETS: [&str; 15] = [
     ".rookery.admin.v1.CreateTokenResponse",
     ".rookery.cluster.v1.JoinResponse",
     ".rookery.fleet.v1.Password",
+    ".rookery.node.v1.SecretKeys",
     ".rookery.node.v1.Trust",
+    ".rookery.outputs.v1.Output",
     ".rookery.storage.v1.ApiToken",
     ".rookery.storage.v1.NewPassword",
     ".rookery.storage.v1.Password",
 ];
 
 /// The product uses no typed client of these packages.
-const CLIENTS_OF_TESTS: [&str; 7] = [
+const CLIENTS_OF_TESTS: [&str; 8] = [
     "rookery.admin.v1",
     "rookery.messages.v1",
+    "rookery.outputs.v1",
     "yandex.cloud.endpoint",
     "yandex.cloud.iam.v1",
     "yandex.cloud.iot.broker.v1",

@@ -33,6 +33,11 @@ pub mod rookery {
             include!("rookery.node.v1.rs");
         }
     }
+    pub mod outputs {
+        pub mod v1 {
+            include!("rookery.outputs.v1.rs");
+        }
+    }
     pub mod storage {
         pub mod v1 {
             include!("rookery.storage.v1.rs");

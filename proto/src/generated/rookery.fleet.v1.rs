@@ -809,10 +809,11 @@ pub struct ApplyOptions {
     /// Changes nothing, and answers as if it had.
     #[prost(bool, tag = "1")]
     pub dry_run: bool,
-    /// Removes credentials that an object does not have, and devices that a registry does not have, after the last object.
+    /// Removes credentials that an object does not have and, after the last object, the devices and outputs that a registry
+    /// or broker does not have. An output that holds messages ends the call with FAILED_PRECONDITION.
     #[prost(bool, tag = "2")]
     pub prune: bool,
-    /// Most devices and credentials to remove; beyond it the call ends with FAILED_PRECONDITION.
+    /// Most devices, outputs and credentials to remove; beyond it the call ends with FAILED_PRECONDITION.
     #[prost(uint32, tag = "3")]
     pub deletions_max: u32,
     /// The folder of registries and brokers that name none.
@@ -829,10 +830,10 @@ impl ::prost::Name for ApplyOptions {
         "type.googleapis.com/rookery.fleet.v1.ApplyOptions".into()
     }
 }
-/// One registry, device or broker.
+/// One registry, device, broker or output.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FleetObject {
-    #[prost(oneof = "fleet_object::Object", tags = "1, 2, 3")]
+    #[prost(oneof = "fleet_object::Object", tags = "1, 2, 3, 4")]
     pub object: ::core::option::Option<fleet_object::Object>,
 }
 /// Nested message and enum types in `FleetObject`.
@@ -845,6 +846,9 @@ pub mod fleet_object {
         Device(super::Device),
         #[prost(message, tag = "3")]
         Broker(super::Broker),
+        /// Of the registry or broker that came last. It is replaced as a whole.
+        #[prost(message, tag = "4")]
+        Output(super::super::super::outputs::v1::Output),
     }
 }
 impl ::prost::Name for FleetObject {
@@ -1106,7 +1110,7 @@ impl ::prost::Name for LogOptions {
 /// What became of an object.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ApplyResponse {
-    /// Which object, counted from 1; 0 for a device that was removed because no object is about it.
+    /// Which object, counted from 1; 0 for a device or output that was removed because no object is about it.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     #[prost(enumeration = "apply_response::Change", tag = "2")]
@@ -1124,12 +1128,15 @@ pub struct ApplyResponse {
     /// later.
     #[prost(string, tag = "6")]
     pub id: ::prost::alloc::string::String,
-    /// Of a device that was removed: its registry and itself by their names, or ids if they have none.
+    /// Of a device or output that was removed: its owner and itself by their names, or ids if they have none.
     #[prost(string, tag = "7")]
     pub name: ::prost::alloc::string::String,
     /// Ids of passwords that the object did not have.
     #[prost(string, repeated, tag = "8")]
     pub new_passwords: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether what was removed is an output.
+    #[prost(bool, tag = "9")]
+    pub is_output: bool,
 }
 /// Nested message and enum types in `ApplyResponse`.
 pub mod apply_response {
@@ -1329,8 +1336,8 @@ pub mod fleet_service_client {
                 .insert(GrpcMethod::new("rookery.fleet.v1.FleetService", "Apply"));
             self.inner.streaming(req, path, codec).await
         }
-        /// Every object: each registry, followed by its devices, then the brokers. Applied to an empty server they make the
-        /// same fleet.
+        /// Every object: each registry, followed by its outputs and devices, then each broker with its outputs. Applied to an
+        /// empty server they make the same fleet, except for the secrets of outputs.
         pub async fn export(
             &mut self,
             request: impl tonic::IntoRequest<super::ExportRequest>,
@@ -1384,8 +1391,8 @@ pub mod fleet_service_server {
             >
             + Send
             + 'static;
-        /// Every object: each registry, followed by its devices, then the brokers. Applied to an empty server they make the
-        /// same fleet.
+        /// Every object: each registry, followed by its outputs and devices, then each broker with its outputs. Applied to an
+        /// empty server they make the same fleet, except for the secrets of outputs.
         fn export(
             &self,
             request: Request<super::ExportRequest>,

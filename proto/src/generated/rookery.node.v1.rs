@@ -4,7 +4,7 @@
 pub struct Question {
     #[prost(
         oneof = "question::Question",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24, 30"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34"
     )]
     pub question: ::core::option::Option<question::Question>,
 }
@@ -50,6 +50,17 @@ pub mod question {
         /// SHA-256 of a token: whether the node's `security.admin_token_file` holds it.
         #[prost(bytes, tag = "30")]
         HoldsToken(::prost::bytes::Bytes),
+        #[prost(message, tag = "31")]
+        Outputs(super::AskOutputs),
+        /// The id of an output.
+        #[prost(fixed64, tag = "32")]
+        TestOutput(u64),
+        /// Likewise. The answer is `outputs`, as they were before.
+        #[prost(fixed64, tag = "33")]
+        SkipOutput(u64),
+        /// Those that the asking node has.
+        #[prost(message, tag = "34")]
+        SecretKeys(super::SecretKeys),
     }
 }
 impl ::prost::Name for Question {
@@ -168,7 +179,7 @@ pub struct Answer {
     pub refused_code: i32,
     #[prost(
         oneof = "answer::Answer",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 20, 21, 22, 23, 30"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 20, 21, 22, 23, 30, 31, 32, 34"
     )]
     pub answer: ::core::option::Option<answer::Answer>,
 }
@@ -207,6 +218,12 @@ pub mod answer {
         Backlogs(super::Backlogs),
         #[prost(bool, tag = "30")]
         HoldsToken(bool),
+        #[prost(message, tag = "31")]
+        Outputs(super::OutputReports),
+        #[prost(message, tag = "32")]
+        TestOutput(super::super::super::outputs::v1::NodeTest),
+        #[prost(message, tag = "34")]
+        SecretKeys(super::SecretKeys),
     }
 }
 impl ::prost::Name for Answer {
@@ -377,5 +394,83 @@ impl ::prost::Name for Backlog {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.node.v1.Backlog".into()
+    }
+}
+/// Asks how the node's part of all outputs is doing.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AskOutputs {}
+impl ::prost::Name for AskOutputs {
+    const NAME: &'static str = "AskOutputs";
+    const PACKAGE: &'static str = "rookery.node.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.node.v1.AskOutputs".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.node.v1.AskOutputs".into()
+    }
+}
+/// What a node has done for outputs since it started.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OutputReports {
+    #[prost(message, repeated, tag = "1")]
+    pub reports: ::prost::alloc::vec::Vec<output_reports::Report>,
+}
+/// Nested message and enum types in `OutputReports`.
+pub mod output_reports {
+    /// Of one output.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Report {
+        #[prost(fixed64, tag = "1")]
+        pub id: u64,
+        #[prost(uint64, tag = "2")]
+        pub sent: u64,
+        #[prost(uint64, tag = "3")]
+        pub skipped: u64,
+        /// Messages in batches that are failing.
+        #[prost(uint64, tag = "4")]
+        pub failing: u64,
+        /// What is wrong, in our words; empty if nothing is.
+        #[prost(string, tag = "5")]
+        pub problem: ::prost::alloc::string::String,
+        /// What the target has said.
+        #[prost(string, tag = "6")]
+        pub answer: ::prost::alloc::string::String,
+    }
+    impl ::prost::Name for Report {
+        const NAME: &'static str = "Report";
+        const PACKAGE: &'static str = "rookery.node.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.node.v1.OutputReports.Report".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.node.v1.OutputReports.Report".into()
+        }
+    }
+}
+impl ::prost::Name for OutputReports {
+    const NAME: &'static str = "OutputReports";
+    const PACKAGE: &'static str = "rookery.node.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.node.v1.OutputReports".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.node.v1.OutputReports".into()
+    }
+}
+/// The keys that encrypt the secrets of outputs. Between nodes only: no service hands them on.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct SecretKeys {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+impl ::prost::Name for SecretKeys {
+    const NAME: &'static str = "SecretKeys";
+    const PACKAGE: &'static str = "rookery.node.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.node.v1.SecretKeys".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.node.v1.SecretKeys".into()
     }
 }

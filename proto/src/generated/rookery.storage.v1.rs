@@ -592,11 +592,17 @@ pub struct Limits {
     /// Absent means the default. From format 2 on.
     #[prost(uint64, optional, tag = "15")]
     pub retained_topics_per_device_max: ::core::option::Option<u64>,
-    /// These two likewise, from format 3 on.
+    /// The rest likewise, from format 3 on.
     #[prost(uint64, optional, tag = "16")]
     pub sessions_per_device_max: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "17")]
     pub sessions_per_login_max: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "18")]
+    pub outputs_per_space_max: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "19")]
+    pub outputs_max: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "20")]
+    pub output_queue_bytes_max: ::core::option::Option<u64>,
 }
 impl ::prost::Name for Limits {
     const NAME: &'static str = "Limits";
@@ -929,6 +935,209 @@ impl RefusedPublish {
         }
     }
 }
+/// An output of a registry or broker.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Output {
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    #[prost(message, optional, tag = "2")]
+    pub space: ::core::option::Option<Space>,
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "4")]
+    pub created_at: u64,
+    #[prost(uint64, tag = "5")]
+    pub revision: u64,
+    #[prost(uint64, tag = "9")]
+    pub bytes_max: u64,
+    #[prost(uint32, tag = "10")]
+    pub age_max_s: u32,
+    #[prost(bool, tag = "11")]
+    pub is_paused: bool,
+    #[prost(bool, tag = "12")]
+    pub is_trusted: bool,
+    /// JSON with the keys of `rookery.outputs.v1.Output`.
+    #[prost(string, tag = "13")]
+    pub definition: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "14")]
+    pub secrets: ::prost::alloc::vec::Vec<output::Secret>,
+    #[prost(oneof = "output::Intake", tags = "6, 7, 8")]
+    pub intake: ::core::option::Option<output::Intake>,
+}
+/// Nested message and enum types in `Output`.
+pub mod output {
+    /// Topic filters.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Filters {
+        #[prost(string, repeated, tag = "1")]
+        pub filters: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    }
+    impl ::prost::Name for Filters {
+        const NAME: &'static str = "Filters";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.Output.Filters".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.Output.Filters".into()
+        }
+    }
+    /// An encrypted secret.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Secret {
+        /// Where it stands in the definition.
+        #[prost(string, tag = "1")]
+        pub key: ::prost::alloc::string::String,
+        #[prost(bytes = "bytes", tag = "2")]
+        pub sealed: ::prost::bytes::Bytes,
+    }
+    impl ::prost::Name for Secret {
+        const NAME: &'static str = "Secret";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.Output.Secret".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.Output.Secret".into()
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Intake {
+        #[prost(bool, tag = "6")]
+        Everything(bool),
+        #[prost(message, tag = "7")]
+        Topics(Filters),
+        #[prost(string, tag = "8")]
+        Stream(::prost::alloc::string::String),
+    }
+}
+impl ::prost::Name for Output {
+    const NAME: &'static str = "Output";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.Output".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.Output".into()
+    }
+}
+/// A change of an output. All but the first name it by its id.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OutputChange {
+    /// With `put`: the number of partitions, if there are none yet.
+    #[prost(uint32, tag = "5")]
+    pub partitions: u32,
+    #[prost(oneof = "output_change::Change", tags = "1, 2, 3, 4")]
+    pub change: ::core::option::Option<output_change::Change>,
+}
+/// Nested message and enum types in `OutputChange`.
+pub mod output_change {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Change {
+        #[prost(message, tag = "1")]
+        Put(super::Output),
+        #[prost(fixed64, tag = "2")]
+        Pause(u64),
+        #[prost(fixed64, tag = "3")]
+        Resume(u64),
+        #[prost(fixed64, tag = "4")]
+        Delete(u64),
+    }
+}
+impl ::prost::Name for OutputChange {
+    const NAME: &'static str = "OutputChange";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.OutputChange".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.OutputChange".into()
+    }
+}
+/// What a message has in the queue of an output.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Envelope {
+    #[prost(string, tag = "1")]
+    pub device_id: ::prost::alloc::string::String,
+    /// The last two digits of its id.
+    #[prost(uint32, tag = "2")]
+    pub suffix: u32,
+    /// Where it was appended.
+    #[prost(fixed64, tag = "3")]
+    pub term: u64,
+    #[prost(uint64, tag = "4")]
+    pub number: u64,
+    #[prost(message, optional, tag = "5")]
+    pub failure: ::core::option::Option<envelope::Failure>,
+}
+/// Nested message and enum types in `Envelope`.
+pub mod envelope {
+    /// Why it is a dead letter.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Failure {
+        #[prost(fixed64, tag = "1")]
+        pub at: u64,
+        #[prost(string, tag = "2")]
+        pub error: ::prost::alloc::string::String,
+        #[prost(bool, tag = "3")]
+        pub is_received: bool,
+    }
+    impl ::prost::Name for Failure {
+        const NAME: &'static str = "Failure";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.Envelope.Failure".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.Envelope.Failure".into()
+        }
+    }
+}
+impl ::prost::Name for Envelope {
+    const NAME: &'static str = "Envelope";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.Envelope".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.Envelope".into()
+    }
+}
+/// Something has happened to a device.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LifecycleEvent {
+    /// The last level of its topic.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub device_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(fixed64, optional, tag = "6")]
+    pub at: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "7")]
+    pub sequence: u64,
+    #[prost(bool, tag = "8")]
+    pub is_online: bool,
+    #[prost(string, optional, tag = "9")]
+    pub client_id: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, tag = "10")]
+    pub address: ::prost::alloc::string::String,
+}
+impl ::prost::Name for LifecycleEvent {
+    const NAME: &'static str = "LifecycleEvent";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.LifecycleEvent".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.LifecycleEvent".into()
+    }
+}
 /// A point in the catalog's history.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CatalogStamp {
@@ -1152,7 +1361,7 @@ pub struct SpoolEntry {
     /// The login and the client identifier of a will.
     #[prost(message, optional, tag = "5")]
     pub will_of: ::core::option::Option<Pair>,
-    #[prost(oneof = "spool_entry::Item", tags = "2, 3, 4")]
+    #[prost(oneof = "spool_entry::Item", tags = "2, 3, 4, 6")]
     pub item: ::core::option::Option<spool_entry::Item>,
 }
 /// Nested message and enum types in `SpoolEntry`.
@@ -1180,6 +1389,9 @@ pub mod spool_entry {
         pub at: u64,
         #[prost(message, optional, tag = "10")]
         pub origin: ::core::option::Option<super::SessionId>,
+        /// The device that has published it.
+        #[prost(string, tag = "11")]
+        pub publisher: ::prost::alloc::string::String,
     }
     impl ::prost::Name for Published {
         const NAME: &'static str = "Published";
@@ -1222,6 +1434,8 @@ pub mod spool_entry {
         /// The node whose epoch has ended.
         #[prost(uint32, tag = "4")]
         Fence(u32),
+        #[prost(message, tag = "6")]
+        Lifecycle(super::LifecycleEvent),
     }
 }
 impl ::prost::Name for SpoolEntry {
@@ -1451,7 +1665,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Body",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 40"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 28, 40"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -1499,6 +1713,8 @@ pub mod command {
         SettlePartitions(super::PartitionStamps),
         #[prost(message, tag = "27")]
         Evacuate(super::Evacuation),
+        #[prost(message, tag = "28")]
+        ChangeOutput(super::OutputChange),
         #[prost(message, tag = "40")]
         SetStorage(super::NodeStorage),
     }
@@ -2206,7 +2422,7 @@ impl ::prost::Name for OpenSession {
     }
 }
 /// Ends a session.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CloseSession {
     #[prost(message, optional, tag = "1")]
     pub id: ::core::option::Option<SessionId>,
@@ -2214,11 +2430,14 @@ pub struct CloseSession {
     pub epoch: u64,
     #[prost(fixed64, tag = "3")]
     pub at: u64,
-    /// These two from format 3 on.
+    /// These three from format 3 on.
     #[prost(bool, tag = "4")]
     pub publishes_will: bool,
     #[prost(uint32, optional, tag = "5")]
     pub expiry_s: ::core::option::Option<u32>,
+    /// Why the connection has ended, as a code of the connection log.
+    #[prost(string, tag = "6")]
+    pub reason: ::prost::alloc::string::String,
 }
 impl ::prost::Name for CloseSession {
     const NAME: &'static str = "CloseSession";
@@ -2550,6 +2769,9 @@ pub struct QueuedMessage {
     pub properties: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "8")]
     pub payload: ::prost::bytes::Bytes,
+    /// In the queue of an output.
+    #[prost(message, optional, tag = "9")]
+    pub envelope: ::core::option::Option<Envelope>,
 }
 impl ::prost::Name for QueuedMessage {
     const NAME: &'static str = "QueuedMessage";
@@ -2687,7 +2909,7 @@ pub struct QueueCommand {
     pub queue: u64,
     #[prost(
         oneof = "queue_command::Body",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
     )]
     pub body: ::core::option::Option<queue_command::Body>,
 }
@@ -2919,6 +3141,25 @@ pub mod queue_command {
             "type.googleapis.com/rookery.storage.v1.QueueCommand.Fence".into()
         }
     }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Transfer {
+        #[prost(message, optional, tag = "1")]
+        pub place: ::core::option::Option<super::QueueRange>,
+        #[prost(fixed64, tag = "2")]
+        pub to: u64,
+        #[prost(message, optional, tag = "3")]
+        pub message: ::core::option::Option<super::QueuedMessage>,
+    }
+    impl ::prost::Name for Transfer {
+        const NAME: &'static str = "Transfer";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.QueueCommand.Transfer".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.QueueCommand.Transfer".into()
+        }
+    }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Body {
         #[prost(message, tag = "2")]
@@ -2949,6 +3190,8 @@ pub mod queue_command {
         Release(Release),
         #[prost(message, tag = "15")]
         Acknowledge(Acknowledge),
+        #[prost(message, tag = "16")]
+        Transfer(Transfer),
     }
 }
 impl ::prost::Name for QueueCommand {
@@ -3013,6 +3256,9 @@ pub struct QueueRecord {
     pub has_shared: bool,
     #[prost(message, optional, tag = "12")]
     pub exchanges: ::core::option::Option<QueueExchanges>,
+    /// Of the next envelope.
+    #[prost(fixed64, tag = "13")]
+    pub term: u64,
 }
 impl ::prost::Name for QueueRecord {
     const NAME: &'static str = "QueueRecord";
@@ -3064,7 +3310,7 @@ impl ::prost::Name for SavedPage {
 /// A request to the leader of a partition.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct QueueRequest {
-    #[prost(oneof = "queue_request::Body", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "queue_request::Body", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub body: ::core::option::Option<queue_request::Body>,
 }
 /// Nested message and enum types in `QueueRequest`.
@@ -3126,6 +3372,32 @@ pub mod queue_request {
             "type.googleapis.com/rookery.storage.v1.QueueRequest.Take".into()
         }
     }
+    /// For an output.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Read {
+        #[prost(fixed64, tag = "1")]
+        pub queue: u64,
+        /// Absent: from the head.
+        #[prost(message, optional, tag = "2")]
+        pub from: ::core::option::Option<super::QueuePosition>,
+        #[prost(uint32, tag = "3")]
+        pub messages_max: u32,
+        #[prost(uint32, tag = "4")]
+        pub bytes_max: u32,
+        /// Whether it is answered only when there is a message.
+        #[prost(bool, tag = "5")]
+        pub waits: bool,
+    }
+    impl ::prost::Name for Read {
+        const NAME: &'static str = "Read";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.QueueRequest.Read".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.QueueRequest.Read".into()
+        }
+    }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Describe {
         #[prost(fixed64, repeated, tag = "1")]
@@ -3173,6 +3445,8 @@ pub mod queue_request {
         Purge(u64),
         #[prost(message, tag = "6")]
         Take(Take),
+        #[prost(message, tag = "7")]
+        Read(Read),
     }
 }
 impl ::prost::Name for QueueRequest {
@@ -3188,7 +3462,7 @@ impl ::prost::Name for QueueRequest {
 /// Its answer.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct QueueAnswer {
-    /// To Fetch, Take and Peek.
+    /// To Fetch, Take, Read and Peek.
     #[prost(message, optional, tag = "1")]
     pub first: ::core::option::Option<QueuePosition>,
     #[prost(message, repeated, tag = "2")]
@@ -3248,7 +3522,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 40"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -3312,6 +3586,8 @@ pub mod snapshot_item {
         LastWill(u64),
         #[prost(message, tag = "26")]
         Group(super::Group),
+        #[prost(message, tag = "27")]
+        Output(super::Output),
         #[prost(message, tag = "40")]
         Storage(super::NodeStorage),
     }

@@ -22,6 +22,9 @@ use crate::actors::shard::Shards;
 use crate::actors::space::table::Spaces;
 use crate::actors::space_actor::{SpaceActors, SpaceServices, SubscriptionSettings};
 use crate::domain::catalog::BackfillSettings;
+use crate::domain::principal::Principal;
+use crate::domain::queue::QueuedMessage;
+use crate::domain::queue::envelope::{IdAuthor, IdMint};
 use crate::domain::rate::Rate;
 use crate::domain::resolve::TopicOptions;
 use crate::observe::connection_log::ConnectionLog;
@@ -155,6 +158,8 @@ pub struct Environment {
     pub event_log: EventLog,
     /// Whether clients are let in.
     pub gate: Arc<ConnectGate>,
+    /// Names the messages that outputs take.
+    ids: IdMint,
 }
 
 impl Environment {
@@ -205,6 +210,16 @@ impl Environment {
             session_leases,
             subscribe_times: Histogram::default(),
             event_log,
+            ids: IdMint::default(),
         }
+    }
+
+    /// Makes a message that this node has accepted fit for outputs.
+    pub fn enveloped(&self, message: QueuedMessage, publisher: &Principal) -> QueuedMessage {
+        message.enveloped(
+            &self.ids,
+            IdAuthor::Node(self.own_node.get().unwrap_or_default()),
+            publisher.device(),
+        )
     }
 }

@@ -31,11 +31,13 @@ use crate::actors::space::namesakes::is_shared;
 use crate::actors::space::table::Spaces;
 use crate::actors::space_actor::SpaceActors;
 use crate::actors::space_actor::messages::{DeviceDeleted, MonitoringStored, WillEnded};
+use crate::clock;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::{Catalog, PendingWill, WillFate};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::interest::Interest;
+use crate::domain::lifecycle::LifecycleEvent;
 use crate::domain::placement::home_of_topic;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::queue::QueueId;
@@ -43,6 +45,7 @@ use crate::domain::resolve::{self, FreeSelection, TopicOptions};
 use crate::domain::session::{CloseCause, Session, SessionId};
 use crate::domain::subscription::{Grant, SubscriptionOptions, split_shared};
 use crate::mqtt::properties::Properties;
+use crate::mqtt::qos::QoS;
 use crate::store::Effects;
 use crate::store::queues::QueueSignals;
 use crate::store::replica::ApplyObserver;
@@ -130,6 +133,12 @@ impl ApplyObserver for Observer {
                 self.queues.session_ended(session.id);
             }
             Event::WillEnded { will, fate } => self.will_ended(catalog, will, fate),
+            Event::OutputChanged { output } => {
+                // Routes remember the outputs.
+                self.spaces.space(&output.space).names_changed();
+                self.queues.output_changed(output);
+            }
+            Event::Lifecycle { event, misses_queues } => self.lifecycle(catalog, event, *misses_queues),
             Event::PlacementChanged => self.queues.placement_changed(),
             Event::Spooled => self.queues.spool_grew(),
             Event::SessionSettingsChanged { .. } => self.queues.limits_changed(),
@@ -192,6 +201,15 @@ impl Observer {
                 );
             }
         }
+    }
+
+    fn lifecycle(&self, catalog: &Catalog, event: &LifecycleEvent, misses_queues: bool) {
+        if misses_queues && catalog.epochs().next().map(|(node, _)| node) == self.own_node.get() {
+            self.queues.note_congested();
+        }
+        let payload = event.payload(clock::now());
+        let message = OutgoingMessage::new(&payload, Properties::default(), QoS::AtLeastOnce);
+        self.deliver(catalog, &SpaceId::Registry(event.registry.clone()), (&event.topic(), false), &message);
     }
 
     fn group_changed(&self, catalog: &Catalog, id: QueueId) {

@@ -2,6 +2,7 @@
 //! (U-P6).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,15 +15,15 @@ use crate::actors::message::route::{QueuedRoute, Route};
 use crate::actors::routing::dispatcher::OwnedMessage;
 use crate::actors::routing::lookup;
 use crate::clock;
-use crate::domain::placement::home_of_topic;
+use crate::domain::placement::home_of_message;
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueuedMessage;
 use crate::domain::queue::command::QueueBatch;
-use crate::domain::queue::copies::{appends, each_partition, partitions_of};
+use crate::domain::queue::copies::{appends, each_partition, of_outputs, partitions_of};
 use crate::domain::resolve::PublishRefusal;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
-use crate::store::queues::{PartitionLoad, Queues};
+use crate::store::queues::PartitionLoad;
 use crate::store::{StoreError, now_ns};
 
 /// A message from outside of MQTT.
@@ -104,11 +105,12 @@ pub async fn publish(
         return Err(PublisherError::Congested);
     }
     let is_stored = route.is_stored(retain);
-    let is_queued = route.queued.is_some() && (is_stored || qos != QoS::AtMostOnce);
+    let is_queued =
+        route.queued.as_ref().is_some_and(|it| is_stored || qos != QoS::AtMostOnce || it.has_outputs());
     let receipt = PublishReceipt { is_delivered: is_queued || !route.is_empty(), is_stored };
     if !receipt.is_stored {
         let message = OutgoingMessage::new(&payload, Properties::from_checked(&properties), qos);
-        deliver(environment, route, &message, epoch).await?;
+        deliver(environment, principal, route, &message, epoch).await?;
         // As with PUBACK: only a node that was a part of the cluster all along knows all subscribers.
         let is_same = self::epoch(environment).await == Some(epoch);
         return if is_same { Ok(receipt) } else { Err(PublisherError::Fenced) };
@@ -134,6 +136,7 @@ async fn epoch(environment: &Environment) -> Option<u64> {
 
 async fn deliver(
     environment: &Environment,
+    principal: &Principal,
     route: Route,
     message: &OutgoingMessage<'_>,
     epoch: u64,
@@ -141,8 +144,8 @@ async fn deliver(
     if message.qos != QoS::AtMostOnce && environment.forwarding.is_congested(route.without_queues()) {
         return Err(PublisherError::Congested);
     }
-    let queued = route.queued.as_deref().filter(|_| message.qos != QoS::AtMostOnce);
-    let appended = queued.map(|queued| append(&environment.queues, queued, message, epoch)).transpose()?;
+    let appended =
+        route.queued.as_deref().map(|it| append(environment, principal, it, message, epoch)).transpose()?;
     let tickets = environment.dispatcher.deliver(&route, message);
     drop(route);
     let taken = async {
@@ -155,29 +158,38 @@ async fn deliver(
     tokio::time::timeout(TAKEN_WITHIN, taken).await.map_err(|_| PublisherError::NotTaken)?
 }
 
-/// Adds a message to the queues of its route. Each partition answers when it has it.
+/// Adds a message to the queues of its route. Each partition answers when it has it, unless the QoS is 0.
 fn append(
-    queues: &Queues,
+    environment: &Environment,
+    principal: &Principal,
     route: &QueuedRoute,
     message: &OutgoingMessage<'_>,
     epoch: u64,
 ) -> Result<Vec<oneshot::Receiver<()>>, PublisherError> {
-    let home = home_of_topic(&route.topic, route.partitions);
-    match route.load(queues, home).0 {
-        PartitionLoad::Free => {}
-        PartitionLoad::Congested => return Err(PublisherError::Congested),
-        PartitionLoad::Full => return Err(PublisherError::QueuesFull),
+    let (queues, is_promised) = (&environment.queues, message.qos != QoS::AtMostOnce);
+    let home = home_of_message(principal.device(), &route.topic, route.partitions);
+    let copies = if is_promised { &route.copies } else { of_outputs(&route.copies) };
+    let partitions = || each_partition(partitions_of(copies, home));
+    match partitions().map(|partition| queues.load(partition)).max() {
+        None | Some(PartitionLoad::Free) => {}
+        Some(_) if !is_promised => {
+            queues.metrics().dropped_congested.fetch_add(1, Ordering::Relaxed);
+            return Ok(Vec::new());
+        }
+        Some(PartitionLoad::Congested) => return Err(PublisherError::Congested),
+        Some(PartitionLoad::Full) => return Err(PublisherError::QueuesFull),
     }
     let (properties, payload) =
         (message.properties.to_vec().into(), Bytes::copy_from_slice(message.payload.bytes()));
+    let message = QueuedMessage::new(clock::now(), route.topic.clone(), message.qos, properties, payload);
     let message =
-        Arc::new(QueuedMessage::new(clock::now(), route.topic.clone(), message.qos, properties, payload));
+        Arc::new(if route.has_outputs() { environment.enveloped(message, principal) } else { message });
     let submit = |partition| {
         let (sender, receiver) = oneshot::channel();
-        let commands = appends(&route.copies, (partition, home), &message, None).collect();
+        let commands = appends(copies, (partition, home), &message, None).collect();
         let batch = QueueBatch { stamp: route.stamp, commands };
         queues.submit_awaited(partition, epoch, &batch, move || sender.send(()).unwrap_or_default());
-        receiver
+        is_promised.then_some(receiver)
     };
-    Ok(each_partition(partitions_of(&route.copies, home)).map(submit).collect())
+    Ok(partitions().filter_map(submit).collect())
 }

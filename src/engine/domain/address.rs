@@ -17,6 +17,8 @@ pub const DEVICES: &str = "$devices";
 pub const REGISTRIES: &str = "$registries";
 /// First level of monitoring topics.
 pub const MONITORING: &str = "$monitoring";
+/// First level of lifecycle events.
+pub const LIFECYCLE: &str = "$lifecycle";
 /// First level of the session's own names: `$me/device/events` is the device's own topic.
 pub const ME: &str = "$me";
 /// Third and last level of a monitoring topic.
@@ -45,6 +47,8 @@ pub enum TopicClass {
         /// The observed device.
         device: DeviceId,
     },
+    /// `$lifecycle/<device>/<type>`. The device may be deleted.
+    Lifecycle,
     /// A topic of a broker, or of a registry with rules: anything that does not start with `$` and means nothing else.
     Free,
 }
@@ -115,6 +119,11 @@ impl CanonicalTopic {
         Self { text, class: TopicClass::Monitoring { device: device.clone() } }
     }
 
+    /// The topic of a lifecycle event, which only the server publishes to.
+    pub fn lifecycle(device: &DeviceId, kind: &str) -> Self {
+        Self { text: Arc::from(format!("{LIFECYCLE}/{device}/{kind}")), class: TopicClass::Lifecycle }
+    }
+
     /// The topic text.
     pub fn as_str(&self) -> &str {
         &self.text
@@ -134,7 +143,7 @@ impl CanonicalTopic {
     pub fn kind(&self) -> Option<Kind> {
         match self.class {
             TopicClass::Device { kind, .. } | TopicClass::Registry { kind } => Some(kind),
-            TopicClass::Monitoring { .. } | TopicClass::Free => None,
+            TopicClass::Monitoring { .. } | TopicClass::Lifecycle | TopicClass::Free => None,
         }
     }
 
@@ -142,7 +151,7 @@ impl CanonicalTopic {
     pub fn device(&self) -> Option<&DeviceId> {
         match &self.class {
             TopicClass::Device { device, .. } | TopicClass::Monitoring { device } => Some(device),
-            TopicClass::Registry { .. } | TopicClass::Free => None,
+            TopicClass::Registry { .. } | TopicClass::Lifecycle | TopicClass::Free => None,
         }
     }
 
@@ -156,10 +165,10 @@ impl CanonicalTopic {
         self.kind().is_some_and(Kind::is_permanent)
     }
 
-    /// The part from the third level on (`events/bedroom`); the whole text of a free topic.
+    /// The part from the third level on (`events/bedroom`); the whole text of a free topic or a lifecycle event.
     pub fn suffix(&self) -> &str {
         match self.class {
-            TopicClass::Free => &self.text,
+            TopicClass::Lifecycle | TopicClass::Free => &self.text,
             _ => self.text.splitn(3, '/').nth(2).unwrap_or_default(),
         }
     }
@@ -170,7 +179,8 @@ fn classify(text: &str, registry: &RegistryId) -> Result<TopicClass, AddressErro
     let mut parts = text.splitn(4, '/');
     let family = parts.next().unwrap_or_default();
     if ![DEVICES, REGISTRIES, MONITORING].contains(&family) {
-        return Err(AddressError::UnknownFamily { level: family.to_owned() });
+        let unknown = || AddressError::UnknownFamily { level: family.to_owned() };
+        return (family == LIFECYCLE).then_some(TopicClass::Lifecycle).ok_or_else(unknown);
     }
     let (Some(id), Some(third)) = (parts.next(), parts.next()) else {
         return Err(AddressError::TooShort);

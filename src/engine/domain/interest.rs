@@ -32,7 +32,7 @@ impl Rename {
     /// The name of `topic`. The `$me` name is meant for sessions to which the topic is their own.
     pub fn name(self, topic: &CanonicalTopic) -> Arc<str> {
         match (self, topic.class()) {
-            (Self::Canonical, _) | (_, TopicClass::Free) => topic.shared(),
+            (Self::Canonical, _) | (_, TopicClass::Lifecycle | TopicClass::Free) => topic.shared(),
             (Self::Me, TopicClass::Device { .. }) => Arc::from(format!("{ME}/device/{}", topic.suffix())),
             (Self::Me, TopicClass::Registry { .. }) => Arc::from(format!("{ME}/registry/{}", topic.suffix())),
             (Self::Me, TopicClass::Monitoring { .. }) => {
@@ -56,6 +56,8 @@ pub(super) enum Scope {
     Monitoring(DeviceId),
     /// `$monitoring/+/json`.
     EveryMonitoring,
+    /// `$lifecycle/…`.
+    Lifecycle,
     /// All topics of a broker.
     Free,
 }
@@ -65,7 +67,7 @@ pub(super) enum Scope {
 pub(super) struct Pattern {
     /// Its first two levels.
     pub(super) scope: Scope,
-    /// The filter from the third level on; the whole filter of a broker client.
+    /// The filter from the third level on; the whole filter of a broker client, or of lifecycle events.
     pub(super) suffix: SmolStr,
 }
 
@@ -78,6 +80,7 @@ impl Pattern {
             (Scope::EveryDevice, TopicClass::Device { .. })
             | (Scope::Registry(_), TopicClass::Registry { .. })
             | (Scope::EveryMonitoring, TopicClass::Monitoring { .. })
+            | (Scope::Lifecycle, TopicClass::Lifecycle)
             | (Scope::Free, TopicClass::Free) => true,
             _ => false,
         };
@@ -93,7 +96,7 @@ impl Pattern {
             Scope::Registry(registry) => format!("{REGISTRIES}/{registry}/{suffix}"),
             Scope::Monitoring(device) => format!("{MONITORING}/{device}/{suffix}"),
             Scope::EveryMonitoring => format!("{MONITORING}/+/{suffix}"),
-            Scope::Free => suffix.to_string(),
+            Scope::Lifecycle | Scope::Free => suffix.to_string(),
         }
     }
 
@@ -102,7 +105,7 @@ impl Pattern {
             Scope::Device(_) | Scope::EveryDevice | Scope::Registry(_) => {
                 Kind::parse(self.suffix.split('/').next().unwrap_or_default())
             }
-            Scope::Monitoring(_) | Scope::EveryMonitoring | Scope::Free => None,
+            Scope::Monitoring(_) | Scope::EveryMonitoring | Scope::Lifecycle | Scope::Free => None,
         }
     }
 }
@@ -224,10 +227,13 @@ impl Interest {
         self.monitoring().is_some()
     }
 
-    /// Whether the subscription may receive messages of permanent topics.
+    /// Whether the subscription may receive messages through the log: of permanent topics, or lifecycle events.
     pub fn covers_permanent(&self) -> bool {
         self.aliases.is_some()
-            || self.patterns.iter().any(|pattern| pattern.kind().is_some_and(Kind::is_permanent))
+            || self
+                .patterns
+                .iter()
+                .any(|it| it.scope == Scope::Lifecycle || it.kind().is_some_and(Kind::is_permanent))
     }
 
     /// Whose monitoring snapshot to send when the subscription starts (U-T23).

@@ -8,9 +8,10 @@
 //! * subscribing: a [`session`]'s [`subscription`] is cut down by [`narrow`] to an [`interest`], which enters the
 //!   [`index`]; [`window`] tracks what is in flight, [`rate`] how often something may happen;
 //! * remembering: the [`queue`] of a persistent session, and the [`placement`] of its partition;
-//! * resources: [`name`], [`labels`], [`credential`], [`log_options`], [`token`], [`quota`], and the [`catalog`] that
-//!   holds them;
-//! * what people are told: [`monitoring`], [`connection_event`], [`missing_rule`], [`plain_text`], [`amount`].
+//! * resources: [`name`], [`labels`], [`credential`], [`log_options`], [`token`], [`output`], [`quota`], and the
+//!   [`catalog`] that holds them;
+//! * what people are told: [`monitoring`], [`lifecycle`], [`connection_event`], [`missing_rule`], [`plain_text`],
+//!   [`amount`].
 //!
 //! Invariants: this module knows no `async`, no actor, no socket, no disk, no wire format and no log. Time, ids and
 //! randomness come in as arguments, so that every node of a cluster computes the same result from the same input.
@@ -30,6 +31,7 @@ mod fixture;
 pub mod index;
 pub mod interest;
 pub mod kind;
+pub mod lifecycle;
 pub mod monitoring;
 pub mod names;
 mod narrow;
@@ -47,6 +49,7 @@ pub mod credential;
 pub mod labels;
 pub mod log_options;
 pub mod name;
+pub mod output;
 pub mod quota;
 pub mod rate;
 pub mod refused_publish;

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 
 use smol_str::{SmolStr, format_smolstr};
 
-use super::address::{DEVICES, ME, MONITORING, MONITORING_LEVEL, REGISTRIES, SUBTOPIC_CHARACTERS_MAX};
+use super::address::{
+    DEVICES, LIFECYCLE, ME, MONITORING, MONITORING_LEVEL, REGISTRIES, SUBTOPIC_CHARACTERS_MAX,
+};
 use super::alias::ALIAS_CHARACTERS_MAX;
 use super::id::{DeviceId, RegistryId};
 use super::interest::{AliasReader, Form, Interest, Pattern, Rename, Scope, Slot};
@@ -104,6 +106,10 @@ pub fn narrow(
                 return Err(SubscribeRefusal::NothingReadable);
             }
             Ok(reader.interest(filter, patterns, levels.form(rename), false))
+        }
+        LIFECYCLE if reader.device.is_none() && intersect(filter, "$lifecycle/+/+").is_some() => {
+            let pattern = Pattern { scope: Scope::Lifecycle, suffix: SmolStr::new(filter) };
+            Ok(reader.interest(filter, vec![pattern], Form::PLAIN, false))
         }
         "devices" | "registries" => {
             let family = if first == "devices" { DEVICES } else { REGISTRIES };

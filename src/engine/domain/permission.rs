@@ -16,6 +16,7 @@ pub fn decide(principal: &Principal, topic: &CanonicalTopic, action: Action, nam
         (TopicClass::Free, _) => free_rights(principal, names).allow(action, topic.as_str()),
         (_, Principal::Broker(_)) => false,
         (TopicClass::Monitoring { .. }, _) => action == Action::Subscribe,
+        (TopicClass::Lifecycle, principal) => action == Action::Subscribe && principal.device().is_none(),
         (TopicClass::Device { device, kind }, Principal::Device { device: own, .. }) => {
             device == own && allows(Side::Device, *kind, action)
         }

@@ -18,6 +18,12 @@ pub struct CatalogLimits {
     pub sessions_per_device_max: u64,
     /// The same for the login of a registry or broker; 100,000 by default.
     pub sessions_per_login_max: u64,
+    /// Outputs of one registry or broker; 16 by default.
+    pub outputs_per_space_max: u64,
+    /// Outputs altogether; 1,000 by default.
+    pub outputs_max: u64,
+    /// The most that an output may give as the size of its queue; 16 GiB by default.
+    pub output_queue_bytes_max: u64,
     /// Certificates of one registry, device or broker; 5 by default (U-D8).
     pub certificates_per_entity_max: u64,
     /// Passwords of one registry, device or broker; 5 by default (U-D8).
@@ -51,6 +57,9 @@ impl Default for CatalogLimits {
             clients_per_broker_max: None,
             sessions_per_device_max: 10,
             sessions_per_login_max: 100_000,
+            outputs_per_space_max: 16,
+            outputs_max: 1_000,
+            output_queue_bytes_max: 16 << 30,
             certificates_per_entity_max: 5,
             passwords_per_entity_max: 5,
             permanent_topics_per_entity_max: 1_000,

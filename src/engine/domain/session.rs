@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smol_str::SmolStr;
 
+use super::connection_event::End;
 use super::credential::CredentialReference;
 use super::principal::Principal;
 use super::stamp::Stamp;
@@ -182,6 +183,19 @@ pub enum CloseCause {
     Deleted,
     /// The partition of its persistent session has lost its majority.
     QueueLost,
+}
+
+impl CloseCause {
+    /// The same as a code of the connection log.
+    pub const fn end(self) -> End {
+        match self {
+            Self::Closed | Self::QueueLost => End::Unnamed,
+            Self::TakenOver { .. } => End::TakenOver,
+            Self::Revoked => End::AccessWithdrawn,
+            Self::NodeGone => End::NodeLost,
+            Self::Deleted => End::Kicked,
+        }
+    }
 }
 
 #[cfg(test)]

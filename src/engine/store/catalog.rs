@@ -122,6 +122,11 @@ impl CatalogHandle {
         &self.replica.waits
     }
 
+    /// Changes whenever an output may have.
+    pub fn watch_outputs(&self) -> tokio::sync::watch::Receiver<()> {
+        self.waits().outputs.subscribe()
+    }
+
     /// Waits until what is read here afterwards holds everything that was acknowledged before this call, by whichever
     /// node: at most for `wait_max`, or 5 s.
     ///
@@ -299,12 +304,15 @@ impl CatalogHandle {
             writable.retained_topics_per_device_max = usual.retained_topics_per_device_max;
         }
         let (what, needed) = match writable == limits {
-            true => ("limits of persistent sessions", wire::SESSIONS_FORMAT),
+            true => ("limits of persistent sessions and outputs", wire::SESSIONS_FORMAT),
             false => ("limits of retained messages", RETAINED_FORMAT),
         };
         if written < wire::SESSIONS_FORMAT {
             writable.sessions_per_device_max = usual.sessions_per_device_max;
             writable.sessions_per_login_max = usual.sessions_per_login_max;
+            writable.outputs_per_space_max = usual.outputs_per_space_max;
+            writable.outputs_max = usual.outputs_max;
+            writable.output_queue_bytes_max = usual.output_queue_bytes_max;
         }
         if self.read(|catalog| *catalog.limits() != writable) {
             self.propose(Command::SetLimits(writable.clone())).await?;

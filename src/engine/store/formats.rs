@@ -72,6 +72,7 @@ fn of_third_format(command: &Command, catalog: &Catalog) -> Option<&'static str>
             }),
         Command::SetPermanent(message) => of_message(message, catalog),
         Command::DeleteSession { .. } => Some("persistent sessions"),
+        Command::ChangeOutput(_) => Some("outputs"),
         _ => None,
     }
 }

@@ -22,6 +22,8 @@ pub(super) struct Waits {
     pub(super) due: watch::Sender<Option<Timestamp>>,
     /// Changes when the placement may have to.
     pub(super) placement: watch::Sender<()>,
+    /// Changes when an output may have.
+    pub(super) outputs: watch::Sender<()>,
 }
 
 impl Waits {
@@ -35,6 +37,7 @@ impl Waits {
                     self.wills.take((will.key, 0)..=(will.key, u64::MAX), &mut over)
                 }
                 Event::PlacementChanged => self.placement.send_replace(()),
+                Event::OutputChanged { .. } => self.outputs.send_replace(()),
                 _ => {}
             }
         }
@@ -48,6 +51,7 @@ impl Waits {
         self.take_spool(catalog, &mut over);
         self.wills.take(.., &mut over);
         self.placement.send_replace(());
+        self.outputs.send_replace(());
         self.note_due(catalog);
         over
     }

@@ -94,7 +94,11 @@ impl ConnectionActor {
                 });
                 self.environment.event_log.disconnected(&session.identity, reason);
                 let publishes_will = reason.leaves_will() && self.has_will_in_log(&session.session_lease);
-                let parting = Parting { publishes_will, expiry_s: session.parting_expiry_s };
+                let parting = Parting {
+                    publishes_will,
+                    expiry_s: session.parting_expiry_s,
+                    reason: Some(reason.end().0),
+                };
                 let earlier = || shard.await_earlier_messages(self.slot, &self.environment.forwarding);
                 match sent.or(publishes_will.then(earlier).flatten()) {
                     Some(sent) => {

@@ -149,6 +149,12 @@ impl LiveSession {
         if is_stored {
             return self.store(environment, shard, slot, &route, (packet, tag));
         }
+        if let Some(queued) = route.queued.as_deref()
+            && self.queue_for_outputs(environment, shard, queued, packet)
+            && route.is_empty()
+        {
+            return Flow::Continue;
+        }
         let message = OutgoingMessage {
             publisher: Some(slot),
             received,

@@ -87,10 +87,7 @@ impl LiveSession {
         self.logged.note_passed();
         shard.handle().counters.messages_received.add(1);
         self.note(shard, Activity::Publish);
-        let (properties, payload) =
-            (packet.properties.to_vec().into(), Bytes::copy_from_slice(packet.payload));
-        let message =
-            Arc::new(QueuedMessage::new(shard.time(), route.topic.clone(), packet.qos, properties, payload));
+        let message = self.queued(environment, shard, route, packet);
         let session = self.persistent.map(|attachment| (attachment.session, attachment.attached));
         let publisher = QueuePublisher { home, epoch: self.session_lease.epoch, session, tag };
         let mut missing = shard.queue_message(route, &message, &publisher, pending);
@@ -108,6 +105,46 @@ impl LiveSession {
         let answer = PublishAnswer::new(packet.qos, packet_identifier, Reason::Success);
         shard.answer_publish(slot, answer, missing, settings.storing_messages_max);
         Flow::Continue
+    }
+
+    /// Gives outputs a message with QoS 0. They get no promise, so its client is not held up by a partition that takes
+    /// nothing. Returns whether there are any.
+    #[inline(never)]
+    pub(super) fn queue_for_outputs(
+        &mut self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        route: &QueuedRoute,
+        packet: &PublishRef<'_>,
+    ) -> bool {
+        if !route.has_outputs() {
+            return false;
+        }
+        let home = self.home(route.partitions);
+        if environment.queues.load(home) == PartitionLoad::Free {
+            let message = self.queued(environment, shard, route, packet);
+            shard.queue_for_outputs(route, &message, home, self.session_lease.epoch);
+        } else {
+            environment.queues.metrics().dropped_congested.fetch_add(1, Ordering::Relaxed);
+        }
+        true
+    }
+
+    fn queued(
+        &self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        route: &QueuedRoute,
+        packet: &PublishRef<'_>,
+    ) -> Arc<QueuedMessage> {
+        let (properties, payload) =
+            (packet.properties.to_vec().into(), Bytes::copy_from_slice(packet.payload));
+        let message = QueuedMessage::new(shard.time(), route.topic.clone(), packet.qos, properties, payload);
+        Arc::new(if route.has_outputs() {
+            environment.enveloped(message, &self.identity.principal)
+        } else {
+            message
+        })
     }
 
     fn home(&mut self, partitions: u16) -> u16 {

@@ -10,7 +10,7 @@ use crate::actors::space::groups::LiveGroup;
 use crate::actors::space::{Space, SpaceEpochs};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::principal::SpaceId;
-use crate::domain::queue::copies::{QueueCopy, each_partition, partitions_of};
+use crate::domain::queue::copies::{QueueCopy, each_partition, of_outputs, partitions_of};
 use crate::domain::stamp::Stamp;
 use crate::domain::subscription::Grant;
 use crate::mqtt::packet::publish::put_subscription_identifier;
@@ -36,8 +36,8 @@ pub struct Route {
     pub(crate) remotes: Box<[Remote]>,
     /// The groups of which one member gets a message. The node that accepts it picks that member.
     pub(crate) groups: Box<[GroupTarget]>,
-    /// If persistent sessions subscribe with QoS 1 or 2, or groups with queues. The rest of the route is then that of
-    /// messages with QoS 0.
+    /// If persistent sessions subscribe with QoS 1 or 2, or groups with queues, or if outputs take the topic. The rest of
+    /// the route is then that of messages with QoS 0.
     pub(crate) queued: Option<Box<QueuedRoute>>,
 }
 
@@ -57,6 +57,12 @@ pub struct QueuedRoute {
 }
 
 impl QueuedRoute {
+    /// Whether outputs are among its queues.
+    #[inline]
+    pub fn has_outputs(&self) -> bool {
+        !of_outputs(&self.copies).is_empty()
+    }
+
     /// The highest load of the partitions that get a message of a publisher with this home, and one that has it.
     pub fn load(&self, queues: &Queues, home: u16) -> (PartitionLoad, u16) {
         let partitions = each_partition(partitions_of(&self.copies, home));
@@ -236,6 +242,7 @@ impl Route {
     pub(crate) fn verbatim_targets(&self, version: Version) -> Option<&[ShardTargets]> {
         let [group] = self.names.as_slice() else { return None };
         let is_verbatim = group.takes_received(version.has_properties()) && !group.options.no_local;
+        let is_verbatim = is_verbatim && self.queued.as_ref().is_none_or(|queued| !queued.has_outputs());
         (is_verbatim && self.is_local() && !self.is_stored(false)).then_some(&group.shards)
     }
 

@@ -101,13 +101,19 @@ pub fn matching(space: &Space, topic: CanonicalTopic, published_as: &str, catalo
     // Persistent sessions and groups sort first.
     let is_persistent =
         |group: &NameGroup<SessionId>| group.targets.first().is_some_and(|(it, _)| it.node == 0);
-    if found.groups.iter().any(is_persistent) {
+    if found.groups.iter().any(is_persistent) || catalog.has_outputs() && is_taken(space, &topic, catalog) {
         return with_queues((space, epochs), &topic, published_as, &found, catalog);
     }
     to_connections((space, epochs), topic, published_as, &found.groups, catalog)
 }
 
-/// The route of a topic that persistent sessions or groups subscribe to.
+/// Whether an output takes the messages of a topic.
+#[cold]
+fn is_taken(space: &Space, topic: &CanonicalTopic, catalog: &Catalog) -> bool {
+    !catalog.outputs_taking(&space.id, topic).is_empty()
+}
+
+/// The route of a topic that persistent sessions or groups subscribe to, or that outputs take.
 #[cold]
 fn with_queues(
     space: (&Space, SpaceEpochs),
@@ -133,9 +139,10 @@ fn with_queues(
         let route = to_connections(space, topic.clone(), published_as, &groups, catalog);
         Route { groups: group_targets(space.0, published_as, found, passes), ..route }
     };
-    let copies = copies::copies(topic.as_str(), found, |session, granted, name| {
+    let mut copies = copies::copies(topic.as_str(), found, |session, granted, name| {
         granted.is_particular().then(|| asked(catalog.session(session), name))
     });
+    copies::add_outputs(&mut copies, catalog.outputs_taking(&space.0.id, topic));
     let queued = (!copies.is_empty()).then(|| {
         let mut direct = connected(|session, granted| !is_queued(session, granted));
         // The other node must see the QoS, or it would send the message to the connections that have queues too.

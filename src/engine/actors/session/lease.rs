@@ -18,6 +18,7 @@ use crate::actors::space::table::Spaces;
 use crate::clock;
 use crate::domain::catalog::Catalog;
 use crate::domain::catalog::command::{CloseSession, OpenSession};
+use crate::domain::connection_event::End;
 use crate::domain::session::{ClientName, SessionId};
 use crate::store::{Barrier, CatalogHandle, Lease, LeaseState, StoreError};
 
@@ -39,6 +40,8 @@ pub struct Parting {
     pub publishes_will: bool,
     /// The new expiry of the persistent session, in seconds.
     pub expiry_s: Option<u32>,
+    /// Why it has ended; `None` before it had its CONNACK.
+    pub reason: Option<End>,
 }
 
 /// A session that a connection has asked for, shared by the connection and the command that opens it.
@@ -207,8 +210,8 @@ impl SessionLeases {
     fn close(self: &Arc<Self>, id: SessionId, epoch: u64, parting: Parting) {
         self.closing.lock().insert(id, Closing { epoch, parting, is_refused: false });
         let this = Arc::clone(self);
-        let Parting { publishes_will, expiry_s } = parting;
-        let command = CloseSession { id, epoch, at: clock::now(), publishes_will, expiry_s };
+        let Parting { publishes_will, expiry_s, reason } = parting;
+        let command = CloseSession { id, epoch, at: clock::now(), publishes_will, expiry_s, reason };
         self.catalog.close_session_async(command, move |result| {
             let mut closing = this.closing.lock();
             match result {

@@ -11,7 +11,7 @@ use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::message::route::QueuedRoute;
 use crate::domain::queue::command::{QueueChange, QueueCommand, appended_bytes};
-use crate::domain::queue::copies::{appends, each_partition, partitions_of};
+use crate::domain::queue::copies::{appends, each_partition, of_outputs, partitions_of};
 use crate::domain::queue::once::PublishTag;
 use crate::domain::queue::{QueueAddress, QueuedMessage};
 use crate::domain::session::SessionId;
@@ -93,6 +93,23 @@ impl ShardState {
             state.partitions = partitions | state.awaited_partitions();
         }
         partitions.count_ones() as u16
+    }
+
+    /// Adds a message to the queues of the outputs on its route. Nobody waits for that.
+    pub fn queue_for_outputs(
+        &mut self,
+        route: &QueuedRoute,
+        message: &Arc<QueuedMessage>,
+        home: u16,
+        epoch: u64,
+    ) {
+        let PartitionBatch { batch, bytes, .. } = self.batch(home, epoch);
+        batch.stamp = batch.stamp.max(route.stamp);
+        batch.commands.extend(appends(of_outputs(&route.copies), (home, home), message, None));
+        *bytes += message.bytes();
+        if *bytes >= BATCH_BYTES {
+            self.submit_batch(home);
+        }
     }
 
     /// Has `pending` settled when the messages of its connection are in their queues. Returns how many times.

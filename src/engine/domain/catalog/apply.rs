@@ -40,6 +40,7 @@ impl Catalog {
             Command::CloseSession(input) => self.close_session(position, &input, events),
             Command::CleanCertificates(input) => self.clean_certificates(input),
             Command::DeleteSession { id } => self.delete_session(id, events)?,
+            Command::ChangeOutput(change) => self.change_output(change, events)?,
             Command::Tick { now } => self.tick(position, now, events),
             Command::SpoolTaken(reports) => self.take_spool(&reports, events),
             Command::Place(changes) => self.place(changes, events),
@@ -86,8 +87,8 @@ impl Catalog {
             }
             Change::AddPassword { owner, password } => self.add_password(at, owner, password),
             Change::DeletePassword { owner, id } => self.delete_password(owner, id, events),
-            Change::AddExport(input) => self.add_export(at, input),
-            Change::DeleteExport { registry_id, id } => self.delete_export(registry_id, id),
+            Change::AddExport(input) => self.add_export(at, input, events),
+            Change::DeleteExport { registry_id, id } => self.delete_export(registry_id, id, events),
             Change::SetRules(input) => self.set_rules(input, events),
         }
     }

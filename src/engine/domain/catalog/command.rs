@@ -13,9 +13,11 @@ use smol_str::SmolStr;
 
 use super::entity::{Owner, TopicAliases};
 use super::operation::IdempotencyKey;
+use super::outputs::OutputChange;
 use super::parts::CommandPart;
 use super::put::Put;
 use super::session_settings::SessionSettingsPatch;
+use crate::domain::connection_event::End;
 use crate::domain::credential::{CertificateDigest, CredentialReference, Fingerprint};
 use crate::domain::id::{
     BrokerId, DeviceId, ExportId, FolderId, OperationId, PasswordId, RegistryId, TokenId,
@@ -74,6 +76,8 @@ pub enum Command {
         /// The session.
         id: SessionId,
     },
+    /// Changes an output.
+    ChangeOutput(OutputChange),
     /// Lets time pass: sessions expire, and wills are published.
     Tick {
         /// The time of the catalog's leader.
@@ -511,6 +515,8 @@ pub struct CloseSession {
     pub publishes_will: bool,
     /// The expiry that the client has asked for as it left, in seconds. From format 3 on.
     pub expiry_s: Option<u32>,
+    /// Why the connection has ended. From format 3 on.
+    pub reason: Option<End>,
 }
 
 /// Subscriptions to remove and to add, in this order.

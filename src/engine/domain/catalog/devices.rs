@@ -12,6 +12,7 @@ use super::registries::{Changed, check_count};
 use super::rejection::{Limit, Rejection};
 use super::state::{Catalog, NameScope, not_found};
 use crate::domain::id::DeviceId;
+use crate::domain::lifecycle::LifecycleKind;
 use crate::domain::principal::Principal;
 use crate::domain::timestamp::Timestamp;
 
@@ -46,6 +47,7 @@ impl Catalog {
         self.insert_device(&device);
         self.insert_new_credentials(&Owner::Device(id.clone()), at, input.credentials);
         events.push(Event::NamesChanged { registry: device.registry_id.clone() });
+        self.note_lifecycle((&device.registry_id, &id), LifecycleKind::Created, Some(at), None, events);
         Ok((OperationMetadata::CreateDevice { id }, OperationResponse::Device(device)))
     }
 
@@ -107,6 +109,15 @@ impl Catalog {
         self.traits_changed(&before, &device, events);
         let device = Arc::new(device);
         self.devices.insert(input.id.clone(), Arc::clone(&device));
+        if device != before {
+            self.note_lifecycle(
+                (&device.registry_id, &device.id),
+                LifecycleKind::Updated,
+                None,
+                None,
+                events,
+            );
+        }
         Ok((OperationMetadata::UpdateDevice { id: input.id }, OperationResponse::Device(device)))
     }
 
@@ -116,9 +127,10 @@ impl Catalog {
         self.remove_credentials(&Owner::Device(id.clone()));
         self.messages.remove_device(&registry_id, &id);
         self.monitoring.remove(&id);
-        self.take_out_device(&device);
         let principal = Principal::Device { device: id.clone(), registry: registry_id.clone() };
         self.end_sessions_of(&principal, events);
+        self.note_lifecycle((&registry_id, &id), LifecycleKind::Deleted, None, None, events);
+        self.take_out_device(&device);
         events.push(Event::EntityDeleted { principal });
         events.push(Event::NamesChanged { registry: registry_id });
         Ok((OperationMetadata::DeleteDevice { id }, OperationResponse::Empty))

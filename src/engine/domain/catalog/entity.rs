@@ -35,6 +35,10 @@ pub enum Resource {
     Password,
     /// A data stream export.
     Export,
+    /// An output.
+    Output,
+    /// A message that an output has set aside.
+    DeadLetter,
     /// An operation.
     Operation,
     /// An API token.
@@ -52,6 +56,8 @@ impl fmt::Display for Resource {
             Self::Certificate => "certificate",
             Self::Password => "password",
             Self::Export => "data stream export",
+            Self::Output => "output",
+            Self::DeadLetter => "dead letter",
             Self::Operation => "operation",
             Self::Token => "token",
             Self::Session => "session",

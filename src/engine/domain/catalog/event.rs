@@ -13,6 +13,8 @@ use super::wills::{PendingWill, WillFate};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::credential::CredentialReference;
 use crate::domain::id::{BrokerId, DeviceId, RegistryId};
+use crate::domain::lifecycle::LifecycleEvent;
+use crate::domain::output::Output;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::{CloseCause, Session, SessionId};
 use crate::domain::stamp::Stamp;
@@ -162,6 +164,18 @@ pub enum Event {
         will: Arc<PendingWill>,
         /// What became of it.
         fate: WillFate,
+    },
+    /// An output was created, changed or deleted, or the export that it serves.
+    OutputChanged {
+        /// The output, as it is or was.
+        output: Arc<Output>,
+    },
+    /// Something has happened to a device, and somebody listens.
+    Lifecycle {
+        /// What.
+        event: Arc<LifecycleEvent>,
+        /// Whether queues do not get it, because the spool is full.
+        misses_queues: bool,
     },
     /// The spool has a new item.
     Spooled,

@@ -134,9 +134,11 @@ impl Catalog {
         self.session(address.session()).or_else(|| self.session(address.queue.group()))
     }
 
-    /// Whether a space has persistent sessions, or groups with queues.
+    /// Whether a space has persistent sessions, groups with queues, or outputs.
     pub fn has_queues(&self, space: &SpaceId) -> bool {
-        self.persistent_sessions_of_space_count(space) > 0 || self.groups.queued_by_space.contains_key(space)
+        self.persistent_sessions_of_space_count(space) > 0
+            || self.groups.queued_by_space.contains_key(space)
+            || self.outputs_of(space).next().is_some()
     }
 
     /// Whether a filter is no shared one, or its group takes this session.

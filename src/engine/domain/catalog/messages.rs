@@ -137,7 +137,13 @@ impl Catalog {
         }
         let item = self.has_queues(&input.space).then(|| {
             let origin = input.origin.and_then(|connection| self.persistent_session_of(connection));
-            SpoolItem::message(&input, !input.topic.starts_with('$'), true, false, origin)
+            SpoolItem::message(
+                &input,
+                !input.topic.starts_with('$'),
+                true,
+                false,
+                (origin, self.publisher_of(&input)),
+            )
         });
         item.as_ref().map_or(Ok(()), |item| self.spool.check_room(item))?;
         let (topic, index) = (self.store_message(position, &input)?, position.index);

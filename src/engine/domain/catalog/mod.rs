@@ -15,6 +15,7 @@
 //!   [`retained`] and [`backfill`] for new subscribers;
 //! * what outlives connections: [`persistent`] sessions in their [`persistent_table`], with [`session_settings`];
 //!   [`groups`]; [`wills`]; the [`spool`] that leads to queues, and the [`placement`] of their partitions;
+//! * what leaves the server: [`outputs`], and [`lifecycle`] events;
 //! * questions: [`query`], [`listing`] by [`page`], [`device_search`], [`session_query`], [`stored_query`].
 
 pub mod command;
@@ -37,9 +38,11 @@ mod devices;
 mod entries;
 mod groups;
 mod history;
+mod lifecycle;
 mod listing;
 mod messages;
 mod monitoring;
+mod outputs;
 mod parts;
 mod persistent;
 mod persistent_table;
@@ -79,6 +82,7 @@ pub use event::{Event, Outcome};
 pub use groups::{GROUP_MEMBERS_MAX, SubscriberGroup};
 pub use messages::Selection;
 pub use operation::{IdempotencyKey, IdempotencyRecord, Operation, OperationMetadata, OperationResponse};
+pub use outputs::OutputChange;
 pub use page::{Page, PageError, PageRequest, PageToken};
 pub use parts::CommandPart;
 pub use put::{

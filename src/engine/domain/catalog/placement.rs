@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::event::Event;
+use super::spool::Spool;
 use super::state::Catalog;
 use crate::domain::placement::{PARTITIONS_MAX, Placement, PlacementChange, PlacementKind, StorageSettings};
 use crate::domain::session::{CloseCause, SessionId};
@@ -10,7 +11,7 @@ use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 
 impl Catalog {
-    /// The number of partitions. It is 0 until the first persistent session, and never changes afterwards.
+    /// The number of partitions. It is 0 until the first persistent session or output, and never changes afterwards.
     pub fn partition_count(&self) -> u16 {
         u16::try_from(self.spool.taken.len()).unwrap_or(u16::MAX)
     }
@@ -50,7 +51,7 @@ impl Catalog {
     /// Records the number of partitions, unless there is one.
     pub(super) fn begin_partitions(&mut self, count: u16, events: &mut Vec<Event>) {
         if self.partition_count() == 0 {
-            self.spool.taken = Arc::new(vec![Stamp::default(); count.clamp(1, PARTITIONS_MAX).into()]);
+            self.spool = Spool::new(count.clamp(1, PARTITIONS_MAX));
             events.push(Event::PlacementChanged);
         }
     }

@@ -13,6 +13,7 @@ use super::wills::PendingWill;
 use crate::domain::credential::{Certificate, Password};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::monitoring::MonitoringRecord;
+use crate::domain::output::Output;
 use crate::domain::placement::{Placement, StorageSettings};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::Seen;
@@ -121,6 +122,8 @@ pub enum Record {
     },
     /// A group.
     Group(Arc<SubscriberGroup>),
+    /// An output.
+    Output(Arc<Output>),
     /// A will.
     Will(Arc<PendingWill>),
     /// The index of the entry that last published a will.
@@ -208,6 +211,7 @@ impl Catalog {
             .chain(self.storage_settings().map(|(node, it)| Record::Storage { node, settings: it.clone() }))
             .chain(sessions)
             .chain(self.groups().cloned().map(Record::Group))
+            .chain(self.outputs().cloned().map(Record::Output))
             .chain(self.wills.iter().cloned().map(Record::Will))
             .chain(Some(self.wills.last_index).filter(|index| *index > 0).map(Record::LastWill))
             .chain(spooled.map(|(stamp, entry)| Record::Spooled { stamp: *stamp, entry: entry.clone() }))
@@ -293,6 +297,7 @@ impl Catalog {
                 self.insert_persistent(session, state, seen)?
             }
             Record::Group(group) => self.insert_group(group)?,
+            Record::Output(output) => self.insert_output(output)?,
             Record::LastWill(index) => self.wills.last_index = index,
             Record::Will(will) => self.wills.insert(will),
             Record::Spooled { stamp, entry } => self.spool.insert(stamp, entry),

@@ -102,6 +102,7 @@ impl Catalog {
         if let Some(devices) = self.index.device_counts.get(&id).copied().filter(|count| *count > 0) {
             return Err(Rejection::RegistryNotEmpty { id, devices });
         }
+        self.check_has_no_output(&SpaceId::Registry(id.clone()))?;
         self.remove_credentials(&Owner::Registry(id.clone()));
         if let Some(export_id) = self.index.export_of_registry.get(&id).cloned() {
             self.remove_export(&export_id);
@@ -147,7 +148,7 @@ impl Catalog {
         self.registries.get(id).ok_or_else(|| not_found(Resource::Registry, id.as_str()))
     }
 
-    pub(super) fn add_export(&mut self, at: Timestamp, input: NewExport) -> Changed {
+    pub(super) fn add_export(&mut self, at: Timestamp, input: NewExport, events: &mut Vec<Event>) -> Changed {
         let folder_id = self.existing_registry(&input.registry_id)?.attributes.folder_id.clone();
         if self.index.export_of_registry.contains_key(&input.registry_id) {
             return Err(Rejection::ExportExists { registry: input.registry_id });
@@ -168,6 +169,7 @@ impl Catalog {
             created_at: at,
         });
         self.insert_export(&export);
+        self.export_changed(&SpaceId::Registry(export.registry_id.clone()), events);
         let metadata =
             OperationMetadata::AddExport { registry_id: export.registry_id.clone(), id: export.id.clone() };
         Ok((metadata, OperationResponse::Export(export)))
@@ -183,12 +185,18 @@ impl Catalog {
         self.exports.insert(export.id.clone(), Arc::clone(export));
     }
 
-    pub(super) fn delete_export(&mut self, registry_id: RegistryId, id: ExportId) -> Changed {
+    pub(super) fn delete_export(
+        &mut self,
+        registry_id: RegistryId,
+        id: ExportId,
+        events: &mut Vec<Event>,
+    ) -> Changed {
         self.existing_registry(&registry_id)?;
         if self.index.export_of_registry.get(&registry_id) != Some(&id) {
             return Err(not_found(Resource::Export, id.as_str()));
         }
         self.remove_export(&id);
+        self.export_changed(&SpaceId::Registry(registry_id.clone()), events);
         Ok((OperationMetadata::DeleteExport { registry_id, id }, OperationResponse::Empty))
     }
 

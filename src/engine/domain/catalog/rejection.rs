@@ -113,6 +113,20 @@ pub enum Rejection {
         /// How many devices it has.
         devices: u64,
     },
+    /// A registry or broker with an output cannot be deleted.
+    #[error("{id} has the output {output:?}: delete that first")]
+    HasOutput {
+        /// The registry or broker.
+        id: SmolStr,
+        /// One of its outputs.
+        output: SmolStr,
+    },
+    /// The change was planned for an output that is not that any more.
+    #[error("output {name:?} was changed meanwhile")]
+    OutputChangedMeanwhile {
+        /// Its name.
+        name: SmolStr,
+    },
     /// The registry has an export already.
     #[error("registry {registry} already has a data stream export")]
     ExportExists {
@@ -185,6 +199,10 @@ pub enum Limit {
     SessionsPerDevice,
     /// Persistent sessions of the login of a registry or broker.
     SessionsPerLogin,
+    /// Outputs of one registry or broker.
+    OutputsPerSpace,
+    /// Outputs of the server.
+    Outputs,
 }
 
 impl std::fmt::Display for Limit {
@@ -202,6 +220,8 @@ impl std::fmt::Display for Limit {
             Self::ClientsPerBroker => "number of clients of the broker",
             Self::SessionsPerDevice => "number of persistent sessions of the device",
             Self::SessionsPerLogin => "number of persistent sessions of the login",
+            Self::OutputsPerSpace => "number of outputs of the registry or broker",
+            Self::Outputs => "number of outputs",
         })
     }
 }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+use crate::domain::address::LIFECYCLE;
 use crate::domain::credential::CredentialReference;
 use crate::domain::id::TokenId;
 use crate::domain::principal::{Principal, SpaceId};
@@ -27,6 +28,8 @@ pub(super) struct Sessions {
     by_token: OrdSet<(TokenId, SessionId)>,
     counts_by_space: OrdMap<SpaceId, u64>,
     counts_by_node: OrdMap<u32, u64>,
+    /// How many subscribe to lifecycle events.
+    lifecycle_readers: OrdMap<SpaceId, u64>,
 }
 
 const FIRST: SessionId = SessionId::first_of(0);
@@ -145,6 +148,24 @@ impl Sessions {
         self.counts_by_node.get(&node).copied().unwrap_or_default()
     }
 
+    /// Whether a session of the space subscribes to lifecycle events.
+    pub(super) fn reads_lifecycle(&self, space: &SpaceId) -> bool {
+        self.lifecycle_readers.contains_key(space)
+    }
+
+    fn count_reader(&mut self, before: Option<&Session>, after: Option<&Session>) {
+        let reads = |session: &&Session| {
+            matches!(session.principal, Principal::Registry(_))
+                && session.subscriptions.iter().any(|(filter, _)| filter.starts_with(LIFECYCLE))
+        };
+        if let Some(before) = before.filter(reads) {
+            count_down(&mut self.lifecycle_readers, before.principal.space());
+        }
+        if let Some(after) = after.filter(reads) {
+            *self.lifecycle_readers.entry(after.principal.space()).or_insert(0) += 1;
+        }
+    }
+
     /// Adds a session whose identifier is free.
     pub(super) fn insert(&mut self, session: Arc<Session>) {
         let id = session.id;
@@ -154,12 +175,14 @@ impl Sessions {
         }
         *self.counts_by_space.entry(session.principal.space()).or_insert(0) += 1;
         *self.counts_by_node.entry(id.node).or_insert(0) += 1;
+        self.count_reader(None, Some(&session));
         self.table.insert(id, session);
     }
 
     /// Replaces a session with a new version that differs at most in its subscriptions.
     pub(super) fn update(&mut self, session: Arc<Session>) {
-        self.table.insert(session.id, session);
+        let before = self.table.insert(session.id, Arc::clone(&session));
+        self.count_reader(before.as_deref(), Some(&session));
     }
 
     pub(super) fn remove(&mut self, id: SessionId) -> Option<Arc<Session>> {
@@ -170,6 +193,7 @@ impl Sessions {
         }
         count_down(&mut self.counts_by_space, session.principal.space());
         count_down(&mut self.counts_by_node, id.node);
+        self.count_reader(Some(&session), None);
         Some(session)
     }
 }

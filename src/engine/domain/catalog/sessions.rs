@@ -12,8 +12,10 @@ use super::event::{Event, Outcome};
 use super::rejection::{Limit, Rejection};
 use super::spool::SpoolItem;
 use super::state::Catalog;
+use crate::domain::connection_event::End;
 use crate::domain::credential::CredentialReference;
 use crate::domain::id::TokenId;
+use crate::domain::lifecycle::LifecycleKind;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::{ClientName, CloseCause, Session, SessionId};
 use crate::domain::stamp::Stamp;
@@ -103,6 +105,7 @@ impl Catalog {
         if let Some(will) = will {
             self.add_will(&session, will);
         }
+        self.note_connection(&session, LifecycleKind::Connected, Some(at), events);
         events.push(Event::SessionOpened { session });
         Ok(Outcome::SessionOpened { index: position.index, replaced: rivals.first().copied() })
     }
@@ -159,7 +162,8 @@ impl Catalog {
                 let expiry_s = self.granted_expiry_s(&session.principal.space(), asked_s);
                 self.persistent.change(id, |it| it.expiry_s = expiry_s);
             }
-            self.end_session(input.id, CloseCause::Closed, Some(input.at), events);
+            let reason = input.reason.unwrap_or(End::Unnamed);
+            self.end_session_because(input.id, (CloseCause::Closed, reason), Some(input.at), events);
         }
         self.report_will((input.id, input.epoch), input.publishes_will, (position, input.at), events);
     }
@@ -321,7 +325,18 @@ impl Catalog {
         at: Option<Timestamp>,
         events: &mut Vec<Event>,
     ) {
+        self.end_session_because(id, (cause, cause.end()), at, events);
+    }
+
+    fn end_session_because(
+        &mut self,
+        id: SessionId,
+        (cause, reason): (CloseCause, End),
+        at: Option<Timestamp>,
+        events: &mut Vec<Event>,
+    ) {
         let Some(session) = self.sessions.remove(id) else { return };
+        self.note_connection(&session, LifecycleKind::Disconnected(reason), at, events);
         if cause == CloseCause::Revoked {
             self.withdraw_will((id, session.epoch), events);
         }

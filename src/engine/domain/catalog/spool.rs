@@ -15,14 +15,18 @@ use super::command::{LogPosition, SetPermanent};
 use super::event::Event;
 use super::rejection::Rejection;
 use super::state::Catalog;
+use crate::domain::address::CanonicalTopic;
+use crate::domain::id::DeviceId;
+use crate::domain::kind::Kind;
+use crate::domain::lifecycle::LifecycleEvent;
 use crate::domain::principal::SpaceId;
 use crate::domain::session::{ClientName, SessionId};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 
-/// Beyond this, stored messages and subscriptions that need the spool are refused. Wills may use twice as much, because
-/// nobody could repeat them; a fence always fits.
+/// Beyond this, stored messages and subscriptions that need the spool are refused. Wills and lifecycle events may use
+/// twice as much, because nobody could repeat them; a fence always fits.
 pub const SPOOL_BYTES_MAX: u64 = 64 << 20;
 
 /// What an item counts for beyond its texts and payload, in bytes.
@@ -53,7 +57,11 @@ pub enum SpoolItem {
         at: Timestamp,
         /// The persistent session of its publisher, which may have asked not to get its own messages.
         origin: Option<SessionId>,
+        /// The device that has published it.
+        publisher: Option<DeviceId>,
     },
+    /// A message that the server publishes.
+    Lifecycle(Arc<LifecycleEvent>),
     /// A persistent session has new subscriptions with QoS 1 or 2, and wants what is stored for them.
     Subscribed {
         /// The session.
@@ -76,10 +84,22 @@ impl SpoolItem {
         retain: bool,
         is_stored: bool,
         is_will: bool,
-        origin: Option<SessionId>,
+        (origin, publisher): (Option<SessionId>, Option<DeviceId>),
     ) -> Self {
         let SetPermanent { space, topic, payload, properties, qos, at, .. } = message.clone();
-        Self::Message { space, topic, payload, properties, qos, retain, is_stored, is_will, at, origin }
+        Self::Message {
+            space,
+            topic,
+            payload,
+            properties,
+            qos,
+            retain,
+            is_stored,
+            is_will,
+            at,
+            origin,
+            publisher,
+        }
     }
 
     fn counted_bytes(&self) -> u64 {
@@ -90,6 +110,7 @@ impl SpoolItem {
             Self::Subscribed { filters, .. } => {
                 filters.iter().map(|it| it.len() + size_of::<SmolStr>()).sum()
             }
+            Self::Lifecycle(event) => event.client.as_ref().map_or(0, |(client_id, _)| client_id.len()),
             Self::Fence { .. } => 0,
         };
         (own + ITEM_OVERHEAD_BYTES) as u64
@@ -117,6 +138,10 @@ pub(super) struct Spool {
 }
 
 impl Spool {
+    pub(super) fn new(partitions: u16) -> Self {
+        Self { taken: Arc::new(vec![Stamp::default(); partitions.into()]), ..Self::default() }
+    }
+
     pub(super) fn has_room(&self, item: &SpoolItem, bytes_max: u64) -> bool {
         self.bytes + item.counted_bytes() <= bytes_max
     }
@@ -175,6 +200,17 @@ impl Catalog {
     /// The newest will of a client that is still in the spool.
     pub fn spooled_will(&self, client: &ClientName) -> Option<Stamp> {
         self.spool.wills.get(client).copied()
+    }
+
+    /// The device that has published a stored message. Without a connection it is known by its topic alone.
+    pub(super) fn publisher_of(&self, message: &SetPermanent) -> Option<DeviceId> {
+        let of_connection = || self.sessions.get(message.origin?)?.principal.device().cloned();
+        let of_topic = || {
+            let SpaceId::Registry(registry) = &message.space else { return None };
+            let topic = CanonicalTopic::parse(&message.topic, registry).ok()?;
+            topic.device().filter(|_| topic.kind().is_some_and(Kind::is_from_device)).cloned()
+        };
+        message.publisher.clone().or_else(of_connection).or_else(of_topic)
     }
 
     pub(super) fn add_to_spool(

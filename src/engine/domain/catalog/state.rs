@@ -13,6 +13,7 @@ use super::groups::GroupTable;
 use super::listing::Listing;
 use super::messages::Messages;
 use super::operation::{IdempotencyKey, IdempotencyRecord, Operation};
+use super::outputs::OutputTable;
 use super::parts::CommandPart;
 use super::persistent_table::PersistentSessions;
 use super::rejection::Rejection;
@@ -55,6 +56,7 @@ pub struct Catalog {
     /// Of the persistent sessions that have stored messages with QoS 2.
     pub(super) seen: OrdMap<SessionId, Arc<Seen>>,
     pub(super) groups: GroupTable,
+    pub(super) outputs: OutputTable,
     pub(super) wills: WillTable,
     pub(super) spool: Spool,
     pub(super) placements: Arc<Vec<Placement>>,
@@ -152,16 +154,17 @@ impl Catalog {
     }
 
     /// The same without sessions, their wills and queues and the nodes that hold them, and without what the cluster
-    /// knows of it: what outlives its cluster.
+    /// knows of it: what outlives its cluster. Outputs keep the number of partitions, so that they miss no message.
     #[must_use]
     pub fn without_sessions(&self) -> Self {
+        let partitions = if self.has_outputs() { self.partition_count() } else { 0 };
         Self {
             sessions: Sessions::default(),
             persistent: PersistentSessions::default(),
             seen: OrdMap::new(),
             groups: GroupTable::default(),
             wills: WillTable::default(),
-            spool: Spool::default(),
+            spool: Spool::new(partitions),
             placements: Arc::default(),
             evacuations: OrdMap::new(),
             storage: OrdMap::new(),

@@ -292,8 +292,11 @@ impl Catalog {
         // What a quota keeps from being stored is still delivered.
         let is_stored = (retain || topic.is_permanent()) && self.store_message(position, &message).is_ok();
         let mut misses_queues = false;
-        if self.has_queues(&message.space) && (is_stored || will.qos != QoS::AtMostOnce) {
-            let item = SpoolItem::message(&message, retain && is_stored, is_stored, true, pending.session);
+        let is_wanted =
+            is_stored || will.qos != QoS::AtMostOnce || self.outputs_of(&message.space).next().is_some();
+        if self.has_queues(&message.space) && is_wanted {
+            let from = (pending.session, pending.principal.device().cloned());
+            let item = SpoolItem::message(&message, retain && is_stored, is_stored, true, from);
             misses_queues = !self.spool.has_room(&item, 2 * SPOOL_BYTES_MAX);
             if !misses_queues {
                 let client = (!pending.client_id.is_empty()).then(|| pending.client());

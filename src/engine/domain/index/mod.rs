@@ -41,6 +41,7 @@ pub struct SubscriptionIndex<K> {
     registry: FilterIndex<K>,
     monitoring: BTreeMap<DeviceId, SubscriberSet<K>>,
     every_monitoring: SubscriberSet<K>,
+    lifecycle: FilterIndex<K>,
     free: FilterIndex<K>,
     /// What [`Self::select_free`] has put into `free`.
     selected: BTreeMap<K, FreeSelection>,
@@ -57,6 +58,7 @@ impl<K> Default for SubscriptionIndex<K> {
             registry: FilterIndex::default(),
             monitoring: BTreeMap::new(),
             every_monitoring: SubscriberSet::default(),
+            lifecycle: FilterIndex::default(),
             free: FilterIndex::default(),
             selected: BTreeMap::new(),
             registry_aliases: FilterIndex::default(),
@@ -85,6 +87,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
                 Scope::Registry(_) => self.registry.insert(suffix, own, granted),
                 Scope::Monitoring(id) => self.monitoring.entry(id.clone()).or_default().insert(own, granted),
                 Scope::EveryMonitoring => self.every_monitoring.insert(own, granted),
+                Scope::Lifecycle => self.lifecycle.insert(suffix, own, granted),
                 Scope::Free => self.free.insert(suffix, own, granted),
             };
         }
@@ -117,6 +120,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
                     remove_below(&mut self.monitoring, id, |set| (set.remove(own), set.is_empty()))
                 }
                 Scope::EveryMonitoring => self.every_monitoring.remove(own),
+                Scope::Lifecycle => self.lifecycle.remove(suffix, own),
                 Scope::Free => self.free.remove(suffix, own),
             };
         }
@@ -193,6 +197,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
                 }
                 out.collect(&self.every_monitoring);
             }
+            TopicClass::Lifecycle => self.lifecycle.visit(suffix, &mut |set| out.collect(set)),
             TopicClass::Free => {
                 self.free.visit(suffix, &mut |set| out.collect(set));
                 // Where a registry has free topics, its own login may read them all: by the filters that select
@@ -227,7 +232,8 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
     /// Whether no structure holds anything: what must be true when the last subscription is gone.
     #[cfg(test)]
     fn holds_nothing(&self) -> bool {
-        let filters = [&self.every_device, &self.registry, &self.free, &self.registry_aliases];
+        let filters =
+            [&self.every_device, &self.registry, &self.lifecycle, &self.free, &self.registry_aliases];
         self.devices.is_empty()
             && self.selected.is_empty()
             && self.monitoring.is_empty()

@@ -7,6 +7,7 @@ pub mod plan;
 
 use smol_str::SmolStr;
 
+use super::id::DeviceId;
 use super::principal::Principal;
 use super::stamp::Stamp;
 
@@ -40,6 +41,14 @@ impl Default for StorageSettings {
 pub fn home(principal: &Principal, client_id: &str, partitions: u16) -> u16 {
     let client_id = if principal.device().is_some() { "" } else { client_id };
     partition_of(principal.id().bytes().chain([0]).chain(client_id.bytes()), partitions)
+}
+
+/// The home of a message that comes without a connection: that of its device, if it has one.
+pub fn home_of_message(device: Option<&DeviceId>, topic: &[u8], partitions: u16) -> u16 {
+    match device {
+        Some(device) => partition_of(device.as_str().bytes().chain([0]), partitions),
+        None => home_of_topic(topic, partitions),
+    }
 }
 
 /// What stands in for the home of a publisher where that is not known: it keeps the order of one topic.

@@ -27,12 +27,27 @@ pub enum QueueCommand {
     Append(Vec<QueueId>, Arc<QueuedMessage>),
     /// So many of the next commands append one message with QoS 2. They are skipped if the partition has had it.
     Once(PublishTag, u32),
+    /// Takes a message out of one queue and appends it to another, unless it has left already.
+    Transfer(Transfer),
     /// Changes one queue.
     Change(QueueId, QueueChange),
     /// The epochs of a node before this stamp are over: their connections have ended, and their messages come too late.
     Fence(u32, Stamp),
     /// The spool is taken up to here.
     Taken(Stamp),
+}
+
+/// A message that becomes a dead letter, or stops being one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Transfer {
+    /// The queue that has it.
+    pub from: QueueId,
+    /// Where.
+    pub place: Range<QueuePosition>,
+    /// The queue that gets it.
+    pub to: QueueId,
+    /// What it is there. A partition reads no disk, so it comes with the command.
+    pub message: Arc<QueuedMessage>,
 }
 
 /// About how large commands are that carry messages. The forms of one message follow each other, and share its bytes.
@@ -72,7 +87,7 @@ pub enum QueueChange {
         /// With PUBREC.
         received: Vec<Range<QueuePosition>>,
     },
-    /// Members of a group have acknowledged these messages, none of which is older than this time.
+    /// Members of a group, or an output, have acknowledged these messages, none of which is older than this time.
     Acknowledge(Vec<Range<QueuePosition>>, Timestamp),
     /// The client is about to publish with QoS 2. Ignored if a newer connection may have read the serials.
     Receive {

@@ -21,7 +21,7 @@ use crate::mqtt::qos::QoS;
 /// The queues of one partition that get a message in the same form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueueCopy {
-    /// Their partition, or [`EVERY_PARTITION`] for groups.
+    /// Their partition, or [`EVERY_PARTITION`] for groups and outputs.
     partition: u16,
     queues: Vec<QueueId>,
     form: CopyForm,
@@ -35,6 +35,8 @@ struct CopyForm {
     retain_as_published: bool,
     /// For a session with No Local: whether this is the form of its own messages, or of all others.
     is_own: Option<(SessionId, bool)>,
+    /// Outputs get a message as it was published, in its envelope.
+    is_for_outputs: bool,
 }
 
 /// Whether a subscriber gets messages with QoS 1 and 2 through a queue.
@@ -93,11 +95,26 @@ fn form(name: &Bytes, asked: &[SubscriptionOptions], is_own: Option<(SessionId, 
         identifiers: encode_identifiers(asked.iter()),
         retain_as_published: asked.iter().any(|asked| asked.retain_as_published),
         is_own,
+        is_for_outputs: false,
     })
 }
 
-/// The partitions that get a message, one bit each. Groups get it in the `home` of its publisher: that spreads a fleet
-/// over all partitions, and keeps the order of each device.
+/// Adds the copy for these outputs, which is the last.
+pub fn add_outputs(copies: &mut Vec<QueueCopy>, queues: Vec<QueueId>) {
+    if !queues.is_empty() {
+        let form = CopyForm { is_for_outputs: true, ..CopyForm::default() };
+        copies.push(QueueCopy { partition: EVERY_PARTITION, queues, form });
+    }
+}
+
+/// The copy for outputs, if there is one. It alone takes live messages with QoS 0.
+#[inline]
+pub fn of_outputs(copies: &[QueueCopy]) -> &[QueueCopy] {
+    copies.last().filter(|copy| copy.form.is_for_outputs).map_or(&[], std::slice::from_ref)
+}
+
+/// The partitions that get a message, one bit each. Groups and outputs get it in the `home` of its publisher: that
+/// spreads a fleet over all partitions, and keeps the order of each device.
 pub fn partitions_of(copies: &[QueueCopy], home: u16) -> u64 {
     copies.iter().fold(0, |all, copy| all | 1 << copy.partition(home))
 }
@@ -132,19 +149,31 @@ impl QueueCopy {
     }
 
     fn append(&self, published: &Arc<QueuedMessage>, origin: Option<SessionId>) -> Option<QueueCommand> {
-        let CopyForm { qos, name, identifiers, retain_as_published, is_own } = &self.form;
+        let CopyForm { qos, name, identifiers, retain_as_published, is_own, is_for_outputs } = &self.form;
+        if *is_for_outputs {
+            return Some(QueueCommand::Append(self.queues.clone(), Arc::clone(published)));
+        }
         if is_own.is_some_and(|(session, is_own)| is_own != (Some(session) == origin)) {
             return None;
         }
         let (qos, retain) = (published.qos.min(*qos), published.retain && *retain_as_published);
         let message = if name.is_empty()
             && identifiers.is_empty()
+            && published.envelope.is_none()
             && (qos, retain) == (published.qos, published.retain)
         {
             Arc::clone(published)
         } else {
             let (name, identifiers) = (name.clone(), identifiers.clone());
-            Arc::new(QueuedMessage { name, identifiers, qos, retain, ..QueuedMessage::clone(published) })
+            let envelope = None;
+            Arc::new(QueuedMessage {
+                name,
+                identifiers,
+                qos,
+                retain,
+                envelope,
+                ..QueuedMessage::clone(published)
+            })
         };
         Some(QueueCommand::Append(self.queues.clone(), message))
     }

@@ -42,6 +42,16 @@ impl QueuePage {
     pub fn end(&self) -> QueuePosition {
         self.messages.iter().fold(self.first, |position, message| position.after(message))
     }
+
+    /// Its messages with their places, except those that its exchanges have as acknowledged.
+    pub fn into_unacknowledged(self) -> impl Iterator<Item = (Range<QueuePosition>, Arc<QueuedMessage>)> {
+        let (mut next, acknowledged) = (self.first, self.exchanges.unwrap_or_default().acknowledged);
+        self.messages.into_iter().filter_map(move |message| {
+            let place = next..next.after(&message);
+            next = place.end;
+            (!acknowledged.contains(&place.start)).then_some((place, message))
+        })
+    }
 }
 
 /// The next message of a feed.

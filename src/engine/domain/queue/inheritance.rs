@@ -46,6 +46,8 @@ impl Inheritance {
             (state.created.min(self.decided), state.connection.min(self.decided));
         (state.head, state.end) = (self.raised(state.head), self.raised(state.end));
         state.sent += self.raise;
+        // The original may go on, and write to the same target.
+        state.term = 0;
         if let Some(exchanges) = &mut state.exchanges {
             exchanges.acknowledged = self.raised_set(&exchanges.acknowledged);
             exchanges.received = self.raised_set(&exchanges.received);

@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 
+use super::envelope::{Envelope, IdAuthor, IdMint};
+use crate::domain::id::DeviceId;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 
-/// One PUBLISH for a session. Texts are UTF-8, and share the memory in which they arrived.
+/// One PUBLISH for a session or an output. Texts are UTF-8, and share the memory in which they arrived.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueuedMessage {
     /// When it was published.
@@ -15,7 +17,7 @@ pub struct QueuedMessage {
     pub topic: Bytes,
     /// The name under which it is sent; empty if that is the topic.
     pub name: Bytes,
-    /// The QoS with which it is sent; 0 only for a stored message that was published so.
+    /// The QoS with which it is sent; for a session 0 only with a stored message that was published so.
     pub qos: QoS,
     /// Whether it is sent with RETAIN.
     pub retain: bool,
@@ -25,13 +27,27 @@ pub struct QueuedMessage {
     pub properties: Bytes,
     /// The payload.
     pub payload: Bytes,
+    /// In the queue of an output.
+    pub envelope: Option<Box<Envelope>>,
 }
 
 impl QueuedMessage {
     /// A message as it was published, without RETAIN.
     pub fn new(at: Timestamp, topic: Bytes, qos: QoS, properties: Bytes, payload: Bytes) -> Self {
         let (name, identifiers) = (Bytes::new(), Bytes::new());
-        Self { at, topic, name, qos, retain: false, identifiers, properties, payload }
+        Self { at, topic, name, qos, retain: false, identifiers, properties, payload, envelope: None }
+    }
+
+    /// The same, fit for outputs too.
+    #[must_use]
+    pub fn enveloped(self, ids: &IdMint, author: IdAuthor, device: Option<&DeviceId>) -> Self {
+        let (at, envelope) = ids.next(author, self.at, device);
+        Self { at, envelope: Some(Box::new(envelope)), ..self }
+    }
+
+    /// What an output knows it by: 18 hex digits (U-I1).
+    pub fn id(&self) -> String {
+        format!("{:016x}{:02x}", self.at.nanoseconds, self.envelope.as_ref().map_or(0, |it| it.suffix))
     }
 
     /// What it counts for in the limit of a queue.

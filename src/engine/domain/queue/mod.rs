@@ -1,13 +1,14 @@
-//! Queues: the messages that wait for a persistent session, or for a group.
+//! Queues: the messages that wait for a persistent session, a group or an output.
 //!
 //! Here are their names and limits. [`copies`] says which queues get a [`message`]. A [`partition`] is the machine that
 //! holds the [`state`] of queues and takes each [`command`]; a [`feed`] sends one queue to a client. QoS 2 needs
 //! [`once`] and the record of [`exchanges`]. The [`dealer`] of a group's queue hands its messages to each
-//! [`group_feed`] that asks.
+//! [`group_feed`] that asks. In the queue of an output a message has an [`envelope`].
 
 pub mod command;
 pub mod copies;
 pub mod dealer;
+pub mod envelope;
 pub mod exchanges;
 pub mod feed;
 pub mod group_feed;

@@ -4,11 +4,12 @@
 //! never saved at all. Of the saved ones it knows only their places.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use super::command::{QueueBatch, QueueChange, QueueCommand, TrimReason};
+use super::command::{QueueBatch, QueueChange, QueueCommand, Transfer, TrimReason};
 use super::once::PublishTag;
 use super::state::{Queue, QueueState, SavedMessages};
-use super::{IDENTIFIERS, QueueId, QueuePosition};
+use super::{IDENTIFIERS, QueueId, QueuePosition, QueuedMessage};
 use crate::domain::stamp::Stamp;
 
 /// What a message in memory costs beside its bytes, and each queue that has it.
@@ -104,18 +105,38 @@ impl Partition {
                         commands.by_ref().take(appends as usize).for_each(drop);
                     }
                 }
-                QueueCommand::Append(queues, message) => {
-                    self.unsaved_bytes +=
-                        message.bytes() + MESSAGE_OVERHEAD_BYTES + queues.len() * REFERENCE_BYTES;
-                    for id in queues {
-                        self.changing(id, stamp).append(&message);
-                        effect(id, QueueEffect::Changed);
+                QueueCommand::Append(queues, message) => self.append(&queues, &message, stamp, &mut effect),
+                QueueCommand::Transfer(Transfer { from, place, to, message }) => {
+                    if self.queue(from).is_some_and(|queue| queue.state.has(place.start)) {
+                        self.change(
+                            from,
+                            QueueChange::Acknowledge(vec![place], message.at),
+                            stamp,
+                            &mut effect,
+                        );
+                        self.append(&[to], &message, stamp, &mut effect);
                     }
                 }
                 QueueCommand::Change(id, change) => self.change(id, change, stamp, &mut effect),
                 QueueCommand::Fence(node, stamp) => self.fence(node, stamp, &mut effect),
                 QueueCommand::Taken(stamp) => self.state.taken = self.state.taken.max(stamp),
             }
+        }
+    }
+
+    fn append(
+        &mut self,
+        queues: &[QueueId],
+        message: &Arc<QueuedMessage>,
+        stamp: Stamp,
+        effect: &mut impl FnMut(QueueId, QueueEffect),
+    ) {
+        // Each output has an envelope of its own.
+        let each_bytes = if message.envelope.is_some() { MESSAGE_OVERHEAD_BYTES } else { REFERENCE_BYTES };
+        self.unsaved_bytes += message.bytes() + MESSAGE_OVERHEAD_BYTES + queues.len() * each_bytes;
+        for id in queues {
+            self.changing(*id, stamp).append(message);
+            effect(*id, QueueEffect::Changed);
         }
     }
 

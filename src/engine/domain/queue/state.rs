@@ -7,6 +7,7 @@ use std::sync::Arc;
 use rangemap::RangeSet;
 
 use super::command::{Backfill, NewHead, QueueChange, TrimReason};
+use super::envelope::FirstPlace;
 use super::exchanges::Exchanges;
 use super::message::QueuedMessage;
 use super::{QueuePosition, SPAN};
@@ -40,6 +41,8 @@ pub struct QueueState {
     pub last_dropped_at: Option<Timestamp>,
     /// Subscriptions that are still to get stored messages.
     pub backfills: Vec<Backfill>,
+    /// The term of the next envelope; 0 lets the time of its message begin one.
+    pub term: u64,
     /// The rest, from the time when there first is any.
     pub exchanges: Option<Box<Exchanges>>,
 }
@@ -76,6 +79,12 @@ impl QueueState {
     /// Their bytes.
     pub fn bytes(&self) -> u64 {
         self.end.offset.saturating_sub(self.head.offset + self.acknowledged_size().1)
+    }
+
+    /// Whether the message at this place is not acknowledged.
+    pub(super) fn has(&self, place: QueuePosition) -> bool {
+        (self.head..self.end).contains(&place)
+            && self.exchanges.as_ref().is_none_or(|it| !it.acknowledged.contains(&place))
     }
 
     fn acknowledged_size(&self) -> (u64, u64) {
@@ -127,8 +136,16 @@ impl Queue {
         if message.qos == QoS::ExactlyOnce {
             state.exchanges.get_or_insert_default().has_exactly_once = true;
         }
-        state.end = state.end.after(message);
-        self.unsaved.push_back(Arc::clone(message));
+        let mut message = Arc::clone(message);
+        if message.envelope.is_some() {
+            if state.term == 0 {
+                state.term = message.at.nanoseconds;
+            }
+            let place = FirstPlace { term: state.term, number: state.end.number };
+            Arc::make_mut(&mut message).envelope.iter_mut().for_each(|it| it.place = place);
+        }
+        state.end = state.end.after(&message);
+        self.unsaved.push_back(message);
     }
 
     fn move_head(&mut self, NewHead { position, oldest_at }: NewHead) {
@@ -159,7 +176,7 @@ impl Queue {
         if let Some(exchanges) = &mut self.state.exchanges {
             exchanges.abandon(first..sent.min(self.state.head.number));
         }
-        // No connection has ever been attached to the queue of a group.
+        // No connection has ever been attached to the queue of a group or an output.
         if self.state.connection == Stamp::default() {
             self.skip_acknowledged(head.oldest_at);
         }

@@ -9,7 +9,9 @@ use rookery_cluster::partitions::Partitions;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::{BackfillSettings, Catalog};
 use crate::domain::index::Matches;
+use crate::domain::output::Output;
 use crate::domain::principal::SpaceId;
+use crate::domain::queue::QueueId;
 use crate::domain::session::SessionId;
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
@@ -56,7 +58,10 @@ pub(super) struct CatalogNews {
     pub(super) placement: bool,
     pub(super) spool: bool,
     pub(super) limits: bool,
-    pub(super) ended: Vec<SessionId>,
+    /// Lifecycle events for which the spool had no room.
+    pub(super) missed: u64,
+    /// The queues whose owners have ended or changed.
+    pub(super) owners: Vec<QueueId>,
 }
 
 impl QueueSignals {
@@ -72,7 +77,17 @@ impl QueueSignals {
 
     /// A persistent session has ended.
     pub fn session_ended(&self, session: SessionId) {
-        self.raise(|news| news.ended.push(session));
+        self.raise(|news| news.owners.push(QueueId::of(session)));
+    }
+
+    /// An output is deleted, or may have other limits.
+    pub fn output_changed(&self, output: &Output) {
+        self.raise(|news| news.owners.extend([output.id, output.dead_letters()]));
+    }
+
+    /// The spool had no room for a lifecycle event.
+    pub fn note_congested(&self) {
+        self.raise(|news| news.missed += 1);
     }
 
     /// The limits of queues may have changed.

@@ -60,7 +60,10 @@ impl Inspections {
                     self.purging.push((asker, id, queue.state.end.number, queue.state.messages()));
                     continue;
                 }
-                QueueRequest::Purge(_) | QueueRequest::Fetch(_) | QueueRequest::Take(_) => {}
+                QueueRequest::Purge(_)
+                | QueueRequest::Fetch(_)
+                | QueueRequest::Take(_)
+                | QueueRequest::Read(_) => {}
             }
             turn.actions.answer(asker, answer.encode());
         }

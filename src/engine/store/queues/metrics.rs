@@ -22,6 +22,12 @@ pub struct QueueMetrics {
     pub oldest_seconds: AtomicU64,
     /// The same for each group that has queues.
     pub groups: Mutex<BTreeMap<QueueId, GroupBacklog>>,
+    /// The same for the messages and for the dead letters of each output.
+    pub outputs: Mutex<BTreeMap<QueueId, GroupBacklog>>,
+    /// By output, the messages and dead letters that its queues have dropped at their limits.
+    pub dropped_of_outputs: Mutex<BTreeMap<QueueId, u64>>,
+    /// Messages with QoS 0, and lifecycle events, that found no room on their way to a queue.
+    pub dropped_congested: AtomicU64,
     /// Messages dropped because their queue had too many, or too many bytes.
     pub dropped_full: AtomicU64,
     /// Messages dropped because they had waited for too long.

@@ -1,9 +1,9 @@
-//! The queues of persistent sessions and groups, in their partitions.
+//! The queues of persistent sessions, groups and outputs, in their partitions.
 //!
 //! [`Queues`] is how the rest of the node adds to them and reads them, wherever their leaders are. On the nodes that
 //! hold replicas, [`owner`] is the machine: each partition with what is [`saved`] of it, and in each [`turn`] of a
-//! leader its [`feeds`] and [`dealers`], the [`spool`], its [`upkeep`] and the [`inspection`] by operators. The
-//! [`directory`] is its view of the catalog; [`metrics`] and [`drops`] count.
+//! leader its [`feeds`], [`dealers`] and [`readers`], the [`spool`], its [`upkeep`] and the [`inspection`] by operators.
+//! The [`directory`] is its view of the catalog; [`metrics`] and [`drops`] count.
 //!
 //! Invariants: applying a command reads no catalog, clock or disk; the catalog never waits for a partition; a message
 //! leaves a queue only by an acknowledgement, or for a reason that is counted.
@@ -15,6 +15,7 @@ mod feeds;
 mod inspection;
 mod metrics;
 mod owner;
+mod readers;
 mod saved;
 mod spool;
 mod turn;
@@ -35,7 +36,7 @@ pub use self::metrics::{GroupBacklog, QueueMetrics};
 use self::owner::QueueOwner;
 pub(super) use self::saved::check_record;
 use super::wire::queue::encode_batch;
-pub use super::wire::queue_request::Fetch;
+pub use super::wire::queue_request::{Fetch, QueueRead};
 use super::wire::queue_request::{QueueAnswer, QueueRequest};
 use crate::clock;
 use crate::domain::queue::command::{QueueBatch, QueueCommand};
@@ -145,6 +146,24 @@ impl Queues {
         self.request_page(partition, &QueueRequest::Take(take), on_page)
     }
 
+    /// As [`Self::fetch`], for an output.
+    pub fn read(
+        &self,
+        partition: u16,
+        read: QueueRead,
+        on_page: impl FnOnce(Option<QueuePage>) + Send + 'static,
+    ) -> PendingRequest {
+        self.request_page(partition, &QueueRequest::Read(read), on_page)
+    }
+
+    /// As [`Self::read`], for an operator.
+    ///
+    /// # Errors
+    /// [`QueueError`].
+    pub async fn read_now(&self, partition: u16, read: QueueRead) -> Result<QueuePage, QueueError> {
+        Ok(self.ask(partition, QueueRequest::Read(read)).await?.page)
+    }
+
     fn request_page(
         &self,
         partition: u16,
@@ -204,13 +223,10 @@ impl Queues {
     ) -> Result<Vec<(u64, QueuedMessage)>, QueueError> {
         let request = QueueRequest::Peek(address.queue, count.try_into().unwrap_or(u32::MAX));
         let page = self.ask(address.partition, request).await?.page;
-        let (mut next, acknowledged) = (page.first, page.exchanges.unwrap_or_default().acknowledged);
-        let unacknowledged = page.messages.into_iter().filter_map(|message| {
-            let position = next;
-            next = position.after(&message);
-            (!acknowledged.contains(&position)).then(|| (position.number, Arc::unwrap_or_clone(message)))
-        });
-        Ok(unacknowledged.collect())
+        Ok(page
+            .into_unacknowledged()
+            .map(|(place, it)| (place.start.number, Arc::unwrap_or_clone(it)))
+            .collect())
     }
 
     /// Drops all that waits in a queue, and returns how many messages that was.

@@ -19,6 +19,7 @@ use super::drops::{DropLog, LOG_TARGET};
 use super::feeds::Feeds;
 use super::inspection::Inspections;
 use super::metrics::{GroupBacklog, QueueMetrics};
+use super::readers::Readers;
 use super::saved::{self, SavedPartition, damaged};
 use super::spool::{SpoolReader, SpooledCopies};
 use super::turn::LeaderTurn;
@@ -43,6 +44,7 @@ const GAUGE_PAUSE: Duration = Duration::from_secs(1);
 struct Leader {
     feeds: Feeds,
     dealers: Dealers,
+    readers: Readers,
     upkeep: Upkeep,
     spool: SpoolReader,
     inspections: Inspections,
@@ -105,11 +107,12 @@ impl QueueOwner {
     /// Returns whether the placement has changed.
     fn take_news(&mut self) -> bool {
         let Some(news) = self.signals.take() else { return false };
+        self.metrics.dropped_congested.fetch_add(news.missed, Ordering::Relaxed);
         for replica in self.replicas.values_mut() {
             let Replica { saved, leader: Some(leader) } = replica else { continue };
             // A group has a queue in every partition, and so may a session that has published with QoS 2.
-            let ended = news.ended.iter().map(|owner| QueueId::of(*owner));
-            ended.filter(|id| saved.machine.queue(*id).is_some()).for_each(|id| leader.upkeep.look_at(id));
+            let here = news.owners.iter().filter(|id| saved.machine.queue(**id).is_some());
+            here.for_each(|id| leader.upkeep.look_at(*id));
             leader.spool.has_more |= news.spool;
             if news.limits {
                 replica.look_at_all();
@@ -168,7 +171,10 @@ impl QueueOwner {
             let Some(leader) = leader else { continue };
             leader.reported = catalog.spool_taken(*partition);
             leader.dealers.tidy(saved, catalog);
-            saved.machine.queues().for_each(|(_, queue)| all.add(queue, now));
+            leader.readers.tidy(catalog);
+            // Outputs have gauges of their own, and a dead letter waits for nobody.
+            let of_clients = saved.machine.queues().filter(|(id, _)| catalog.output_of_queue(*id).is_none());
+            of_clients.for_each(|(_, queue)| all.add(queue, now));
         }
         self.settled.values_mut().for_each(|(_, is_told)| *is_told = false);
         self.metrics.queued_messages.store(all.messages, Ordering::Relaxed);
@@ -178,14 +184,15 @@ impl QueueOwner {
         self.drops.write(catalog, now);
     }
 
-    /// Adds up the queues of each group. Partitions never talk to each other, so for its limits those count together
-    /// that this node holds. That bounds every disk, and drops nothing while the whole group is within its limits.
+    /// Adds up the queues of each group and output. Partitions never talk to each other, so for its limits those count
+    /// together that this node holds. That bounds every disk, and drops nothing while the whole is within its limits.
     fn check_groups(&mut self, catalog: &Catalog, now: Timestamp) {
         let mut backlogs = BTreeMap::new();
         self.group_limits.clear();
-        for group in catalog.groups().filter(|group| group.queued_since.is_some()) {
-            let (id, mut backlog, mut sizes) =
-                (QueueId::of(group.session.id), GroupBacklog::default(), Vec::new());
+        let groups =
+            catalog.groups().filter(|it| it.queued_since.is_some()).map(|it| QueueId::of(it.session.id));
+        for id in groups.chain(catalog.outputs().flat_map(|it| [it.id, it.dead_letters()])) {
+            let (mut backlog, mut sizes) = (GroupBacklog::default(), Vec::new());
             for replica in self.replicas.values() {
                 let Some(queue @ Queue { state, .. }) = replica.saved.machine.queue(id) else { continue };
                 sizes.push((
@@ -195,13 +202,16 @@ impl QueueOwner {
                 replica.leader.iter().for_each(|_| backlog.add(queue, now));
             }
             backlogs.insert(id, backlog);
-            let all = catalog.queue_limits(group.session.id);
+            let all = catalog.joint_queue_limits(id);
             if let Some(each) = all.map(|all| all.shared_by(&sizes)).filter(|each| Some(*each) != all) {
                 self.group_limits.insert(id, each);
                 self.replicas.values_mut().flat_map(|it| &mut it.leader).for_each(|it| it.upkeep.look_at(id));
             }
         }
-        *self.metrics.groups.lock() = backlogs;
+        let (outputs, groups) =
+            backlogs.into_iter().partition(|(id, _)| catalog.output_of_queue(*id).is_some());
+        *self.metrics.groups.lock() = groups;
+        *self.metrics.outputs.lock() = outputs;
     }
 }
 
@@ -265,6 +275,7 @@ impl PartitionOwner for QueueOwner {
             leader.upkeep.look_at(queue);
             leader.feeds.look_at(queue);
             leader.dealers.look_at(queue);
+            leader.readers.look_at(queue);
             if let QueueEffect::Dropped(messages, reason) = effect {
                 self.drops.note(QueueAddress { partition, queue }, messages, reason);
                 if reason.is_none() {
@@ -301,6 +312,7 @@ impl PartitionOwner for QueueOwner {
         match QueueRequest::decode(request) {
             Ok(QueueRequest::Fetch(fetch)) => leader.feeds.ask(asker, fetch),
             Ok(QueueRequest::Take(take)) => leader.dealers.ask(asker, take),
+            Ok(QueueRequest::Read(read)) => leader.readers.ask(asker, read),
             Ok(request) => leader.inspections.ask(asker, request),
             Err(error) => {
                 tracing::warn!(target: LOG_TARGET, partition, node_id = asker.node_id, %error, "a request is not understood")
@@ -312,7 +324,9 @@ impl PartitionOwner for QueueOwner {
         let (catalog, mut copies, mut is_busy) = (OnceCell::new(), SpooledCopies::new(), false);
         let (directory, now) = (&*self.directory, self.directory.now());
         for (&partition, Replica { saved, leader }) in &mut self.replicas {
-            let Some(Leader { feeds, dealers, upkeep, spool, inspections, .. }) = leader else { continue };
+            let Some(Leader { feeds, dealers, readers, upkeep, spool, inspections, .. }) = leader else {
+                continue;
+            };
             let (actions, catalog) = (&mut *actions, &catalog);
             let turn = &mut LeaderTurn {
                 partition,
@@ -329,6 +343,8 @@ impl PartitionOwner for QueueOwner {
             is_busy |= feeds.serve(turn)?;
             turn.spent_bytes = 0;
             is_busy |= dealers.serve(turn)?;
+            turn.spent_bytes = 0;
+            is_busy |= readers.serve(turn)?;
             turn.spent_bytes = 0;
             is_busy |= spool.read(turn, &mut copies);
             turn.spent_bytes = 0;

@@ -13,13 +13,17 @@ use super::turn::LeaderTurn;
 use super::upkeep::next_page;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::SpoolItem;
-use crate::domain::placement::home_of_topic;
+use crate::domain::id::DeviceId;
+use crate::domain::placement::home_of_message;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::command::{Backfill, QueueCommand, appended_bytes};
 use crate::domain::queue::copies::{self, QueueCopy};
+use crate::domain::queue::envelope::{IdAuthor, IdMint};
 use crate::domain::queue::{QueueAddress, QueuedMessage};
+use crate::domain::session::SessionId;
 use crate::domain::stamp::Stamp;
 use crate::mqtt::properties::Properties;
+use crate::mqtt::qos::QoS;
 use crate::mqtt::topic;
 
 /// The copies of the items that were looked at in this turn, for all leaders on the node.
@@ -34,6 +38,7 @@ pub(super) struct SpoolReader {
     proposed: Stamp,
     /// The last item that a client may wait for.
     pub(super) awaited: Stamp,
+    ids: IdMint,
 }
 
 impl SpoolReader {
@@ -60,7 +65,7 @@ impl SpoolReader {
             {
                 self.awaited = stamp;
             }
-            take(stamp, item, turn, known, &mut commands);
+            take(stamp, item, turn, (known, &self.ids), &mut commands);
         }
         self.has_more = items.peek().is_some();
         if commands.is_empty() {
@@ -77,7 +82,7 @@ fn take(
     stamp: Stamp,
     item: &SpoolItem,
     turn: &mut LeaderTurn<'_>,
-    known: &mut SpooledCopies,
+    (known, ids): (&mut SpooledCopies, &IdMint),
     commands: &mut Vec<QueueCommand>,
 ) {
     match item {
@@ -90,25 +95,81 @@ fn take(
                 commands.extend(page);
             }
         }
-        SpoolItem::Message { space, topic, payload, properties, qos, retain, at, origin, .. } => {
-            let copies =
+        SpoolItem::Message {
+            space,
+            topic,
+            payload,
+            properties,
+            qos,
+            retain,
+            is_stored,
+            at,
+            origin,
+            publisher,
+            ..
+        } => {
+            let all =
                 Rc::clone(known.entry(stamp).or_insert_with(|| Rc::new(find(stamp, space, topic, turn))));
-            let home = home_of_topic(topic.as_bytes(), turn.catalog().partition_count());
-            if copies::partitions_of(&copies, home) >> turn.partition & 1 == 0 {
-                return;
-            }
-            let fewer = Properties::from_checked(properties).without_unsendable();
-            let properties = fewer.map_or_else(|| properties.clone(), Bytes::from);
-            let topic = Bytes::copy_from_slice(topic.as_bytes());
-            let message = QueuedMessage::new(*at, topic, *qos, properties, payload.clone());
-            let (published, first) = (Arc::new(QueuedMessage { retain: *retain, ..message }), commands.len());
-            commands.extend(copies::appends(&copies, (turn.partition, home), &published, *origin));
-            turn.spent_bytes += appended_bytes(&commands[first..]);
+            // A will with QoS 0 goes straight to the sessions that are connected.
+            let copies = if *is_stored || *qos != QoS::AtMostOnce { &all } else { copies::of_outputs(&all) };
+            let message = || {
+                let fewer = Properties::from_checked(properties).without_unsendable();
+                let properties = fewer.map_or_else(|| properties.clone(), Bytes::from);
+                let topic = Bytes::copy_from_slice(topic.as_bytes());
+                QueuedMessage {
+                    retain: *retain,
+                    ..QueuedMessage::new(*at, topic, *qos, properties, payload.clone())
+                }
+            };
+            let from = SpooledBy { device: publisher.as_ref(), session: *origin, topic };
+            commands.extend(append(copies, from, message, ids, turn));
+        }
+        SpoolItem::Lifecycle(event) => {
+            let (space, topic, now) = (SpaceId::Registry(event.registry.clone()), event.topic(), turn.now);
+            let topic = topic.as_str();
+            let copies =
+                Rc::clone(known.entry(stamp).or_insert_with(|| Rc::new(find(stamp, &space, topic, turn))));
+            let message = || {
+                let (at, topic) = (event.at.unwrap_or(now), Bytes::copy_from_slice(topic.as_bytes()));
+                QueuedMessage::new(at, topic, QoS::AtLeastOnce, Bytes::new(), event.payload(now))
+            };
+            let from = SpooledBy { device: Some(&event.device), session: None, topic };
+            commands.extend(append(&copies, from, message, ids, turn));
         }
     }
 }
 
-/// The queues whose subscriptions are older than the item.
+/// Where a message of the spool comes from.
+#[derive(Clone, Copy)]
+struct SpooledBy<'a> {
+    device: Option<&'a DeviceId>,
+    session: Option<SessionId>,
+    topic: &'a str,
+}
+
+/// The commands that add a message to its queues in this partition, if it has any here.
+fn append(
+    copies: &[QueueCopy],
+    from: SpooledBy<'_>,
+    message: impl FnOnce() -> QueuedMessage,
+    ids: &IdMint,
+    turn: &mut LeaderTurn<'_>,
+) -> Vec<QueueCommand> {
+    let home = home_of_message(from.device, from.topic.as_bytes(), turn.catalog().partition_count());
+    if copies::partitions_of(copies, home) >> turn.partition & 1 == 0 {
+        return Vec::new();
+    }
+    let published = Arc::new(match copies::of_outputs(copies) {
+        [] => message(),
+        _ => message().enveloped(ids, IdAuthor::Partition(turn.partition), from.device),
+    });
+    let commands: Vec<_> =
+        copies::appends(copies, (turn.partition, home), &published, from.session).collect();
+    turn.spent_bytes += appended_bytes(&commands);
+    commands
+}
+
+/// The queues of the outputs that take an item, and those whose subscriptions are older than it.
 fn find(stamp: Stamp, space: &SpaceId, topic: &str, turn: &LeaderTurn<'_>) -> Vec<QueueCopy> {
     let canonical = match space {
         SpaceId::Registry(registry) if topic.starts_with('$') => CanonicalTopic::parse(topic, registry).ok(),
@@ -116,8 +177,16 @@ fn find(stamp: Stamp, space: &SpaceId, topic: &str, turn: &LeaderTurn<'_>) -> Ve
     };
     let Some(canonical) = canonical else { return Vec::new() };
     let catalog = turn.catalog();
-    copies::copies(topic, &turn.directory.matches(space, &canonical, catalog), |session, _, name| {
-        let older = catalog.subscribed_since(session).filter(|(_, _, since)| *since < stamp);
-        Some(older.filter(|(filter, ..)| topic::matches(filter, name)).map(|(_, asked, _)| asked).collect())
-    })
+    let mut copies =
+        copies::copies(topic, &turn.directory.matches(space, &canonical, catalog), |session, _, name| {
+            let older = catalog.subscribed_since(session).filter(|(_, _, since)| *since < stamp);
+            Some(
+                older
+                    .filter(|(filter, ..)| topic::matches(filter, name))
+                    .map(|(_, asked, _)| asked)
+                    .collect(),
+            )
+        });
+    copies::add_outputs(&mut copies, catalog.outputs_taking(space, &canonical));
+    copies
 }

@@ -32,7 +32,7 @@ pub(super) struct LeaderTurn<'a> {
     pub(super) actions: &'a mut dyn PartitionActions,
     /// Shared by all leaders, and taken when the first needs it.
     pub(super) catalog: &'a OnceCell<Catalog>,
-    /// What each queue of a group may hold, where its queues on this node are above their limits together.
+    /// What each queue of a group or output may hold, where its queues on this node are above their limits together.
     pub(super) group_limits: &'a BTreeMap<QueueId, QueueLimits>,
     pub(super) elapsed: Duration,
     pub(super) now: Timestamp,

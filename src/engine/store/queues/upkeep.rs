@@ -68,7 +68,7 @@ impl Upkeep {
             let home = queue.state.exchanges.as_ref().and_then(|it| it.home).unwrap_or(turn.partition);
             let (catalog, address) = (turn.catalog(), QueueAddress { partition: home, queue: id });
             let limits = catalog.queue_limits(address.session()).or_else(|| {
-                catalog.queue_limits(id.group()).map(|all| turn.group_limits.get(&id).copied().unwrap_or(all))
+                catalog.joint_queue_limits(id).map(|all| turn.group_limits.get(&id).copied().unwrap_or(all))
             });
             match limits {
                 Some(limits) => {

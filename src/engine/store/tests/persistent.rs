@@ -53,7 +53,14 @@ fn open(index: u32, epoch: u64, delay_s: u32) -> Command {
 
 fn close(index: u32, epoch: u64, at: Timestamp) -> Command {
     let id = sample::open_session(index, epoch).id;
-    Command::CloseSession(CloseSession { id, epoch, at, publishes_will: true, expiry_s: Some(800) })
+    Command::CloseSession(CloseSession {
+        id,
+        epoch,
+        at,
+        publishes_will: true,
+        expiry_s: Some(800),
+        reason: None,
+    })
 }
 
 /// Every new command. Applied to the sample state, they leave something of every kind.

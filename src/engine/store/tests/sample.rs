@@ -373,7 +373,14 @@ pub(super) fn sessions(epoch: u64) -> Vec<Command> {
     let with_options =
         ChangeSubscriptions { id: device.id, added: vec![("#".into(), options)], ..subscribe(2, epoch) };
     let closed = OpenSession { peer: None, ..open_session(3, epoch) };
-    let close = CloseSession { id: closed.id, epoch, at: at(81), publishes_will: false, expiry_s: None };
+    let close = CloseSession {
+        id: closed.id,
+        epoch,
+        at: at(81),
+        publishes_will: false,
+        expiry_s: None,
+        reason: None,
+    };
     vec![
         Command::OpenSession(open_session(1, epoch)),
         Command::ChangeSubscriptions(subscribe(1, epoch)),

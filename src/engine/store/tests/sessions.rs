@@ -50,6 +50,7 @@ async fn close(catalog: &CatalogHandle, session: &OpenSession) -> Result<(), Sto
         at: session.at,
         publishes_will: false,
         expiry_s: None,
+        reason: None,
     };
     catalog.close_session_async(session, move |result| {
         let _gone = done.send(result);

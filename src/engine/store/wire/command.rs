@@ -6,6 +6,7 @@ use rookery_proto::rookery::storage::v1 as pb;
 
 use super::change::{change_from_wire, change_to_wire};
 use super::exchanges::{tag_from_wire, tag_to_wire};
+use super::outputs::{output_change_from_wire, output_change_to_wire};
 use super::partitions::{
     changes_from_wire, changes_to_wire, stamps_from_wire, stamps_to_wire, storage_from_wire, storage_to_wire,
 };
@@ -44,7 +45,7 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         }
         Command::SetLimits(limits) => Body::SetLimits(limits_to_wire(limits)),
         Command::OpenSession(open) => Body::OpenSession(open_to_wire(open, format)),
-        Command::CloseSession(close) => Body::CloseSession(close_to_wire(close)),
+        Command::CloseSession(close) => Body::CloseSession(close_to_wire(close, format)),
         Command::ChangeSubscriptions(change) => {
             Body::ChangeSubscriptions(subscriptions_to_wire(change, format))
         }
@@ -52,6 +53,7 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         Command::Put(put) => Body::Put(put_to_wire(put)),
         Command::Part(part) => Body::Part(part_to_wire(part)),
         Command::DeleteSession { id } => Body::DeleteSession(id_to_wire(*id)),
+        Command::ChangeOutput(change) => Body::ChangeOutput(output_change_to_wire(change)),
         Command::Tick { now } => Body::Tick(now.nanoseconds),
         Command::SpoolTaken(reports) => Body::SpoolTaken(stamps_to_wire(reports)),
         Command::Place(changes) => Body::Place(changes_to_wire(changes)),
@@ -93,6 +95,7 @@ pub fn decode_command(bytes: Bytes, newest: u32) -> Result<Command, WireError> {
         Body::Put(put) => Command::Put(put_from_wire(put)?),
         Body::Part(part) => Command::Part(part_from_wire(&part)),
         Body::DeleteSession(id) => Command::DeleteSession { id: id_from_wire(Some(id))? },
+        Body::ChangeOutput(change) => Command::ChangeOutput(output_change_from_wire(change)?),
         Body::Tick(now) => Command::Tick { now: time(now) },
         Body::SpoolTaken(reports) => Command::SpoolTaken(stamps_from_wire(reports)?),
         Body::Place(changes) => Command::Place(changes_from_wire(changes)?),

@@ -5,7 +5,7 @@
 //! of skipping it, because a node that skips what its peers apply would silently differ from them.
 //!
 //! Reading order: [`resource`] and [`rules`] are values; [`command`] is the envelope of [`change`], [`put`] and
-//! [`session`], with [`persistent`] and [`partitions`];
+//! [`session`], with [`persistent`], [`partitions`] and [`outputs`];
 //! [`operation`] is a change's record; [`snapshot`] holds the whole state.
 //! [`queue`] and [`queue_request`] are of the partitions.
 
@@ -13,6 +13,7 @@ mod change;
 mod command;
 mod exchanges;
 mod operation;
+mod outputs;
 mod partitions;
 mod persistent;
 mod put;

@@ -5,8 +5,12 @@ use std::sync::Arc;
 use rookery_proto::rookery::storage::v1 as pb;
 use smol_str::SmolStr;
 
+use super::outputs::{lifecycle_from_wire, lifecycle_to_wire};
 use super::persistent::{optional_id, partition_from_wire, stamp_from_wire, stamp_to_wire};
-use super::resource::{own, pair, pair_from_wire, qos_from_wire, space_from_wire, space_to_wire, time};
+use super::resource::{
+    own, pair, pair_from_wire, publisher_from_wire, publisher_to_wire, qos_from_wire, space_from_wire,
+    space_to_wire, time,
+};
 use super::session::{id_from_wire, id_to_wire};
 use super::{WireError, required};
 use crate::domain::catalog::{LogPosition, Record, SpoolEntry, SpoolItem};
@@ -29,6 +33,7 @@ pub(super) fn spooled_to_wire(stamp: Stamp, entry: &SpoolEntry) -> pb::SpoolEntr
             is_will,
             at,
             origin,
+            publisher,
         } => {
             let (space, topic, origin) =
                 (Some(space_to_wire(&space)), topic.to_string(), origin.map(id_to_wire));
@@ -44,6 +49,7 @@ pub(super) fn spooled_to_wire(stamp: Stamp, entry: &SpoolEntry) -> pb::SpoolEntr
                 is_will,
                 at,
                 origin,
+                publisher: publisher_to_wire(publisher.as_ref()),
             })
         }
         SpoolItem::Subscribed { session, filters, position } => Item::Subscribed(Subscribed {
@@ -52,6 +58,7 @@ pub(super) fn spooled_to_wire(stamp: Stamp, entry: &SpoolEntry) -> pb::SpoolEntr
             index: position.index,
             offset: position.offset,
         }),
+        SpoolItem::Lifecycle(event) => Item::Lifecycle(lifecycle_to_wire(&event)),
         SpoolItem::Fence { node } => Item::Fence(node),
     };
     let will_of = entry.will_of.as_ref().map(|client| pair(&client.login, &client.client_id));
@@ -71,7 +78,9 @@ pub(super) fn spooled_from_wire(entry: pb::SpoolEntry) -> Result<Record, WireErr
             is_will: message.is_will,
             at: time(message.at),
             origin: optional_id(message.origin)?,
+            publisher: publisher_from_wire(message.publisher),
         },
+        Item::Lifecycle(event) => SpoolItem::Lifecycle(Arc::new(lifecycle_from_wire(event)?)),
         Item::Subscribed(Subscribed { session, filters, index, offset }) => SpoolItem::Subscribed {
             session: id_from_wire(session)?,
             filters: filters.into_iter().map(SmolStr::from).collect(),

@@ -8,12 +8,15 @@ use rookery_proto::rookery::storage::v1 as pb;
 
 use super::exchanges::{
     exchanges_from_wire, exchanges_to_wire, identifiers_from_wire, position_from_wire, position_to_wire,
-    range_to_wire, ranges_from_wire, tag_from_wire, tag_to_wire,
+    range_from_wire, range_to_wire, ranges_from_wire, tag_from_wire, tag_to_wire,
 };
+use super::outputs::{envelope_from_wire, envelope_to_wire};
 use super::persistent::{stamp_from_wire, stamp_to_wire};
 use super::resource::{qos_from_wire, time};
 use super::{WireError, required};
-use crate::domain::queue::command::{Backfill, NewHead, QueueBatch, QueueChange, QueueCommand, TrimReason};
+use crate::domain::queue::command::{
+    Backfill, NewHead, QueueBatch, QueueChange, QueueCommand, Transfer, TrimReason,
+};
 use crate::domain::queue::partition::PartitionState;
 use crate::domain::queue::state::QueueState;
 use crate::domain::queue::{QueueId, QueuedMessage};
@@ -22,15 +25,19 @@ use pb::queue_command::trim::Reason;
 use pb::queue_command::{self as command, Body};
 
 pub(super) fn message_to_wire(message: &QueuedMessage) -> pb::QueuedMessage {
-    let QueuedMessage { at, topic, name, qos, retain, identifiers, properties, payload } = message.clone();
+    let QueuedMessage { at, topic, name, qos, retain, identifiers, properties, payload, envelope } =
+        message.clone();
+    let envelope = envelope.as_deref().map(envelope_to_wire);
     let (at, qos) = (at.nanoseconds, qos.bits().into());
-    pb::QueuedMessage { at, topic, name, qos, retain, identifiers, properties, payload }
+    pb::QueuedMessage { at, topic, name, qos, retain, identifiers, properties, payload, envelope }
 }
 
 pub(super) fn message_from_wire(message: pb::QueuedMessage) -> Result<Arc<QueuedMessage>, WireError> {
-    let pb::QueuedMessage { at, topic, name, qos, retain, identifiers, properties, payload } = message;
+    let pb::QueuedMessage { at, topic, name, qos, retain, identifiers, properties, payload, envelope } =
+        message;
+    let envelope = envelope.map(envelope_from_wire).map(Box::new);
     let (at, qos) = (time(at), qos_from_wire(qos)?);
-    Ok(Arc::new(QueuedMessage { at, topic, name, qos, retain, identifiers, properties, payload }))
+    Ok(Arc::new(QueuedMessage { at, topic, name, qos, retain, identifiers, properties, payload, envelope }))
 }
 
 fn head_from_wire(head: Option<pb::QueuePosition>, oldest_at: u64) -> Result<NewHead, WireError> {
@@ -120,6 +127,10 @@ fn command_to_wire(command: &QueueCommand, before: Option<&QueueCommand>) -> pb:
         QueueCommand::Once(tag, appends) => {
             (0, Body::Once(command::Once { tag: Some(tag_to_wire(*tag)), appends: *appends }))
         }
+        QueueCommand::Transfer(Transfer { from, place, to, message }) => {
+            let (place, message) = (Some(range_to_wire(place)), Some(message_to_wire(message)));
+            (from.0, Body::Transfer(command::Transfer { place, to: to.0, message }))
+        }
         QueueCommand::Change(id, change) => (id.0, change_to_wire(change)),
         QueueCommand::Fence(node, stamp) => (0, Body::Fence(fence_to_wire(*node, *stamp))),
         QueueCommand::Taken(stamp) => (0, Body::Taken(stamp_to_wire(*stamp))),
@@ -139,6 +150,12 @@ fn append_from_wire(
     Ok(QueueCommand::Append(append.queues.into_iter().map(QueueId).collect(), message_from_wire(message)?))
 }
 
+fn transfer_from_wire(from: QueueId, transfer: command::Transfer) -> Result<QueueCommand, WireError> {
+    let place = range_from_wire(required(transfer.place, "place")?)?;
+    let message = message_from_wire(required(transfer.message, "message")?)?;
+    Ok(QueueCommand::Transfer(Transfer { from, place, to: QueueId(transfer.to), message }))
+}
+
 fn command_from_wire(
     command: pb::QueueCommand,
     before: Option<&QueueCommand>,
@@ -148,6 +165,7 @@ fn command_from_wire(
         Body::Once(it) => {
             return Ok(QueueCommand::Once(tag_from_wire(required(it.tag, "tag")?)?, it.appends));
         }
+        Body::Transfer(transfer) => return transfer_from_wire(QueueId(command.queue), transfer),
         Body::Fence(fence) => return Ok(QueueCommand::Fence(fence.node, stamp_from_wire(fence.stamp)?)),
         Body::Taken(stamp) => return Ok(QueueCommand::Taken(stamp_from_wire(Some(stamp))?)),
         Body::Attach(it) => {
@@ -242,6 +260,7 @@ pub(in crate::store) fn encode_queue(state: &QueueState, has_shared: bool) -> By
         last_dropped_at: state.last_dropped_at.map(|at| at.nanoseconds),
         backfills: state.backfills.iter().map(backfill_to_wire).collect(),
         has_shared,
+        term: state.term,
         exchanges: state.exchanges.as_deref().map(exchanges_to_wire),
     };
     record.encode_to_vec().into()
@@ -258,6 +277,7 @@ pub(in crate::store) fn decode_queue(bytes: Bytes) -> Result<(QueueState, bool),
         node: record.node,
         sent: record.sent,
         dropped: record.dropped,
+        term: record.term,
         last_dropped_at: record.last_dropped_at.map(time),
         backfills: record.backfills.into_iter().map(backfill_from_wire).collect(),
         exchanges: record.exchanges.map(exchanges_from_wire).transpose()?,

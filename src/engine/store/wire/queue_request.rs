@@ -31,11 +31,27 @@ pub struct Fetch {
     pub bytes_max: u32,
 }
 
+/// Asks for messages of an output, or for its dead letters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct QueueRead {
+    /// The queue.
+    pub queue: QueueId,
+    /// Where the page begins; `None`, or a place that the queue does not have, means its head.
+    pub from: Option<QueuePosition>,
+    /// Most messages.
+    pub messages_max: u32,
+    /// The page ends with the message that reaches this size.
+    pub bytes_max: u32,
+    /// Whether the answer waits for a message. It may be empty all the same.
+    pub waits: bool,
+}
+
 /// A request to the leader of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::store) enum QueueRequest {
     Fetch(Fetch),
     Take(Take),
+    Read(QueueRead),
     Describe(Vec<QueueId>),
     Largest(u32),
     Peek(QueueId, u32),
@@ -70,6 +86,15 @@ impl QueueRequest {
                 messages_max: take.messages_max,
                 bytes_max: take.bytes_max,
             }),
+            Self::Read(QueueRead { queue, from, messages_max, bytes_max, waits }) => {
+                Body::Read(request::Read {
+                    queue: queue.0,
+                    from: from.map(position_to_wire),
+                    messages_max: *messages_max,
+                    bytes_max: *bytes_max,
+                    waits: *waits,
+                })
+            }
             Self::Describe(queues) => {
                 Body::Describe(request::Describe { queues: queues.iter().map(|id| id.0).collect() })
             }
@@ -98,6 +123,10 @@ impl QueueRequest {
                 messages_max: take.messages_max,
                 bytes_max: take.bytes_max,
             }),
+            Body::Read(request::Read { queue, from, messages_max, bytes_max, waits }) => {
+                let (queue, from) = (QueueId(queue), from.map(position_from_wire));
+                Self::Read(QueueRead { queue, from, messages_max, bytes_max, waits })
+            }
             Body::Describe(describe) => Self::Describe(describe.queues.into_iter().map(QueueId).collect()),
             Body::Largest(count) => Self::Largest(count),
             Body::Peek(peek) => Self::Peek(QueueId(peek.queue), peek.count),

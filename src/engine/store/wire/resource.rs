@@ -487,6 +487,9 @@ pub(super) fn limits_to_wire(limits: &CatalogLimits) -> pb::Limits {
         ),
         sessions_per_device_max: unless(limits.sessions_per_device_max, usual.sessions_per_device_max),
         sessions_per_login_max: unless(limits.sessions_per_login_max, usual.sessions_per_login_max),
+        outputs_per_space_max: unless(limits.outputs_per_space_max, usual.outputs_per_space_max),
+        outputs_max: unless(limits.outputs_max, usual.outputs_max),
+        output_queue_bytes_max: unless(limits.output_queue_bytes_max, usual.output_queue_bytes_max),
     }
 }
 
@@ -498,6 +501,9 @@ pub(super) fn limits_from_wire(limits: pb::Limits) -> CatalogLimits {
             .unwrap_or(usual.retained_topics_per_device_max),
         sessions_per_device_max: limits.sessions_per_device_max.unwrap_or(usual.sessions_per_device_max),
         sessions_per_login_max: limits.sessions_per_login_max.unwrap_or(usual.sessions_per_login_max),
+        outputs_per_space_max: limits.outputs_per_space_max.unwrap_or(usual.outputs_per_space_max),
+        outputs_max: limits.outputs_max.unwrap_or(usual.outputs_max),
+        output_queue_bytes_max: limits.output_queue_bytes_max.unwrap_or(usual.output_queue_bytes_max),
         registries_max: limits.registries_max,
         devices_max: limits.devices_max,
         brokers_max: limits.brokers_max,

@@ -10,6 +10,7 @@ use super::persistent::{request_from_wire, request_to_wire, will_from_wire, will
 use super::resource::{digest, qos_from_wire, qos_to_wire, space_from_wire, space_to_wire, time};
 use super::{MQTT_5_FORMAT, WireError, required};
 use crate::domain::catalog::{ChangeSubscriptions, CloseSession, OpenSession};
+use crate::domain::connection_event::End;
 use crate::domain::credential::CredentialReference;
 use crate::domain::id::{DeviceId, PasswordId, TokenId};
 use crate::domain::principal::{Principal, SpaceId};
@@ -148,14 +149,22 @@ pub(super) fn open_from_wire(open: pb::OpenSession) -> Result<OpenSession, WireE
     })
 }
 
-pub(super) fn close_to_wire(close: &CloseSession) -> pb::CloseSession {
-    let CloseSession { id, epoch, at, publishes_will, expiry_s } = *close;
-    pb::CloseSession { id: Some(id_to_wire(id)), epoch, at: at.nanoseconds, publishes_will, expiry_s }
+pub(super) fn close_to_wire(close: &CloseSession, format: u32) -> pb::CloseSession {
+    let CloseSession { id, epoch, at, publishes_will, expiry_s, reason } = *close;
+    let reason = reason.filter(|_| format >= super::SESSIONS_FORMAT).map_or("", End::code).to_owned();
+    pb::CloseSession { id: Some(id_to_wire(id)), epoch, at: at.nanoseconds, publishes_will, expiry_s, reason }
 }
 
 pub(super) fn close_from_wire(close: pb::CloseSession) -> Result<CloseSession, WireError> {
-    let pb::CloseSession { id, epoch, at, publishes_will, expiry_s } = close;
-    Ok(CloseSession { id: id_from_wire(id)?, epoch, at: time(at), publishes_will, expiry_s })
+    let pb::CloseSession { id, epoch, at, publishes_will, expiry_s, reason } = close;
+    Ok(CloseSession {
+        id: id_from_wire(id)?,
+        epoch,
+        at: time(at),
+        publishes_will,
+        expiry_s,
+        reason: End::parse(&reason),
+    })
 }
 
 pub(super) fn subscriptions_to_wire(change: &ChangeSubscriptions, format: u32) -> pb::ChangeSubscriptions {

@@ -9,6 +9,7 @@ use rookery_proto::rookery::storage::v1 as pb;
 
 use super::command::{part_from_wire, part_to_wire};
 use super::operation::{operation_from_wire, operation_to_wire};
+use super::outputs::{output_from_wire, output_to_wire};
 use super::partitions::{
     partitions_from_wire, partitions_to_wire, spooled_from_wire, spooled_to_wire, storage_from_wire,
     storage_to_wire,
@@ -255,6 +256,7 @@ fn record_to_wire(record: &Record) -> Item {
             Item::PersistentSession(persistent_to_wire(session, state, seen.as_deref()))
         }
         Record::Group(group) => Item::Group(group_to_wire(group)),
+        Record::Output(output) => Item::Output(output_to_wire(output)),
         Record::LastWill(index) => Item::LastWill(*index),
         Record::Will(will) => Item::Will(pending_will_to_wire(will)),
         Record::Spooled { stamp, entry } => Item::Spooled(spooled_to_wire(*stamp, entry)),
@@ -309,6 +311,7 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
         }
         Item::PersistentSession(session) => persistent_from_wire(session)?,
         Item::Group(group) => Record::Group(Arc::new(group_from_wire(group)?)),
+        Item::Output(output) => Record::Output(output_from_wire(output)?),
         Item::LastWill(index) => Record::LastWill(index),
         Item::Will(will) => Record::Will(Arc::new(pending_will_from_wire(will)?)),
         Item::Spooled(entry) => spooled_from_wire(entry)?,

@@ -17,6 +17,7 @@ use crate::domain::catalog::session_settings::SessionSettings;
 use crate::domain::catalog::state::{Catalog, NameScope, not_found};
 use crate::domain::id::{BrokerId, DeviceId, FolderId, RegistryId};
 use crate::domain::labels::Labels;
+use crate::domain::lifecycle::LifecycleKind;
 use crate::domain::log_options::{LogDestination, LogLevel, LogOptions};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::WEEK_S;
@@ -336,6 +337,10 @@ impl Catalog {
         }
         if let Some(before) = before {
             self.traits_changed(before, &device, events);
+        }
+        if before != Some(&device) {
+            let kind = if before.is_some() { LifecycleKind::Updated } else { LifecycleKind::Created };
+            self.note_lifecycle((&device.registry_id, &device.id), kind, None, None, events);
         }
         let id = device.id.clone();
         let metadata = match before {

@@ -236,9 +236,14 @@ fn persistent_command(catalog: &Catalog, step: &Step) -> Option<Command> {
                 will: will("$devices/d1/state", delay_s),
             })
         }
-        Step::Close(id, epoch, publishes_will) => {
-            Command::CloseSession(CloseSession { id, epoch, at: now, publishes_will, expiry_s: None })
-        }
+        Step::Close(id, epoch, publishes_will) => Command::CloseSession(CloseSession {
+            id,
+            epoch,
+            at: now,
+            publishes_will,
+            expiry_s: None,
+            reason: None,
+        }),
         Step::Duty(0) => Command::SpoolTaken(vec![(now.seconds() as u16 % 2, catalog.stamp())]),
         Step::Duty(1) => Command::DeleteSession { id: catalog.all_persistent_sessions().next()?.id },
         Step::Duty(2) => {

@@ -67,7 +67,8 @@ impl Fixture {
     }
 
     pub(super) fn leave(&mut self, id: SessionId, seconds: u32, publishes_will: bool) {
-        let close = CloseSession { id, epoch: EPOCH, at: at(seconds), publishes_will, expiry_s: None };
+        let close =
+            CloseSession { id, epoch: EPOCH, at: at(seconds), publishes_will, expiry_s: None, reason: None };
         assert_eq!(self.apply(Command::CloseSession(close)), Ok(Outcome::Done));
     }
 
@@ -199,6 +200,7 @@ fn the_expiry_is_the_last_that_was_asked_for_within_the_setting() {
             at: at(0),
             publishes_will: false,
             expiry_s: Some(asked_s),
+            reason: None,
         };
         fixture.apply(Command::CloseSession(close)).unwrap();
         assert_eq!((fixture.catalog.next_due(), fixture.lasts(session)), (due, due.is_some()));

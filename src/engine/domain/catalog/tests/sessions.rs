@@ -80,6 +80,7 @@ impl Fixture {
             at,
             publishes_will: false,
             expiry_s: None,
+            reason: None,
         }));
         assert_eq!(result, Ok(Outcome::Done));
     }

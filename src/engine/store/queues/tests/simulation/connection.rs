@@ -86,7 +86,7 @@ impl Connection {
         changes.push(QueueChange::Detach { connection: self.attached, sent: self.feed.sent_below() });
         self.change(changes);
         let (id, epoch, at) = (self.id, self.epoch, world.now());
-        let close = CloseSession { id, epoch, at, publishes_will: false, expiry_s: None };
+        let close = CloseSession { id, epoch, at, publishes_will: false, expiry_s: None, reason: None };
         world.apply(Command::CloseSession(close)).unwrap();
     }
 }

@@ -1,0 +1,81 @@
+//! Lifecycle events come from the catalog, because its log already orders the sessions of a device across all nodes,
+//! and ends those of a node that is lost.
+//!
+//! A registry pays for them only while somebody listens.
+
+use std::sync::Arc;
+
+use super::event::Event;
+use super::spool::{SPOOL_BYTES_MAX, SpoolItem};
+use super::state::Catalog;
+use crate::domain::connection_event::End;
+use crate::domain::credential::CredentialReference;
+use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::lifecycle::{LifecycleEvent, LifecycleKind};
+use crate::domain::principal::{Principal, SpaceId};
+use crate::domain::session::Session;
+use crate::domain::timestamp::Timestamp;
+
+/// Who looks on with an API token is not the device.
+fn is_client(session: &Session) -> bool {
+    !matches!(session.credential, CredentialReference::Token(_))
+}
+
+impl Catalog {
+    /// A connection has begun or ended.
+    pub(super) fn note_connection(
+        &mut self,
+        session: &Session,
+        kind: LifecycleKind,
+        at: Option<Timestamp>,
+        events: &mut Vec<Event>,
+    ) {
+        if let Principal::Device { device, registry } = &session.principal
+            && is_client(session)
+        {
+            self.note_lifecycle((registry, device), kind, at, Some(session), events);
+        }
+    }
+
+    /// Publishes an event of a device that is in the catalog.
+    pub(super) fn note_lifecycle(
+        &mut self,
+        (registry, device): (&RegistryId, &DeviceId),
+        kind: LifecycleKind,
+        at: Option<Timestamp>,
+        connection: Option<&Session>,
+        events: &mut Vec<Event>,
+    ) {
+        let space = SpaceId::Registry(registry.clone());
+        let is_queued = self.persistent.sessions.reads_lifecycle(&space)
+            || self.groups.sessions.reads_lifecycle(&space) && self.has_queues(&space)
+            || self.outputs_of(&space).any(|output| output.intake.has_lifecycle());
+        if !is_queued
+            && !self.sessions.reads_lifecycle(&space)
+            && !self.groups.sessions.reads_lifecycle(&space)
+        {
+            return;
+        }
+        let principal = Principal::Device { device: device.clone(), registry: registry.clone() };
+        let mut connections = self.sessions.of_entity(&principal).into_iter();
+        let is_online = kind == LifecycleKind::Disconnected(End::TakenOver)
+            || connections.any(|id| self.sessions.get(id).is_some_and(|it| is_client(it)));
+        let event = Arc::new(LifecycleEvent {
+            kind,
+            registry: registry.clone(),
+            device: device.clone(),
+            name: self.name_of(&principal).into(),
+            at,
+            sequence: LifecycleEvent::sequence_of(self.draw_stamp()),
+            is_online,
+            client: connection.map(|session| (session.client_id.clone(), session.peer)),
+        });
+        let item = SpoolItem::Lifecycle(Arc::clone(&event));
+        // As with a will, nobody could repeat it.
+        let misses_queues = is_queued && !self.spool.has_room(&item, 2 * SPOOL_BYTES_MAX);
+        if is_queued && !misses_queues {
+            self.add_to_spool(item, None, events);
+        }
+        events.push(Event::Lifecycle { event, misses_queues });
+    }
+}

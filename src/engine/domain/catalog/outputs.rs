@@ -1,0 +1,209 @@
+//! The outputs of registries and brokers, and which of them take a message.
+//!
+//! They are not in the index of subscriptions: a space has few, and they take both directions, which no client may.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use smol_str::SmolStr;
+
+use super::entity::{Export, Resource};
+use super::event::Event;
+use super::registries::check_count;
+use super::rejection::{Limit, Rejection};
+use super::state::{Catalog, not_found};
+use crate::domain::address::CanonicalTopic;
+use crate::domain::kind::Kind;
+use crate::domain::names::Names as _;
+use crate::domain::output::{Intake, Output, is_of_clients, selects};
+use crate::domain::principal::SpaceId;
+use crate::domain::queue::{QueueId, QueueLimits};
+
+/// A change of one output.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum OutputChange {
+    /// Creates an output, or replaces the revision before its own. Whether it is paused stays as it is.
+    Put {
+        /// The output.
+        output: Arc<Output>,
+        /// The number of partitions, if there are none yet.
+        partitions: u16,
+    },
+    /// Pauses or resumes it.
+    Pause(QueueId, bool),
+    /// Deletes it, with all that waits.
+    Delete(QueueId),
+}
+
+/// All outputs of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct OutputTable {
+    by_name: OrdMap<(SpaceId, SmolStr), Arc<Output>>,
+    by_id: OrdMap<QueueId, Arc<Output>>,
+}
+
+impl OutputTable {
+    fn insert(&mut self, output: Arc<Output>) {
+        self.by_name.insert((output.space.clone(), output.name.clone()), Arc::clone(&output));
+        self.by_id.insert(output.id, output);
+    }
+}
+
+impl Catalog {
+    /// Whether the cluster has any output.
+    #[inline]
+    pub fn has_outputs(&self) -> bool {
+        !self.outputs.by_id.is_empty()
+    }
+
+    /// All outputs, by their spaces and names.
+    pub fn outputs(&self) -> impl Iterator<Item = &Arc<Output>> {
+        self.outputs.by_name.values()
+    }
+
+    /// Those of a registry or broker, by their names.
+    pub fn outputs_of<'a>(&'a self, space: &'a SpaceId) -> impl Iterator<Item = &'a Arc<Output>> {
+        let from_first = self.outputs.by_name.range((space.clone(), SmolStr::default())..);
+        from_first.map(|(_, output)| output).take_while(move |output| output.space == *space)
+    }
+
+    /// The output with this name.
+    ///
+    /// # Errors
+    /// [`Rejection::NotFound`].
+    pub fn require_output(&self, space: &SpaceId, name: &str) -> Result<&Arc<Output>, Rejection> {
+        self.outputs
+            .by_name
+            .get(&(space.clone(), name.into()))
+            .ok_or_else(|| not_found(Resource::Output, name))
+    }
+
+    /// The output whose messages or dead letters are in the queues with this id.
+    pub fn output_of_queue(&self, id: QueueId) -> Option<&Arc<Output>> {
+        self.outputs.by_id.get(&Output::id_of(id.0))
+    }
+
+    /// What the queues of a group or an output may hold together; `None` if it has ended.
+    pub fn joint_queue_limits(&self, id: QueueId) -> Option<QueueLimits> {
+        self.queue_limits(id.group()).or_else(|| Some(self.output_of_queue(id)?.limits))
+    }
+
+    /// The queues of the outputs that take the messages of a topic.
+    pub fn outputs_taking(&self, space: &SpaceId, topic: &CanonicalTopic) -> Vec<QueueId> {
+        self.outputs_of(space).filter(|it| self.takes(space, &it.intake, topic)).map(|it| it.id).collect()
+    }
+
+    /// Whether an output of the space with this intake takes the messages of a topic.
+    pub fn takes(&self, space: &SpaceId, intake: &Intake, topic: &CanonicalTopic) -> bool {
+        let aliases = topic.device().map(|device| self.aliases_of(device)).unwrap_or_default();
+        match intake {
+            Intake::Everything => is_of_clients(topic),
+            Intake::Topics(filters) => filters.iter().any(|filter| selects(filter, topic, &aliases)),
+            // U-I6.
+            Intake::Stream(stream) => {
+                matches!(topic.kind(), Some(Kind::Events | Kind::Commands))
+                    && self
+                        .export_filter(space, stream)
+                        .is_some_and(|it| it.is_empty() || selects(it, topic, &aliases))
+            }
+        }
+    }
+
+    /// The data stream exports whose messages no output takes.
+    pub fn unserved_exports(&self) -> impl Iterator<Item = &Arc<Export>> {
+        self.exports.values().filter(|export| {
+            let (space, served) =
+                (SpaceId::Registry(export.registry_id.clone()), Intake::Stream(export.stream.clone()));
+            self.outputs_of(&space).all(|output| output.intake != served)
+        })
+    }
+
+    fn export_filter(&self, space: &SpaceId, stream: &str) -> Option<&str> {
+        let SpaceId::Registry(registry) = space else { return None };
+        let export = self.exports.get(self.index.export_of_registry.get(registry)?)?;
+        (export.stream == stream).then_some(&export.mqtt_topic_filter)
+    }
+
+    pub(super) fn change_output(
+        &mut self,
+        change: OutputChange,
+        events: &mut Vec<Event>,
+    ) -> Result<(), Rejection> {
+        let known = |id: QueueId| {
+            self.outputs.by_id.get(&id).cloned().ok_or_else(|| not_found(Resource::Output, &id.to_string()))
+        };
+        let output = match change {
+            OutputChange::Put { output, partitions } => {
+                let is_paused = self.check_output(&output)?.is_some_and(|before| before.is_paused);
+                self.begin_partitions(partitions, events);
+                self.outputs.insert(Arc::new(Output { is_paused, ..Output::clone(&output) }));
+                output
+            }
+            OutputChange::Pause(id, is_paused) => {
+                let output = known(id)?;
+                self.outputs.insert(Arc::new(Output { is_paused, ..Output::clone(&output) }));
+                output
+            }
+            OutputChange::Delete(id) => {
+                let output = known(id)?;
+                self.outputs.by_name.remove(&(output.space.clone(), output.name.clone()));
+                self.outputs.by_id.remove(&id);
+                output
+            }
+        };
+        events.push(Event::OutputChanged { output });
+        Ok(())
+    }
+
+    /// Returns the output that this one replaces.
+    fn check_output(&self, output: &Output) -> Result<Option<&Arc<Output>>, Rejection> {
+        self.check_space(&output.space)?;
+        let before = self.require_output(&output.space, &output.name).ok();
+        let is_next = match before {
+            Some(before) => before.id == output.id && before.revision + 1 == output.revision,
+            None => output.revision == 1 && !self.outputs.by_id.contains_key(&output.id),
+        };
+        if !is_next {
+            return Err(Rejection::OutputChangedMeanwhile { name: output.name.clone() });
+        }
+        if before.is_none() {
+            let of_space = self.outputs_of(&output.space).count();
+            check_count(of_space, Some(self.limits.outputs_per_space_max), Limit::OutputsPerSpace)?;
+            check_count(self.outputs.by_id.len(), Some(self.limits.outputs_max), Limit::Outputs)?;
+        }
+        Ok(before)
+    }
+
+    fn check_space(&self, space: &SpaceId) -> Result<(), Rejection> {
+        match space {
+            SpaceId::Registry(id) => self.existing_registry(id).map(drop),
+            SpaceId::Broker(id) => self.existing_broker(id).map(drop),
+        }
+    }
+
+    /// A space is not deleted together with its outputs, which may hold messages that were acknowledged.
+    pub(super) fn check_has_no_output(&self, space: &SpaceId) -> Result<(), Rejection> {
+        self.outputs_of(space).next().map_or(Ok(()), |output| {
+            Err(Rejection::HasOutput { id: space.as_str().into(), output: output.name.clone() })
+        })
+    }
+
+    /// The data stream export of a registry was added or deleted.
+    pub(super) fn export_changed(&self, space: &SpaceId, events: &mut Vec<Event>) {
+        let served = self.outputs_of(space).filter(|output| matches!(output.intake, Intake::Stream(_)));
+        events.extend(served.map(|output| Event::OutputChanged { output: Arc::clone(output) }));
+    }
+
+    /// Puts back an output of a snapshot.
+    pub(super) fn insert_output(&mut self, output: Arc<Output>) -> Result<(), Rejection> {
+        self.check_space(&output.space)?;
+        let is_new = output.id == Output::id_of(output.id.0)
+            && !self.outputs.by_id.contains_key(&output.id)
+            && self.require_output(&output.space, &output.name).is_err();
+        if !is_new {
+            return Err(Rejection::IdTaken { resource: Resource::Output, id: output.id.to_string().into() });
+        }
+        self.outputs.insert(output);
+        Ok(())
+    }
+}

@@ -1,0 +1,77 @@
+//! What waits in the queues of outputs, as far as their partitions answer.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use rookery_engine::domain::output::Output;
+use rookery_engine::domain::queue::{QueueAddress, QueueId, QueueReport};
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::store::queues::Queues;
+
+/// Of one output.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct OutputBacklog {
+    /// Messages that the target has yet to take.
+    pub waiting: u64,
+    /// Their bytes.
+    pub bytes: u64,
+    /// When the first of them was accepted.
+    pub oldest_at: Option<Timestamp>,
+    /// Dead letters.
+    pub dead: u64,
+    /// Messages and dead letters that were dropped at the limits.
+    pub dropped: u64,
+    /// When that last happened.
+    pub last_dropped_at: Option<Timestamp>,
+}
+
+/// Of some outputs.
+#[derive(Debug, Default)]
+pub struct OutputBacklogs {
+    found: BTreeMap<QueueId, OutputBacklog>,
+    /// Those that did not answer.
+    pub silent_partitions: Vec<u16>,
+}
+
+impl OutputBacklogs {
+    /// Asks each partition once.
+    pub async fn of(queues: &Queues, partitions: u16, outputs: &[Arc<Output>]) -> Self {
+        let ask = async |partition| {
+            let ids = outputs.iter().flat_map(|output| [output.id, output.dead_letters()]);
+            (
+                partition,
+                queues
+                    .describe(&ids.map(|queue| QueueAddress { partition, queue }).collect::<Vec<_>>())
+                    .await,
+            )
+        };
+        let mut all = Self::default();
+        for (partition, answer) in join_all((0..partitions).map(ask)).await {
+            match answer {
+                Ok(reports) => reports.iter().for_each(|report| all.add(report)),
+                Err(_) => all.silent_partitions.push(partition),
+            }
+        }
+        all
+    }
+
+    /// Of one of them.
+    pub fn get(&self, output: &Output) -> OutputBacklog {
+        self.found.get(&output.id).copied().unwrap_or_default()
+    }
+
+    fn add(&mut self, report: &QueueReport) {
+        let id = Output::id_of(report.address.queue.0);
+        let sum = self.found.entry(id).or_default();
+        if report.address.queue == id {
+            sum.waiting += report.messages;
+            sum.bytes += report.bytes;
+            sum.oldest_at = sum.oldest_at.into_iter().chain(report.oldest_at).min();
+        } else {
+            sum.dead += report.messages;
+        }
+        sum.dropped += report.dropped;
+        sum.last_dropped_at = sum.last_dropped_at.max(report.last_dropped_at);
+    }
+}

@@ -1,0 +1,263 @@
+//! Dead letters: messages that are set aside in a second queue, in the partition that they came from. So one command
+//! takes a message out of one queue and into the other.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use rookery_engine::actors::publisher::{self, ExternalMessage, PublisherError};
+use rookery_engine::clock;
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::output::Output;
+use rookery_engine::domain::principal::{Principal, SpaceId};
+use rookery_engine::domain::queue::command::{QueueChange, QueueCommand, Transfer};
+use rookery_engine::domain::queue::envelope::DeadLetterCause;
+use rookery_engine::domain::queue::{QueueAddress, QueuePosition, QueuedMessage};
+use rookery_engine::mqtt::qos::QoS;
+use rookery_engine::store::StoreError;
+use rookery_engine::store::queues::{QueueError, QueueRead};
+use tokio::time::timeout;
+
+use crate::error::{InvalidKey, OutputError};
+use crate::host::OutputHost;
+
+/// A page of dead letters ends with the one that reaches this size, as does one command that moves some.
+pub(crate) const PAGE_BYTES: usize = 128 * 1024;
+const PAGE_MESSAGES: u32 = 1000;
+/// Longest error of a dead letter, in bytes.
+const ERROR_BYTES_MAX: usize = 512;
+/// A call stops after this time and says that there is more, before the API would end it.
+const CALL_TIME: Duration = Duration::from_secs(15);
+const APPLY_WAIT: Duration = Duration::from_secs(10);
+
+/// A message with its place in a queue.
+pub(crate) type Placed = (Range<QueuePosition>, Arc<QueuedMessage>);
+
+/// What an operator does with dead letters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DeadLetterAction {
+    /// Puts them at the end of the queue.
+    Retry,
+    /// Deletes them.
+    Delete,
+}
+
+/// Some dead letters.
+#[derive(Debug, Default)]
+pub struct DeadLetterPage {
+    /// In the order in which they have failed.
+    pub letters: Vec<Arc<QueuedMessage>>,
+    /// Where the next page begins; empty after the last.
+    pub next_token: String,
+}
+
+/// Why a message is a dead letter.
+pub fn cause_of(message: &QueuedMessage) -> Option<&DeadLetterCause> {
+    message.envelope.as_ref()?.failure.as_deref()
+}
+
+fn with_cause(message: &QueuedMessage, cause: Option<DeadLetterCause>) -> Arc<QueuedMessage> {
+    let mut message = message.clone();
+    message.envelope.get_or_insert_default().failure = cause.map(Box::new);
+    Arc::new(message)
+}
+
+/// A message as a dead letter.
+pub(crate) fn letter(message: &QueuedMessage, error: &str, is_received: bool) -> Arc<QueuedMessage> {
+    let error = error[..error.floor_char_boundary(ERROR_BYTES_MAX)].into();
+    with_cause(message, Some(DeadLetterCause { at: clock::now(), error, is_received }))
+}
+
+/// As whom a bridge publishes.
+pub(crate) fn owner_of(space: &SpaceId) -> Principal {
+    match space.clone() {
+        SpaceId::Registry(id) => Principal::Registry(id),
+        SpaceId::Broker(id) => Principal::Broker(id),
+    }
+}
+
+/// Why a message that a bridge has received is not published.
+#[derive(Debug)]
+pub(crate) enum NotPublished {
+    /// It may not be.
+    Refused(String),
+    /// It may succeed later.
+    NotNow(String),
+}
+
+/// Publishes what a bridge has received, as the owner of its output.
+pub(crate) async fn publish(
+    host: &OutputHost,
+    space: &SpaceId,
+    message: &QueuedMessage,
+) -> Result<(), NotPublished> {
+    let (environment, owner) = (&host.environment, owner_of(space));
+    if environment.catalog.read(|catalog| catalog.admits(&owner)).is_err() {
+        return Err(NotPublished::NotNow("the registry is disabled".to_owned()));
+    }
+    let settings = &environment.settings;
+    if message.payload.len() > settings.payload_bytes_max
+        || message.properties.len() > settings.properties_bytes_max
+    {
+        return Err(NotPublished::Refused("the message is larger than this server takes".to_owned()));
+    }
+    let QueuedMessage { topic, payload, properties, retain, .. } = message.clone();
+    let topic = String::from_utf8_lossy(&topic);
+    let message = ExternalMessage { topic: &topic, payload, properties, qos: QoS::AtLeastOnce, retain };
+    publisher::publish(environment, &owner, message).await.map(drop).map_err(|error| match error {
+        PublisherError::Refused(_) | PublisherError::NotStored(StoreError::Rejected(_))
+            if !is_passing(&error) =>
+        {
+            NotPublished::Refused(error.to_string())
+        }
+        _ => NotPublished::NotNow(error.to_string()),
+    })
+}
+
+fn is_passing(error: &PublisherError) -> bool {
+    use rookery_engine::domain::catalog::Rejection;
+    matches!(
+        error,
+        PublisherError::NotStored(StoreError::Rejected(Rejection::SpoolFull | Rejection::PartMissing))
+    )
+}
+
+/// The dead letters of one output.
+pub(crate) struct DeadLetters<'a> {
+    pub host: &'a OutputHost,
+    pub output: &'a Output,
+    /// Only those with these ids; none means all.
+    pub ids: BTreeSet<String>,
+}
+
+impl DeadLetters<'_> {
+    /// The next of one partition, and the place after them; `None` at the end.
+    async fn read(
+        &self,
+        partition: u16,
+        from: Option<QueuePosition>,
+    ) -> Result<Option<(Vec<Placed>, QueuePosition)>, QueueError> {
+        let queue = self.output.dead_letters();
+        let read = QueueRead {
+            queue,
+            from,
+            messages_max: PAGE_MESSAGES,
+            bytes_max: PAGE_BYTES as u32,
+            waits: false,
+        };
+        let page = self.host.environment.queues.read_now(partition, read).await?;
+        let end = page.end();
+        Ok((!page.messages.is_empty()).then(|| (page.into_unacknowledged().collect(), end)))
+    }
+
+    fn is_meant(&self, letter: &QueuedMessage) -> bool {
+        self.ids.is_empty() || self.ids.contains(&letter.id())
+    }
+
+    fn partitions(&self) -> u16 {
+        self.host.environment.catalog.read(Catalog::partition_count)
+    }
+
+    pub async fn list(&self, size: usize, token: &str) -> Result<DeadLetterPage, OutputError> {
+        let (mut partition, mut from) = parse_token(token)?;
+        let (mut page, mut bytes, begun) = (DeadLetterPage::default(), 0, clock::monotonic());
+        while partition < self.partitions() && page.next_token.is_empty() {
+            let Some((letters, end)) = self.read(partition, from).await? else {
+                (partition, from) = (partition + 1, None);
+                continue;
+            };
+            let token = |at: QueuePosition| format!("{partition}.{}.{}", at.number, at.offset);
+            for (place, letter) in letters.into_iter().filter(|(_, letter)| self.is_meant(letter)) {
+                if page.letters.len() == size || bytes >= 8 * PAGE_BYTES {
+                    page.next_token = token(place.start);
+                    break;
+                }
+                bytes += letter.bytes();
+                page.letters.push(letter);
+            }
+            if page.next_token.is_empty() && begun.elapsed() > CALL_TIME {
+                page.next_token = token(end);
+            }
+            from = Some(end);
+        }
+        page.letters.sort_by_key(|letter| (cause_of(letter).map(|cause| cause.at), letter.at));
+        Ok(page)
+    }
+
+    /// Returns how many it was done to, and whether time ran out.
+    pub async fn change(&self, action: DeadLetterAction) -> Result<(u64, bool), OutputError> {
+        let epoch = self.host.environment.lease.epoch().ok_or(OutputError::NotServing)?;
+        let all = (0..self.partitions()).map(|partition| self.change_in(partition, epoch, action));
+        Ok(try_join_all(all)
+            .await?
+            .into_iter()
+            .fold((0, false), |sum, part| (sum.0 + part.0, sum.1 || part.1)))
+    }
+
+    async fn change_in(
+        &self,
+        partition: u16,
+        epoch: u64,
+        action: DeadLetterAction,
+    ) -> Result<(u64, bool), OutputError> {
+        let (queue, begun) = (self.output.dead_letters(), clock::monotonic());
+        // Those that there are now: one that is retried may be back before this is done.
+        let reports = self.host.environment.queues.describe(&[QueueAddress { partition, queue }]).await?;
+        let (mut left, mut from, mut count) =
+            (reports.iter().map(|it| it.messages as usize).sum::<usize>(), None, 0);
+        while left > 0
+            && let Some((mut letters, end)) = self.read(partition, from).await?
+        {
+            if begun.elapsed() > CALL_TIME {
+                return Ok((count, true));
+            }
+            letters.truncate(left);
+            (left, from) = (left - letters.len(), Some(end));
+            let mut commands = Vec::new();
+            for (place, letter) in letters.into_iter().filter(|(_, letter)| self.is_meant(letter)) {
+                commands.push(self.command(action, place, &letter).await?);
+            }
+            count += commands.len() as u64;
+            if !commands.is_empty()
+                && timeout(APPLY_WAIT, self.host.submit(partition, epoch, commands)).await != Ok(true)
+            {
+                return Err(QueueError::Unavailable { partition }.into());
+            }
+        }
+        Ok((count, false))
+    }
+
+    async fn command(
+        &self,
+        action: DeadLetterAction,
+        place: Range<QueuePosition>,
+        it: &QueuedMessage,
+    ) -> Result<QueueCommand, OutputError> {
+        let from = self.output.dead_letters();
+        let delete = QueueCommand::Change(from, QueueChange::Acknowledge(vec![place.clone()], it.at));
+        let transfer = |to, message| QueueCommand::Transfer(Transfer { from, place, to, message });
+        Ok(match (action, cause_of(it).is_some_and(|cause| cause.is_received)) {
+            (DeadLetterAction::Delete, _) => delete,
+            (DeadLetterAction::Retry, false) => transfer(self.output.id, with_cause(it, None)),
+            (DeadLetterAction::Retry, true) => match publish(self.host, &self.output.space, it).await {
+                Ok(()) => delete,
+                Err(NotPublished::Refused(why) | NotPublished::NotNow(why)) => {
+                    transfer(from, letter(it, &why, true))
+                }
+            },
+        })
+    }
+}
+
+fn parse_token(token: &str) -> Result<(u16, Option<QueuePosition>), InvalidKey> {
+    let numbers: Option<Vec<u64>> = token.split('.').map(|part| part.parse().ok()).collect();
+    match numbers.as_deref() {
+        _ if token.is_empty() => Ok((0, None)),
+        Some(&[partition @ 0..0x100, number, offset]) => {
+            Ok((partition as u16, Some(QueuePosition { number, offset })))
+        }
+        _ => Err(InvalidKey::new("page_token", "is not a token of this listing")),
+    }
+}

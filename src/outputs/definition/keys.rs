@@ -1,0 +1,84 @@
+//! The keys of an output as they are written.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::Value as Json;
+
+use super::target::{HttpKeys, InfluxKeys, KafkaKeys, MqttKeys, PostgresKeys, TargetKeys};
+
+/// All keys. `rookery.outputs.v1.Output` has the same.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Keys {
+    pub topics: Vec<String>,
+    pub stream: Option<String>,
+    pub when: Option<String>,
+    pub each: Option<String>,
+    pub fields: BTreeMap<String, String>,
+    pub format: Option<RecordFormat>,
+    pub batch: BatchKeys,
+    pub parallel: Option<u32>,
+    pub timeout: Option<String>,
+    pub retry: Option<RetryKeys>,
+    pub queue: QueueKeys,
+    pub http: Option<HttpKeys>,
+    pub postgres: Option<PostgresKeys>,
+    pub influx: Option<InfluxKeys>,
+    pub kafka: Option<KafkaKeys>,
+    pub mqtt: Option<MqttKeys>,
+}
+
+impl Keys {
+    /// Takes out the targets that it names.
+    pub fn take_targets(&mut self) -> impl Iterator<Item = TargetKeys> + use<> {
+        let given = [
+            self.http.take().map(TargetKeys::Http),
+            self.postgres.take().map(TargetKeys::Postgres),
+            self.influx.take().map(TargetKeys::Influx),
+            self.kafka.take().map(TargetKeys::Kafka),
+            self.mqtt.take().map(TargetKeys::Mqtt),
+        ];
+        given.into_iter().flatten()
+    }
+}
+
+/// The record of an output without fields.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum RecordFormat {
+    /// The message with all that is known of it.
+    Json,
+    /// The payload alone.
+    Raw,
+    /// An entry of the original's `{"messages": […]}`.
+    Trigger,
+    /// The record of the original's data stream exports.
+    Record,
+}
+
+/// A number of bytes, or a text with a unit.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Size(pub Json);
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct BatchKeys {
+    pub messages: Option<u32>,
+    pub bytes: Option<Size>,
+    pub wait: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct RetryKeys {
+    pub attempts: Option<u32>,
+    pub wait: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct QueueKeys {
+    pub bytes: Option<Size>,
+    pub age: Option<String>,
+}

@@ -1,0 +1,332 @@
+//! The keys of an output, checked and with their defaults.
+//!
+//! They are the same JSON in a request and in the catalog, so there is one reader. [`keys`] is their form, [`target`]
+//! those of each target, with its [`url`]; [`split`] takes the secrets out first.
+
+pub(crate) mod keys;
+pub(crate) mod split;
+pub(crate) mod target;
+pub(crate) mod url;
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use rookery_engine::domain::address::{DEVICES, LIFECYCLE, ME, MONITORING, REGISTRIES};
+use rookery_engine::domain::amount::{self, BYTE_UNITS};
+use rookery_engine::domain::output::Intake;
+use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::domain::queue::{QueueLimits, WEEK_S};
+use rookery_engine::mqtt::topic::{intersect, validate_topic_filter};
+use serde_json::Value as Json;
+
+use self::keys::{Keys, RecordFormat, Size};
+use self::target::{HttpBody, TargetKeys};
+use crate::error::InvalidKey;
+use crate::expression::Expression;
+
+/// Most filters, and the longest, in bytes.
+const FILTERS_MAX: usize = 32;
+const FILTER_BYTES_MAX: usize = 1024;
+/// Most fields, and their longest name, in bytes.
+const FIELDS_MAX: usize = 100;
+const FIELD_NAME_BYTES_MAX: usize = 128;
+
+/// Units of times, in milliseconds.
+const TIME_UNITS: [(&str, u64); 6] =
+    [("ms", 1), ("s", 1000), ("m", 60_000), ("min", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+const SECOND_MS: u64 = 1000;
+const HOUR_MS: u64 = 3_600_000;
+
+/// When a batch is sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct BatchLimits {
+    pub messages: usize,
+    pub bytes: usize,
+    pub wait: Duration,
+}
+
+/// Gives up after so many repeats.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct BoundedRetry {
+    pub attempts: u32,
+    pub wait: Duration,
+}
+
+/// What an output does.
+#[derive(Debug)]
+pub(crate) struct Definition {
+    pub intake: Intake,
+    pub when: Option<Expression>,
+    pub each: Option<Expression>,
+    pub fields: BTreeMap<String, Expression>,
+    pub format: RecordFormat,
+    pub batch: BatchLimits,
+    pub parallel: usize,
+    pub timeout: Duration,
+    pub retry: Option<BoundedRetry>,
+    pub queue: QueueLimits,
+    pub target: TargetKeys,
+}
+
+impl Definition {
+    /// Reads keys that have no values of secrets in them. It compiles expressions, which takes milliseconds and a deep
+    /// stack.
+    pub fn read(json: &Json, space: &SpaceId) -> Result<Self, InvalidKey> {
+        let mut keys: Keys = serde_path_to_error::deserialize(json).map_err(|error| {
+            let key = error.path().to_string();
+            InvalidKey::new(key, error.into_inner())
+        })?;
+        let target = TargetKeys::one_of(keys.take_targets())?;
+        let format = format(&keys, &target, space)?;
+        let (is_trigger, is_postgres) =
+            (format == RecordFormat::Trigger, matches!(target, TargetKeys::Postgres(_)));
+        let (messages, wait_ms) = if is_trigger { (1, SECOND_MS) } else { (1000, 20) };
+        let batch = BatchLimits {
+            messages: number("batch.messages", keys.batch.messages, messages, 1..=10_000)? as usize,
+            bytes: size("batch.bytes", keys.batch.bytes.as_ref(), 1 << 20, 1..=16 << 20)? as usize,
+            wait: time("batch.wait", keys.batch.wait.as_deref(), wait_ms, 0..=HOUR_MS)?,
+        };
+        let retry = keys.retry.as_ref().map(|retry| {
+            let attempts =
+                retry.attempts.ok_or_else(|| InvalidKey::new("retry.attempts", "must be given"))?;
+            Ok(BoundedRetry {
+                attempts,
+                wait: time("retry.wait", retry.wait.as_deref(), 10_000, 10..=HOUR_MS)?,
+            })
+        });
+        let age = time(
+            "queue.age",
+            keys.queue.age.as_deref(),
+            u64::from(WEEK_S) * SECOND_MS,
+            SECOND_MS..=87_600 * HOUR_MS,
+        )?;
+        let bytes_max = size("queue.bytes", keys.queue.bytes.as_ref(), 1 << 30, 1024..=1 << 50)?;
+        let compile = |key: &str, source: &str, has_item| {
+            Expression::compile(source, has_item).map_err(|error| InvalidKey::new(key, error))
+        };
+        let has_item = keys.each.is_some();
+        check_fields(&keys.fields, &target)?;
+        let fields = keys
+            .fields
+            .iter()
+            .map(|(name, it)| Ok((name.clone(), compile(&format!("fields.{name}"), it, has_item)?)));
+        Ok(Self {
+            intake: intake(&keys, &target, space)?,
+            when: keys.when.as_deref().map(|it| compile("when", it, has_item)).transpose()?,
+            each: keys.each.as_deref().map(|it| compile("each", it, false)).transpose()?,
+            fields: fields.collect::<Result<_, InvalidKey>>()?,
+            format,
+            batch,
+            parallel: number("parallel", keys.parallel, if is_postgres { 2 } else { 16 }, 1..=64)? as usize,
+            timeout: time("timeout", keys.timeout.as_deref(), 30_000, 10..=HOUR_MS)?,
+            retry: retry.transpose()?,
+            queue: QueueLimits { messages_max: None, bytes_max, age_max_s: age.as_secs() as u32 },
+            target,
+        })
+    }
+
+    /// Reads what the catalog has.
+    pub fn of_stored(definition: &str, space: &SpaceId) -> Result<Self, InvalidKey> {
+        Self::read(
+            &serde_json::from_str(definition).map_err(|error| InvalidKey::new("definition", error))?,
+            space,
+        )
+    }
+
+    /// Whether each record is a request of its own.
+    pub fn is_one_by_one(&self) -> bool {
+        matches!(&self.target, TargetKeys::Http(http) if http.body == HttpBody::Single)
+            && self.format != RecordFormat::Trigger
+    }
+}
+
+fn within(
+    key: &str,
+    value: u64,
+    range: &RangeInclusive<u64>,
+    units: &[(&str, u64)],
+) -> Result<u64, InvalidKey> {
+    let [least, most, got] = [*range.start(), *range.end(), value].map(|number| amount::text(number, units));
+    range
+        .contains(&value)
+        .then_some(value)
+        .ok_or_else(|| InvalidKey::new(key, format!("must be {least} to {most} (got {got})")))
+}
+
+fn number(
+    key: &str,
+    given: Option<u32>,
+    default: u64,
+    range: RangeInclusive<u64>,
+) -> Result<u64, InvalidKey> {
+    within(key, given.map_or(default, u64::from), &range, &[])
+}
+
+fn size(
+    key: &str,
+    given: Option<&Size>,
+    default: u64,
+    range: RangeInclusive<u64>,
+) -> Result<u64, InvalidKey> {
+    let bytes = match given {
+        None => Some(default),
+        Some(Size(Json::String(text))) => amount::parse(text, &BYTE_UNITS, 1),
+        Some(Size(other)) => other.as_f64().filter(|it| *it >= 0.0 && it.fract() == 0.0).map(|it| it as u64),
+    };
+    let bytes =
+        bytes.ok_or_else(|| InvalidKey::new(key, "must be a size such as 65536, 64KiB, 1MiB or 2GiB"))?;
+    within(key, bytes, &range, &BYTE_UNITS)
+}
+
+fn time(
+    key: &str,
+    given: Option<&str>,
+    default_ms: u64,
+    range_ms: RangeInclusive<u64>,
+) -> Result<Duration, InvalidKey> {
+    // A bare number could be meant as seconds or as milliseconds.
+    let read = |text: &str| {
+        amount::parse(text, &TIME_UNITS, 1).filter(|ms| *ms == 0 || text.parse::<u64>().is_err())
+    };
+    let ms = given.map_or(Some(default_ms), read);
+    let ms = ms.ok_or_else(|| {
+        InvalidKey::new(key, "must be a whole number with a unit, such as 20ms, 30s, 5m or 7d")
+    })?;
+    within(key, ms, &range_ms, &TIME_UNITS).map(Duration::from_millis)
+}
+
+fn format(keys: &Keys, target: &TargetKeys, space: &SpaceId) -> Result<RecordFormat, InvalidKey> {
+    let refuse = |rule| Err(InvalidKey::new("format", rule));
+    let format = match (keys.format, target) {
+        (Some(format), _) if !keys.fields.is_empty() && format != RecordFormat::Json => {
+            return refuse("must be left out: the record is made of `fields`");
+        }
+        (Some(format), _) => format,
+        (None, _) if !keys.fields.is_empty() => RecordFormat::Json,
+        (None, _) if keys.stream.is_some() => RecordFormat::Record,
+        (None, TargetKeys::Mqtt(_)) => RecordFormat::Raw,
+        (None, _) => RecordFormat::Json,
+    };
+    match (format, target) {
+        (RecordFormat::Raw, TargetKeys::Http(http)) if http.body != HttpBody::Single => {
+            refuse("raw needs `body: single`")
+        }
+        (RecordFormat::Trigger, TargetKeys::Http(http)) if http.body != HttpBody::Single => {
+            refuse("trigger has a body of its own: leave `body` out")
+        }
+        (RecordFormat::Trigger, TargetKeys::Http(_)) => Ok(format),
+        (RecordFormat::Trigger, _) => refuse("trigger needs the target http"),
+        (RecordFormat::Record, _) if matches!(space, SpaceId::Broker(_)) => {
+            refuse("record is for registries")
+        }
+        _ => Ok(format),
+    }
+}
+
+fn check_fields(fields: &BTreeMap<String, String>, target: &TargetKeys) -> Result<(), InvalidKey> {
+    if fields.len() > FIELDS_MAX {
+        return Err(InvalidKey::new(
+            "fields",
+            format!("must have at most {FIELDS_MAX} entries (got {})", fields.len()),
+        ));
+    }
+    // PostgreSQL cuts longer names, and would then find no value for the column.
+    let bytes_max = if matches!(target, TargetKeys::Postgres(_)) { 63 } else { FIELD_NAME_BYTES_MAX };
+    if fields.keys().any(|name| name.is_empty() || name.len() > bytes_max || name.contains(char::is_control))
+    {
+        return Err(InvalidKey::new(
+            "fields",
+            format!("a name must have 1 to {bytes_max} bytes, and no control character"),
+        ));
+    }
+    match target {
+        TargetKeys::Postgres(_) | TargetKeys::Influx(_) if fields.is_empty() => {
+            Err(InvalidKey::new("fields", format!("must be given for the target {}", target.name())))
+        }
+        TargetKeys::Influx(influx) => influx.check_fields(fields),
+        _ => Ok(()),
+    }
+}
+
+fn intake(keys: &Keys, target: &TargetKeys, space: &SpaceId) -> Result<Intake, InvalidKey> {
+    let receive = if let TargetKeys::Mqtt(mqtt) = target { &mqtt.receive[..] } else { &[] };
+    check_filters("topics", &keys.topics, |filter| cannot_select(filter, space))?;
+    check_filters("mqtt.receive", receive, |filter| {
+        let overlaps = |topic: &&String| {
+            intersect(topic.trim_start_matches('$'), filter.trim_start_matches('$')).is_some()
+        };
+        keys.topics
+            .iter()
+            .find(overlaps)
+            .map(|topic| format!("overlaps {topic:?} of `topics`, which would be a loop"))
+    })?;
+    match &keys.stream {
+        Some(_) if !keys.topics.is_empty() => {
+            Err(InvalidKey::new("stream", "replaces `topics`: give only one of them"))
+        }
+        Some(_) if matches!(space, SpaceId::Broker(_)) => Err(InvalidKey::new("stream", "is for registries")),
+        Some(_) if !receive.is_empty() => Err(InvalidKey::new("stream", "cannot stand beside `receive`")),
+        Some(stream) => Ok(Intake::Stream(stream.into())),
+        None if keys.topics.is_empty() && receive.is_empty() => Ok(Intake::Everything),
+        None => Ok(Intake::Topics(keys.topics.iter().map(Into::into).collect())),
+    }
+}
+
+fn check_filters(
+    key: &str,
+    filters: &[String],
+    fault: impl Fn(&str) -> Option<String>,
+) -> Result<(), InvalidKey> {
+    if filters.len() > FILTERS_MAX {
+        return Err(InvalidKey::new(
+            key,
+            format!("must have at most {FILTERS_MAX} filters (got {})", filters.len()),
+        ));
+    }
+    filters.iter().enumerate().try_for_each(|(index, filter)| {
+        let too_long =
+            (filter.len() > FILTER_BYTES_MAX).then(|| format!("must have at most {FILTER_BYTES_MAX} bytes"));
+        let rule = too_long
+            .or_else(|| validate_topic_filter(filter).err().map(|it| it.to_string()))
+            .or_else(|| fault(filter));
+        rule.map_or(Ok(()), |rule| Err(InvalidKey::new(format!("{key}[{index}]"), rule)))
+    })
+}
+
+/// Why a filter can never select a message. An output with such a filter would be `ok` and silent for ever.
+fn cannot_select(filter: &str, space: &SpaceId) -> Option<String> {
+    let first = filter.split('/').next().filter(|first| first.starts_with('$'))?;
+    let SpaceId::Registry(registry) = space else {
+        return Some("no topic of a broker begins with $".to_owned());
+    };
+    let owner = match first {
+        DEVICES => format!("{DEVICES}/+"),
+        REGISTRIES => {
+            format!("{REGISTRIES}/{}", if registry.as_str().is_empty() { "+" } else { registry.as_str() })
+        }
+        ME if filter.starts_with("$me/device") => {
+            return Some("an output is no device: write $devices/+/…".to_owned());
+        }
+        ME => format!("{ME}/registry"),
+        LIFECYCLE => {
+            let kinds = ["connected", "disconnected", "created", "updated", "deleted", "command"];
+            let selects =
+                kinds.iter().any(|kind| intersect(filter, &format!("{LIFECYCLE}/+/{kind}")).is_some());
+            return (!selects)
+                .then(|| "selects nothing: lifecycle events are $lifecycle/DEVICE/TYPE".to_owned());
+        }
+        MONITORING => {
+            return Some("monitoring data is not queued; $lifecycle/+/+ has every connection".to_owned());
+        }
+        _ => return Some("must begin with $devices, $registries or $lifecycle, or without $".to_owned()),
+    };
+    let selects = ["events", "state", "commands", "config"]
+        .iter()
+        .any(|kind| intersect(filter, &format!("{owner}/{kind}/#")).is_some());
+    (!selects)
+        .then(|| format!("selects nothing: topics are {owner}/ and then events, state, commands or config"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,73 @@
+//! Takes the secrets out of the keys of an output, so that nothing else that reads the keys can show one.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value as Json, json};
+use smol_str::SmolStr;
+use zeroize::Zeroizing;
+
+use crate::error::InvalidKey;
+
+/// The keys that name a target.
+pub(crate) const TARGETS: [&str; 5] = ["http", "postgres", "influx", "kafka", "mqtt"];
+
+/// Where the secrets are in a target, beside its headers.
+const SECRETS: [&str; 5] = ["password", "token", "signing_key", "sasl.password", "tls.key"];
+
+/// Headers that are secrets even if they are sent as texts.
+const SECRET_HEADERS: [&str; 3] = ["authorization", "proxy-authorization", "cookie"];
+
+/// Longest secret, in bytes: a private key fits.
+const SECRET_BYTES_MAX: usize = 16 * 1024;
+
+/// By their keys within the target. `None` keeps what is stored.
+pub(crate) type GivenSecrets = BTreeMap<SmolStr, Option<Zeroizing<String>>>;
+
+/// The name and the keys of the target.
+pub(crate) fn target_of(keys: &Json) -> Option<(&'static str, &Json)> {
+    TARGETS.into_iter().find_map(|name| Some((name, keys.get(name)?)))
+}
+
+/// What the secrets of an output are bound to. Who changes it must know them, or an editor could have them sent to
+/// a server of their own.
+pub(crate) fn binding(keys: &Json) -> String {
+    let (name, target) = target_of(keys).unwrap_or(("", &Json::Null));
+    format!("{name} {} {} {}", target["url"], target["brokers"], target["tls"] == json!(false))
+}
+
+/// Leaves `{"set": true}` where a secret was.
+pub(crate) fn take_secrets(keys: &mut Json) -> Result<GivenSecrets, InvalidKey> {
+    let mut secrets = GivenSecrets::new();
+    for name in TARGETS {
+        let Some(target) = keys.get_mut(name) else { continue };
+        let mut take = |key: &str, value: &mut Json| {
+            let secret = read(std::mem::replace(value, json!({ "set": true })));
+            secrets
+                .insert(key.into(), secret.map_err(|rule| InvalidKey::new(format!("{name}.{key}"), rule))?);
+            Ok::<_, InvalidKey>(())
+        };
+        for key in SECRETS {
+            if let Some(value) = key.split('.').try_fold(&mut *target, |value, part| value.get_mut(part)) {
+                take(key, value)?;
+            }
+        }
+        for (header, value) in target.get_mut("headers").and_then(Json::as_object_mut).into_iter().flatten() {
+            if !value.is_string() || SECRET_HEADERS.contains(&header.to_ascii_lowercase().as_str()) {
+                take(&format!("headers.{header}"), value)?;
+            }
+        }
+    }
+    Ok(secrets)
+}
+
+fn read(mut value: Json) -> Result<Option<Zeroizing<String>>, String> {
+    if value == json!({ "set": true }) || value == json!({ "keep": true }) {
+        return Ok(None);
+    }
+    let inner = value.as_object_mut().filter(|it| it.len() == 1).and_then(|it| it.remove("value"));
+    match inner.unwrap_or(value) {
+        Json::String(text) if (1..=SECRET_BYTES_MAX).contains(&text.len()) => Ok(Some(Zeroizing::new(text))),
+        Json::String(_) => Err(format!("must have 1 to {SECRET_BYTES_MAX} bytes")),
+        _ => Err(r#"must be {"value": "…"} or {"keep": true}"#.to_owned()),
+    }
+}

@@ -1,0 +1,387 @@
+//! The keys of each target.
+
+use std::collections::BTreeMap;
+
+use hyper::header::{HeaderName, HeaderValue};
+use rookery_engine::input::pem;
+use rookery_engine::mqtt::characters::is_sendable;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::Value as Json;
+
+use super::split::TARGETS;
+use super::url::{HostPort, TargetUrl};
+use crate::error::InvalidKey;
+
+/// Most headers, and most brokers of Kafka.
+const ENTRIES_MAX: usize = 32;
+/// Longest name of anything at a target, in bytes.
+const NAME_BYTES_MAX: usize = 256;
+
+/// Headers that say how a request is framed. The node writes them.
+const OWN_HEADERS: [&str; 6] =
+    ["host", "content-length", "transfer-encoding", "connection", "upgrade", "expect"];
+
+/// Stands where a secret is set.
+type SecretMark = Option<IgnoredAny>;
+
+/// Exactly one target.
+#[derive(Debug, Clone)]
+pub(crate) enum TargetKeys {
+    Http(HttpKeys),
+    Postgres(PostgresKeys),
+    Influx(InfluxKeys),
+    Kafka(KafkaKeys),
+    Mqtt(MqttKeys),
+}
+
+/// The key `tls`.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(try_from = "Json")]
+pub(crate) struct TlsKeys {
+    /// What it says, if it is there.
+    pub is_wanted: Option<bool>,
+    pub ca: Option<String>,
+    pub certificate: Option<String>,
+}
+
+impl TryFrom<Json> for TlsKeys {
+    type Error = String;
+
+    fn try_from(json: Json) -> Result<Self, String> {
+        let keys = match json {
+            Json::Bool(is_wanted) => return Ok(Self { is_wanted: Some(is_wanted), ..Self::default() }),
+            Json::Object(keys)
+                if keys.keys().all(|key| ["ca", "certificate", "key"].contains(&key.as_str())) =>
+            {
+                keys
+            }
+            _ => {
+                return Err(
+                    "must be false, or have ca, certificate and key; verification cannot be switched off"
+                        .into(),
+                );
+            }
+        };
+        let certificates = |key: &str| {
+            let Some(value) = keys.get(key) else { return Ok(None) };
+            let text =
+                value.get("pem").and_then(Json::as_str).ok_or(format!(r#"{key} must be {{"pem": "…"}}"#))?;
+            if text.contains("PRIVATE KEY") {
+                return Err(format!("{key} must have no private key, because it is shown"));
+            }
+            pem::certificates(text)
+                .map(|found| Some(found.text.into_owned()))
+                .map_err(|error| format!("{key} {error}"))
+        };
+        if keys.contains_key("certificate") != keys.contains_key("key") {
+            return Err("must have both certificate and key, or neither".into());
+        }
+        Ok(Self { is_wanted: Some(true), ca: certificates("ca")?, certificate: certificates("certificate")? })
+    }
+}
+
+/// How records become the body of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum HttpBody {
+    #[default]
+    Single,
+    Array,
+    Lines,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct HttpKeys {
+    pub url: TargetUrl,
+    /// Texts; anything else stands for a secret.
+    #[serde(default)]
+    pub headers: BTreeMap<String, Json>,
+    #[serde(rename = "signing_key")]
+    _signing_key: SecretMark,
+    #[serde(default)]
+    pub body: HttpBody,
+    #[serde(default)]
+    pub tls: TlsKeys,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct PostgresKeys {
+    pub url: TargetUrl,
+    pub table: String,
+    #[serde(rename = "password")]
+    _password: SecretMark,
+    #[serde(default)]
+    pub tls: TlsKeys,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct InfluxKeys {
+    pub url: TargetUrl,
+    #[serde(rename = "token")]
+    _token: SecretMark,
+    pub measurement: String,
+    #[serde(default)]
+    pub tags: Vec<String>,
+    pub time: Option<String>,
+    #[serde(default)]
+    pub tls: TlsKeys,
+}
+
+#[derive(Debug, Clone, Copy, Deserialize)]
+pub(crate) enum SaslMechanism {
+    #[serde(rename = "plain")]
+    Plain,
+    #[serde(rename = "scram-sha-256")]
+    ScramSha256,
+    #[serde(rename = "scram-sha-512")]
+    ScramSha512,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(not(feature = "kafka"), allow(dead_code))]
+pub(crate) struct SaslKeys {
+    pub mechanism: SaslMechanism,
+    pub username: String,
+    #[serde(rename = "password")]
+    _password: IgnoredAny,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(not(feature = "kafka"), allow(dead_code))]
+pub(crate) struct KafkaKeys {
+    brokers: Vec<String>,
+    pub topic: String,
+    pub sasl: Option<SaslKeys>,
+    #[serde(default)]
+    pub tls: TlsKeys,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct MqttKeys {
+    pub url: TargetUrl,
+    pub client_id: Option<String>,
+    pub username: Option<String>,
+    password: SecretMark,
+    #[serde(default)]
+    pub prefix: String,
+    #[serde(default)]
+    pub receive: Vec<String>,
+    #[serde(default)]
+    pub tls: TlsKeys,
+}
+
+impl TargetKeys {
+    /// The one of `given`, checked.
+    pub fn one_of(given: impl IntoIterator<Item = Self>) -> Result<Self, InvalidKey> {
+        let mut given = given.into_iter();
+        let (Some(target), None) = (given.next(), given.next()) else {
+            return Err(InvalidKey::new("target", format!("must be exactly one of {}", TARGETS.join(", "))));
+        };
+        target.check().map_err(|it| it.within(target.name()))?;
+        Ok(target)
+    }
+
+    /// Its key.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Http(_) => "http",
+            Self::Postgres(_) => "postgres",
+            Self::Influx(_) => "influx",
+            Self::Kafka(_) => "kafka",
+            Self::Mqtt(_) => "mqtt",
+        }
+    }
+
+    fn url_and_tls(&self) -> (Option<&TargetUrl>, &TlsKeys) {
+        match self {
+            Self::Http(HttpKeys { url, tls, .. })
+            | Self::Postgres(PostgresKeys { url, tls, .. })
+            | Self::Influx(InfluxKeys { url, tls, .. })
+            | Self::Mqtt(MqttKeys { url, tls, .. }) => (Some(url), tls),
+            Self::Kafka(kafka) => (None, &kafka.tls),
+        }
+    }
+
+    /// Where it is.
+    pub fn addresses(&self) -> Vec<HostPort> {
+        match self {
+            Self::Kafka(kafka) => kafka.addresses().flatten().collect(),
+            _ => self.url_and_tls().0.map(|url| url.address.clone()).into_iter().collect(),
+        }
+    }
+
+    /// Its settings of TLS, unless it uses none.
+    pub fn tls(&self) -> Option<&TlsKeys> {
+        let (url, tls) = self.url_and_tls();
+        let is_plain = url.is_some_and(|url| matches!(url.scheme(), "http" | "mqtt"));
+        Some(tls).filter(|tls| !is_plain && tls.is_wanted != Some(false))
+    }
+
+    fn check(&self) -> Result<(), InvalidKey> {
+        match self {
+            Self::Http(http) => {
+                check_url(&http.url, ["https", "http"], &http.tls).and_then(|()| http.check())
+            }
+            Self::Influx(influx) => {
+                check_url(&influx.url, ["https", "http"], &influx.tls).and_then(|()| influx.check())
+            }
+            Self::Mqtt(mqtt) => {
+                check_url(&mqtt.url, ["mqtts", "mqtt"], &mqtt.tls).and_then(|()| mqtt.check())
+            }
+            Self::Postgres(postgres) => postgres.check(),
+            Self::Kafka(kafka) => kafka.check(),
+        }
+    }
+}
+
+fn require(holds: bool, key: &str, rule: impl std::fmt::Display) -> Result<(), InvalidKey> {
+    if holds { Ok(()) } else { Err(InvalidKey::new(key, rule)) }
+}
+
+fn check_name(key: &str, name: &str) -> Result<(), InvalidKey> {
+    let is_fit = (1..=NAME_BYTES_MAX).contains(&name.len()) && is_sendable(name);
+    require(is_fit, key, format_args!("must have 1 to {NAME_BYTES_MAX} bytes, and no control character"))
+}
+
+/// For a URL whose scheme says whether it has TLS.
+fn check_url(url: &TargetUrl, [secure, plain]: [&str; 2], tls: &TlsKeys) -> Result<(), InvalidKey> {
+    require(
+        [secure, plain].contains(&url.scheme()),
+        "url",
+        format_args!("must begin with {secure}:// or {plain}://"),
+    )?;
+    require(url.user.is_none(), "url", "must have no user: the target has keys for the login")?;
+    let agrees = tls.is_wanted.is_none_or(|is_wanted| is_wanted == (url.scheme() == secure));
+    require(agrees, "tls", format_args!("contradicts the URL, which begins with {}://", url.scheme()))
+}
+
+impl HttpKeys {
+    fn check(&self) -> Result<(), InvalidKey> {
+        require(
+            self.headers.len() <= ENTRIES_MAX,
+            "headers",
+            format_args!("must have at most {ENTRIES_MAX} entries"),
+        )?;
+        self.headers.iter().try_for_each(|(name, value)| {
+            let key = format!("headers.{}", name.escape_default());
+            let name = HeaderName::try_from(name)
+                .map_err(|_invalid| InvalidKey::new(&key, "is no name of a header"))?;
+            require(!OWN_HEADERS.contains(&name.as_str()), &key, "is written by the node")?;
+            require(
+                value.as_str().is_none_or(|text| HeaderValue::try_from(text).is_ok()),
+                &key,
+                "must be one line",
+            )
+        })
+    }
+}
+
+impl PostgresKeys {
+    fn check(&self) -> Result<(), InvalidKey> {
+        let is_whole = self.url.user.is_some() && !self.url.path().is_empty();
+        let form = "must be postgres://USER@HOST:PORT/DATABASE";
+        require(matches!(self.url.scheme(), "postgres" | "postgresql") && is_whole, "url", form)?;
+        require(
+            !self.url.has_query(),
+            "url",
+            "must have no parameters; `tls: false` stands for sslmode=disable",
+        )?;
+        check_name("table", &self.table)?;
+        let (schema, table) = self.table.split_once('.').unwrap_or(("public", &self.table));
+        require(!schema.is_empty() && !table.is_empty(), "table", "must be TABLE or SCHEMA.TABLE")
+    }
+}
+
+impl InfluxKeys {
+    fn check(&self) -> Result<(), InvalidKey> {
+        require(
+            self.url.parameter("p").is_none(),
+            "url",
+            "must have no password: `token` takes USER:PASSWORD",
+        )?;
+        let is_exact =
+            self.url.parameter("precision").is_none_or(|it| ["n", "ns", "nanosecond"].contains(&it.as_str()));
+        require(is_exact, "url", "must have no precision but ns: times are written in nanoseconds")?;
+        require(
+            !self.url.path().is_empty(),
+            "url",
+            "must be the whole write URL, such as http://HOST:8086/write?db=NAME",
+        )?;
+        check_name("measurement", &self.measurement)?;
+        require(
+            !self.measurement.starts_with('#') && !self.measurement.contains('\\'),
+            "measurement",
+            "must not begin with # or have a backslash",
+        )
+    }
+
+    pub(super) fn check_fields(&self, fields: &BTreeMap<String, String>) -> Result<(), InvalidKey> {
+        let known = |key: &str, name: &String| {
+            require(fields.contains_key(name), key, format_args!("must name one of `fields` (got {name:?})"))
+        };
+        self.tags.iter().try_for_each(|tag| known("influx.tags", tag))?;
+        self.time.iter().try_for_each(|time| known("influx.time", time))?;
+        require(
+            !fields.keys().any(|name| name.contains('\\')),
+            "fields",
+            "a name must have no backslash for InfluxDB",
+        )?;
+        let is_time = |name: &String| self.time.as_ref() == Some(name);
+        require(
+            fields.keys().all(|name| name != "time" || is_time(name)),
+            "fields.time",
+            "is reserved by InfluxDB, unless `influx.time` names it",
+        )?;
+        let has_value = fields.keys().any(|name| !self.tags.contains(name) && !is_time(name));
+        require(has_value, "fields", "must have one that is neither a tag nor the time")
+    }
+}
+
+impl KafkaKeys {
+    fn addresses(&self) -> impl Iterator<Item = Option<HostPort>> {
+        self.brokers.iter().map(|broker| {
+            let url = TargetUrl::try_from(format!("kafka://{broker}")).ok()?;
+            (url.authority() == broker).then_some(url.address)
+        })
+    }
+
+    fn check(&self) -> Result<(), InvalidKey> {
+        require(cfg!(feature = "kafka"), "brokers", "this program was built without the feature `kafka`")?;
+        let are_fit =
+            (1..=ENTRIES_MAX).contains(&self.brokers.len()) && self.addresses().all(|it| it.is_some());
+        require(are_fit, "brokers", format_args!("must be a list of 1 to {ENTRIES_MAX} times HOST:PORT"))?;
+        self.sasl.iter().try_for_each(|sasl| check_name("sasl.username", &sasl.username))?;
+        check_name("topic", &self.topic)
+    }
+}
+
+impl MqttKeys {
+    fn check(&self) -> Result<(), InvalidKey> {
+        require(self.url.path().is_empty() && !self.url.has_query(), "url", "must end after the port")?;
+        self.client_id.iter().try_for_each(|it| check_name("client_id", it))?;
+        self.username.iter().try_for_each(|it| check_name("username", it))?;
+        require(
+            self.password.is_none() || self.username.is_some(),
+            "username",
+            "must be given with a password",
+        )?;
+        if !self.prefix.is_empty() {
+            check_name("prefix", &self.prefix)?;
+        }
+        require(!self.prefix.contains(['+', '#']), "prefix", "must have no wildcard")?;
+        let is_level = self.prefix.is_empty() || self.prefix.ends_with('/');
+        let begins_wild = self.receive.iter().any(|filter| filter.starts_with(['+', '#']));
+        require(
+            is_level || !begins_wild,
+            "prefix",
+            "must end with / if a filter of `receive` begins with a wildcard",
+        )
+    }
+}

@@ -1,0 +1,140 @@
+//! The node, as outputs use it.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use ipnet::IpNet;
+use prost::Message as _;
+use rookery_engine::actors::environment::Environment;
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::output::Output;
+use rookery_engine::domain::queue::command::{QueueBatch, QueueCommand};
+use rookery_engine::store::Store;
+use rookery_proto::rookery::node::v1::{Answer, Question, SecretKeys, answer, question};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use crate::definition::split::binding;
+use crate::dial::TargetDialer;
+use crate::reach::Reach;
+use crate::secrets::{KeyRing, KeyRingError, Secrets};
+
+/// A node that is silent for so long gets the keys when it misses them.
+const KEYS_WAIT: Duration = Duration::from_secs(2);
+
+/// What the configuration says about outputs.
+#[derive(Debug, Clone)]
+pub struct OutputSettings {
+    /// Inner networks in which any editor may have targets.
+    pub allow_networks: Arc<[IpNet]>,
+    /// What all outputs may hold in memory.
+    pub memory_bytes_max: usize,
+    /// The keys of secrets.
+    pub key_file: PathBuf,
+}
+
+pub(crate) struct OutputHost {
+    pub environment: Arc<Environment>,
+    pub store: Arc<Store>,
+    pub settings: OutputSettings,
+    pub keys: Arc<KeyRing>,
+}
+
+impl OutputHost {
+    pub fn new(environment: Arc<Environment>, store: Arc<Store>, settings: OutputSettings) -> Self {
+        let keys = Arc::new(KeyRing::new(settings.key_file.clone()));
+        Self { environment, store, settings, keys }
+    }
+
+    /// Without TLS.
+    pub fn dialer(&self, is_trusted: bool) -> TargetDialer {
+        let reach = Reach { is_trusted, allowed: Arc::clone(&self.settings.allow_networks) };
+        TargetDialer { reach, members: self.store.members(), tls: None }
+    }
+
+    /// Has commands applied by a partition after all earlier ones. The result says whether they were, or `epoch` of this
+    /// node has ended first. It need not be awaited.
+    pub fn submit(
+        &self,
+        partition: u16,
+        epoch: u64,
+        commands: Vec<QueueCommand>,
+    ) -> impl Future<Output = bool> + use<> {
+        let (sender, applied) = oneshot::channel();
+        let batch = QueueBatch { stamp: self.environment.catalog.read(Catalog::stamp), commands };
+        self.environment
+            .queues
+            .submit_awaited(partition, epoch, &batch, move || sender.send(()).unwrap_or_default());
+        async move { applied.await.is_ok() }
+    }
+
+    /// Adds keys to those of this node, and returns all.
+    pub async fn merge_keys(&self, others: Vec<Bytes>) -> Result<Vec<Bytes>, KeyRingError> {
+        let keys = Arc::clone(&self.keys);
+        tokio::task::spawn_blocking(move || keys.merge(&others)).await.unwrap_or(Err(KeyRingError::Missing))
+    }
+
+    /// Gives the keys of this node to all others and takes theirs. Returns whether there is a key, and whether most
+    /// of the nodes that serve have this node's.
+    async fn exchange_keys(&self) -> Result<(bool, bool), KeyRingError> {
+        let keys = SecretKeys { keys: self.merge_keys(Vec::new()).await? };
+        let question =
+            Bytes::from(Question { question: Some(question::Question::SecretKeys(keys)) }.encode_to_vec());
+        let own = self.environment.own_node.get();
+        let others: Vec<u32> = self
+            .environment
+            .catalog
+            .read(|it| it.epochs().map(|(node, _)| node).filter(|it| Some(*it) != own).collect());
+        let ask = async |node: &u32| {
+            let answer =
+                timeout(KEYS_WAIT, self.store.ask((*node).into(), question.clone())).await.ok()?.ok()?;
+            let answer::Answer::SecretKeys(theirs) = Answer::decode(answer).ok()?.answer? else {
+                return None;
+            };
+            Some(theirs.keys)
+        };
+        let answers: Vec<_> = join_all(others.iter().map(ask)).await.into_iter().flatten().collect();
+        let is_shared = 2 * (answers.len() + 1) > others.len() + 1;
+        let mut theirs = answers.concat();
+        theirs.sort_unstable();
+        theirs.dedup();
+        Ok((!self.merge_keys(theirs).await?.is_empty(), is_shared))
+    }
+
+    /// Encrypts the secrets of an output. The key is on most nodes before any secret needs it.
+    pub async fn seal(&self, output: &mut Output, secrets: &Secrets) -> Result<(), KeyRingError> {
+        if secrets.0.is_empty() {
+            return Ok(());
+        }
+        let (has_key, mut is_shared) = self.exchange_keys().await?;
+        if !has_key {
+            self.merge_keys(vec![rand::random::<[u8; 32]>().to_vec().into()]).await?;
+            (_, is_shared) = self.exchange_keys().await?;
+        }
+        if !is_shared {
+            return Err(KeyRingError::NotShared);
+        }
+        output.secrets = self.keys.seal(secrets, &binding_of(output))?;
+        Ok(())
+    }
+
+    /// The secrets of an output. A key that this node lacks is looked for in its file, then on the other nodes.
+    pub async fn open(&self, output: &Output) -> Result<Secrets, KeyRingError> {
+        let binding = binding_of(output);
+        let open = || self.keys.open(&output.secrets, &binding);
+        if let Err(KeyRingError::Missing) = open() {
+            self.merge_keys(Vec::new()).await?;
+        }
+        if let Err(KeyRingError::Missing) = open() {
+            self.exchange_keys().await?;
+        }
+        open()
+    }
+}
+
+fn binding_of(output: &Output) -> String {
+    binding(&serde_json::from_str(&output.definition).unwrap_or_default())
+}

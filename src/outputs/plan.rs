@@ -1,0 +1,196 @@
+//! From the keys that a caller sends to the output that the catalog stores.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use rookery_engine::clock;
+use rookery_engine::domain::amount::{self, BYTE_UNITS};
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::name::NAME_CHARACTERS_MAX;
+use rookery_engine::domain::output::Output;
+use rookery_engine::domain::principal::SpaceId;
+use serde_json::Value as Json;
+
+use crate::definition::Definition;
+use crate::definition::split::{GivenSecrets, binding, take_secrets, target_of};
+use crate::definition::target::TargetKeys;
+use crate::error::{InvalidKey, OutputError};
+use crate::host::OutputHost;
+use crate::secrets::Secrets;
+use crate::targets;
+
+/// Most bytes of the keys of one output, with its secrets. Every node holds them, and one entry of the log.
+const KEYS_BYTES_MAX: usize = 256 * 1024;
+
+/// What a caller wants an output to be.
+pub struct WantedOutput {
+    /// Whose.
+    pub space: SpaceId,
+    /// Its name.
+    pub name: String,
+    /// Its keys, with the values of secrets.
+    pub keys: Json,
+    /// Whether the caller is a global administrator.
+    pub is_administrator: bool,
+}
+
+/// A change that is checked, and not made yet.
+pub struct OutputPlan {
+    /// The output afterwards. Its secrets are not encrypted yet.
+    pub output: Output,
+    /// Whether there is none of this name.
+    pub is_new: bool,
+    /// The keys that change; none if the output stays as it is.
+    pub differences: Vec<String>,
+    /// `None` keeps those that are stored.
+    pub(crate) secrets: Option<Secrets>,
+}
+
+impl OutputPlan {
+    /// Whether there is anything to do.
+    pub fn changes(&self) -> bool {
+        self.is_new || !self.differences.is_empty()
+    }
+}
+
+/// A name stands in paths of REST, where a colon begins a verb.
+fn check_name(name: &str) -> Result<(), InvalidKey> {
+    let is_fit = name.len() <= NAME_CHARACTERS_MAX
+        && name.starts_with(|it: char| it.is_ascii_alphanumeric())
+        && name.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
+    let rule =
+        format!("must match [A-Za-z0-9][A-Za-z0-9._-]* and have at most {NAME_CHARACTERS_MAX} characters");
+    if is_fit { Ok(()) } else { Err(InvalidKey::new("name", rule)) }
+}
+
+pub(crate) async fn plan(
+    host: &OutputHost,
+    catalog: &Catalog,
+    wanted: WantedOutput,
+) -> Result<OutputPlan, OutputError> {
+    let WantedOutput { space, name, mut keys, is_administrator } = wanted;
+    check_name(&name)?;
+    if keys.to_string().len() > KEYS_BYTES_MAX {
+        return Err(InvalidKey::new("output", format!("must have at most {KEYS_BYTES_MAX} bytes")).into());
+    }
+    let given = take_secrets(&mut keys)?;
+    let mut definition = Definition::read(&keys, &space)?;
+    let bytes_max = catalog.limits().output_queue_bytes_max;
+    if definition.queue.bytes_max > bytes_max && keys.pointer("/queue/bytes").is_some() {
+        let rule = format!(
+            "must be at most {}, as quotas.output_queue_bytes_max says",
+            amount::text(bytes_max, &BYTE_UNITS)
+        );
+        return Err(InvalidKey::new("queue.bytes", rule).into());
+    }
+    definition.queue.bytes_max = definition.queue.bytes_max.min(bytes_max);
+    let before = catalog.require_output(&space, &name).ok();
+    let stored: Json = before.and_then(|it| serde_json::from_str(&it.definition).ok()).unwrap_or_default();
+    let (secrets, changed_secrets) =
+        secrets(host, before, given, &definition.target, binding(&keys) == binding(&stored)).await?;
+    if let Some(secrets) = &secrets {
+        targets::check(&definition.target, secrets).map_err(|it| it.within(definition.target.name()))?;
+    }
+    let is_same_target = changed_secrets.is_empty() && target_of(&keys) == target_of(&stored);
+    let is_trusted = before.filter(|_| is_same_target).map_or(is_administrator, |it| it.is_trusted);
+    if !is_same_target {
+        check_reach(host, &definition.target, is_trusted).await?;
+    }
+    let differences = if before.is_some() {
+        differences(&stored, &keys).chain(changed_secrets).collect()
+    } else {
+        Vec::new()
+    };
+    let output = Output {
+        id: before.map_or_else(|| Output::id_of(rand::random()), |it| it.id),
+        space,
+        name: name.into(),
+        created_at: before.map_or_else(clock::now, |it| it.created_at),
+        revision: before.map_or(0, |it| it.revision) + 1,
+        intake: definition.intake,
+        limits: definition.queue,
+        is_paused: before.is_some_and(|it| it.is_paused),
+        is_trusted,
+        definition: keys.to_string().into(),
+        secrets: before.filter(|_| secrets.is_none()).map(|it| it.secrets.clone()).unwrap_or_default(),
+    };
+    Ok(OutputPlan { output, is_new: before.is_none(), differences, secrets })
+}
+
+/// The secrets that the output is to have, unless all stay as they are, and the keys of those that change.
+async fn secrets(
+    host: &OutputHost,
+    before: Option<&Arc<Output>>,
+    given: GivenSecrets,
+    target: &TargetKeys,
+    is_same_address: bool,
+) -> Result<(Option<Secrets>, Vec<String>), OutputError> {
+    let path = |key: &str| format!("{}.{key}", target.name());
+    for key in given.iter().filter(|(_, value)| value.is_none()).map(|(key, _)| key) {
+        if before.is_none_or(|it| !it.secrets.contains_key(key)) {
+            return Err(InvalidKey::new(path(key), "must be given: there is none to keep").into());
+        } else if !is_same_address {
+            return Err(InvalidKey::new(
+                path(key),
+                "must be given again, because the address of the target changes",
+            )
+            .into());
+        }
+    }
+    let (keeps_any, keeps_all) = (given.values().any(Option::is_none), given.values().all(Option::is_none));
+    let stored = match before {
+        Some(before) => host.open(before).await,
+        None => Ok(Secrets::default()),
+    };
+    // After a restore without the key, the other keys of an output can still be changed, and its secrets sent again.
+    let stored = match stored {
+        Err(_) if keeps_any && keeps_all && before.is_some_and(|it| it.secrets.len() == given.len()) => {
+            return Ok((None, Vec::new()));
+        }
+        Err(error) if keeps_any => return Err(error.into()),
+        stored => stored.unwrap_or_default(),
+    };
+    let wanted = given
+        .into_iter()
+        .filter_map(|(key, value)| Some((key.clone(), value.or_else(|| stored.0.get(&key).cloned())?)));
+    let wanted = Secrets(wanted.collect());
+    let changed =
+        wanted.0.keys().filter(|key| wanted.get(key) != stored.get(key)).map(|key| path(key)).collect();
+    Ok((Some(wanted), changed))
+}
+
+/// Refuses at once what can be known without resolving a name.
+async fn check_reach(host: &OutputHost, target: &TargetKeys, is_trusted: bool) -> Result<(), OutputError> {
+    let key = match target {
+        TargetKeys::Kafka(_) if !is_trusted => {
+            let rule = "needs a global admin, because its brokers name further addresses";
+            return Err(OutputError::Denied(InvalidKey::new("kafka", rule)));
+        }
+        TargetKeys::Kafka(_) => "brokers",
+        _ => "url",
+    };
+    for address in target.addresses().iter().filter_map(|it| it.host.parse().ok()) {
+        let denied =
+            |why| OutputError::Denied(InvalidKey::new(key, format!("{address} {why}")).within(target.name()));
+        host.dialer(is_trusted).check(address).await.map_err(denied)?;
+    }
+    Ok(())
+}
+
+/// The keys that differ, and within maps their keys.
+fn differences(before: &Json, after: &Json) -> impl Iterator<Item = String> {
+    let differing = |before: &Json, after: &Json| {
+        let keys: BTreeSet<&String> =
+            [before, after].into_iter().filter_map(Json::as_object).flat_map(|it| it.keys()).collect();
+        keys.into_iter().filter(|key| before.get(key) != after.get(key)).cloned().collect::<Vec<_>>()
+    };
+    differing(before, after).into_iter().flat_map(move |key| {
+        match before[&key].is_object() && after[&key].is_object() {
+            true => differing(&before[&key], &after[&key])
+                .into_iter()
+                .map(|inner| format!("{key}.{inner}"))
+                .collect(),
+            false => vec![key],
+        }
+    })
+}

@@ -1,0 +1,94 @@
+//! What an output would make of a message.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rookery_engine::clock;
+use rookery_engine::domain::address::{CanonicalTopic, DEVICES, LIFECYCLE};
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::id::DeviceId;
+use rookery_engine::domain::kind::Kind;
+use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::domain::queue::QueuedMessage;
+use rookery_engine::domain::queue::envelope::{IdAuthor, IdMint};
+use rookery_engine::domain::resolve;
+use rookery_engine::mqtt::qos::QoS;
+use rookery_engine::mqtt::topic::validate_topic_name;
+use rookery_proto::rookery::outputs::v1::PreviewResponse;
+use serde_json::Value as Json;
+
+use crate::dead_letters::owner_of;
+use crate::definition::Definition;
+use crate::definition::split::take_secrets;
+use crate::error::InvalidKey;
+use crate::record::Renderer;
+
+/// What `$me/device` stands for.
+const SOME_DEVICE: &str = "DEVICE";
+
+/// A message, and the keys to try it with.
+pub struct PreviewQuestion {
+    /// Whose output. It need not exist.
+    pub space: SpaceId,
+    /// The keys.
+    pub keys: Json,
+    /// As a client would write it, or with the name of a device in place of its id.
+    pub topic: String,
+    /// In the encoding of MQTT 5.
+    pub properties: Bytes,
+    /// The payload.
+    pub payload: Bytes,
+}
+
+pub(crate) fn preview(catalog: &Catalog, question: PreviewQuestion) -> Result<PreviewResponse, InvalidKey> {
+    let PreviewQuestion { space, mut keys, topic, properties, payload } = question;
+    take_secrets(&mut keys)?;
+    let definition = Definition::read(&keys, &space)?;
+    let (topic, device) = canonical(catalog, &space, &topic)?;
+    if !catalog.takes(&space, &definition.intake, &topic) {
+        let skipped = format!("the output does not take the topic {topic}");
+        return Ok(PreviewResponse { skipped, ..PreviewResponse::default() });
+    }
+    let name = Bytes::copy_from_slice(topic.as_str().as_bytes());
+    let message = QueuedMessage::new(clock::now(), name, QoS::AtLeastOnce, properties, payload);
+    let message = message.enveloped(&IdMint::default(), IdAuthor::Node(1), device.as_ref());
+    Ok(match Renderer::new(Arc::new(definition), space, String::new()).render(&message, catalog) {
+        Ok(made) => PreviewResponse {
+            records: made.records.iter().map(|it| String::from_utf8_lossy(&it.body).into_owned()).collect(),
+            skipped: if made.records.is_empty() { made.skipped } else { "" }.to_owned(),
+            missing_keys: made.missing_keys.into_iter().collect(),
+            error: String::new(),
+        },
+        Err(error) => PreviewResponse { error: error.to_string(), ..PreviewResponse::default() },
+    })
+}
+
+/// The topic, and the device that would have published to it.
+fn canonical(
+    catalog: &Catalog,
+    space: &SpaceId,
+    text: &str,
+) -> Result<(CanonicalTopic, Option<DeviceId>), InvalidKey> {
+    validate_topic_name(text).map_err(|error| InvalidKey::new("topic", error))?;
+    let text = text
+        .strip_prefix("$me/device/")
+        .map_or_else(|| text.to_owned(), |rest| format!("{DEVICES}/{SOME_DEVICE}/{rest}"));
+    let mut levels: Vec<&str> = text.splitn(3, '/').collect();
+    if let (SpaceId::Registry(registry), [DEVICES | LIFECYCLE, device, _]) = (space, &mut levels[..])
+        && catalog.device(device).is_none()
+        && let Some(named) = catalog.device_by_name(registry, device)
+    {
+        *device = named.id.as_str();
+    }
+    if let [LIFECYCLE, device, kind] = levels[..] {
+        return Ok((CanonicalTopic::lifecycle(&DeviceId::new(device), kind), Some(DeviceId::new(device))));
+    }
+    let topic = match resolve::canonical(&owner_of(space), &levels.join("/"), catalog) {
+        Ok(topic) => topic,
+        // The rules that make it a topic may be in the file that is being written.
+        Err(_) if !text.starts_with('$') => CanonicalTopic::free(&text),
+        Err(refusal) => return Err(InvalidKey::new("topic", refusal)),
+    };
+    let device = topic.device().filter(|_| topic.kind().is_some_and(Kind::is_from_device)).cloned();
+    Ok((topic, device))
+}

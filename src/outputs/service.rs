@@ -1,0 +1,289 @@
+//! Outputs, for the rest of the node.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rookery_background::task;
+use rookery_engine::actors::environment::Environment;
+use rookery_engine::domain::catalog::{Catalog, Command, OutputChange, Rejection, Resource};
+use rookery_engine::domain::output::Output;
+use rookery_engine::domain::queue::QueueId;
+use rookery_engine::store::Store;
+use rookery_engine::store::queues::QueueError;
+use rookery_proto::rookery::node::v1::{OutputReports, output_reports};
+use rookery_proto::rookery::outputs::v1::{NodeTest, PreviewResponse};
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use crate::backlog::OutputBacklogs;
+use crate::dead_letters::{DeadLetterAction, DeadLetterPage, DeadLetters};
+use crate::error::OutputError;
+use crate::expression::STACK_BYTES;
+use crate::failure::SendFailure;
+use crate::health::OutputHealth;
+use crate::host::{OutputHost, OutputSettings};
+use crate::plan::{self, OutputPlan, WantedOutput};
+use crate::preview::{self, PreviewQuestion};
+use crate::supervisor::{HealthTable, supervise};
+use crate::targets;
+
+/// How long a test may take: the node that has asked waits for five seconds.
+const TEST_WAIT: Duration = Duration::from_millis(4500);
+/// How long it takes until what a target has is out of the queue.
+const SETTLING: Duration = Duration::from_millis(500);
+
+/// The outputs of the cluster, and this node's part in running them. They have threads of their own, so that neither
+/// expressions nor targets hold up clients or Raft.
+pub struct Outputs {
+    host: Arc<OutputHost>,
+    health: HealthTable,
+    threads: Handle,
+    is_stopping: watch::Sender<bool>,
+    running: Mutex<Option<(Runtime, JoinHandle<()>)>>,
+}
+
+impl Drop for Outputs {
+    fn drop(&mut self) {
+        self.running.lock().take().into_iter().for_each(|(runtime, _)| runtime.shutdown_background());
+    }
+}
+
+impl Outputs {
+    /// From now on this node runs its part of all outputs.
+    ///
+    /// # Errors
+    /// If there are no threads to be had.
+    pub fn start(
+        environment: Arc<Environment>,
+        store: Arc<Store>,
+        settings: OutputSettings,
+    ) -> io::Result<Self> {
+        let count = std::thread::available_parallelism().map_or(1, usize::from).div_ceil(2);
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(count)
+            .thread_name("outputs")
+            .thread_stack_size(STACK_BYTES)
+            .enable_all()
+            .build()?;
+        let (host, health) =
+            (Arc::new(OutputHost::new(environment, store, settings)), HealthTable::default());
+        let (is_stopping, told) = watch::channel(false);
+        let supervisor = runtime
+            .spawn(task::essential("outputs", supervise(Arc::clone(&host), Arc::clone(&health), told)));
+        Ok(Self {
+            host,
+            health,
+            threads: runtime.handle().clone(),
+            is_stopping,
+            running: Mutex::new(Some((runtime, supervisor))),
+        })
+    }
+
+    /// The node is about to stop: waits briefly for the batches under way, so that no other node sends them again.
+    pub async fn stop(&self) {
+        self.is_stopping.send_replace(true);
+        let supervisor =
+            self.running.lock().as_mut().map(|(_, it)| std::mem::replace(it, self.threads.spawn(async {})));
+        if let Some(supervisor) = supervisor {
+            let _ended = supervisor.await;
+        }
+    }
+
+    /// For what compiles expressions: that blocks its thread for milliseconds each, and needs a deep stack.
+    async fn aside<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, OutputError> {
+        let threads = self.threads.clone();
+        self.threads
+            .spawn_blocking(move || threads.block_on(work))
+            .await
+            .map_err(|_stopped| OutputError::NotServing)
+    }
+
+    /// Checks what a caller wants against `catalog`, and changes nothing.
+    ///
+    /// # Errors
+    /// [`OutputError`].
+    pub async fn plan(&self, catalog: Catalog, wanted: WantedOutput) -> Result<OutputPlan, OutputError> {
+        let host = Arc::clone(&self.host);
+        self.aside(async move { plan::plan(&host, &catalog, wanted).await }).await?
+    }
+
+    /// The command of a plan. Without `is_real` it is good for a copy of the catalog alone.
+    ///
+    /// # Errors
+    /// [`OutputError`].
+    pub async fn command(&self, plan: &OutputPlan, is_real: bool) -> Result<Command, OutputError> {
+        let (mut output, environment) = (plan.output.clone(), &self.host.environment);
+        let put = |output| {
+            Command::ChangeOutput(OutputChange::Put {
+                output: Arc::new(output),
+                partitions: environment.settings.partitions,
+            })
+        };
+        environment.catalog.until_writable(&put(output.clone())).await?;
+        if let Some(secrets) = plan.secrets.as_ref().filter(|_| is_real) {
+            self.host.seal(&mut output, secrets).await?;
+        }
+        Ok(put(output))
+    }
+
+    /// Makes a change, and returns when all nodes that serve route by it.
+    ///
+    /// # Errors
+    /// [`OutputError::Store`].
+    pub async fn change(&self, command: &Command) -> Result<(), OutputError> {
+        self.host.environment.catalog.make(command).await?;
+        let (done, is_everywhere) = oneshot::channel::<()>();
+        self.host.environment.dispatcher.when_everywhere(move || drop(done));
+        let _is_over = is_everywhere.await;
+        Ok(())
+    }
+
+    /// What waits for these outputs.
+    pub async fn backlogs(&self, outputs: &[Arc<Output>]) -> OutputBacklogs {
+        let environment = &self.host.environment;
+        OutputBacklogs::of(&environment.queues, environment.catalog.read(Catalog::partition_count), outputs)
+            .await
+    }
+
+    /// Checks that deleting an output loses nothing.
+    ///
+    /// # Errors
+    /// [`OutputError::HoldsMessages`], or a partition does not say.
+    pub async fn check_empty(&self, output: &Arc<Output>) -> Result<(), OutputError> {
+        let check = async || {
+            let backlogs = self.backlogs(std::slice::from_ref(output)).await;
+            let backlog = backlogs.get(output);
+            match backlogs.silent_partitions.first() {
+                Some(&partition) => Err(QueueError::Unavailable { partition }.into()),
+                None if backlog.waiting + backlog.dead == 0 => Ok(()),
+                None => Err(OutputError::HoldsMessages {
+                    name: output.name.to_string(),
+                    waiting: backlog.waiting,
+                    dead: backlog.dead,
+                }),
+            }
+        };
+        match check().await {
+            Err(OutputError::HoldsMessages { dead: 0, .. }) => {
+                sleep(SETTLING).await;
+                check().await
+            }
+            verdict => verdict,
+        }
+    }
+
+    /// What an output would make of a message.
+    ///
+    /// # Errors
+    /// [`OutputError::Invalid`].
+    pub async fn preview(&self, question: PreviewQuestion) -> Result<PreviewResponse, OutputError> {
+        let catalog = self.host.environment.catalog.view();
+        Ok(self.aside(async move { preview::preview(&catalog, question) }).await??)
+    }
+
+    fn dead_letters<'a>(&'a self, output: &'a Output, ids: Vec<String>) -> DeadLetters<'a> {
+        DeadLetters { host: &self.host, output, ids: ids.into_iter().collect() }
+    }
+
+    /// A page of the dead letters with these ids, or of all.
+    ///
+    /// # Errors
+    /// [`OutputError`].
+    pub async fn list_dead(
+        &self,
+        output: &Output,
+        ids: Vec<String>,
+        size: usize,
+        token: &str,
+    ) -> Result<DeadLetterPage, OutputError> {
+        self.dead_letters(output, ids).list(size, token).await
+    }
+
+    /// Retries or deletes the dead letters with these ids, or all. Returns how many, and whether time ran out.
+    ///
+    /// # Errors
+    /// [`OutputError`]; NOT_FOUND if there is none with any of the ids.
+    pub async fn change_dead(
+        &self,
+        output: &Output,
+        ids: Vec<String>,
+        action: DeadLetterAction,
+    ) -> Result<(u64, bool), OutputError> {
+        let first = ids.first().map(Into::into);
+        match (self.dead_letters(output, ids).change(action).await?, first) {
+            ((0, false), Some(id)) => Err(Rejection::NotFound { resource: Resource::DeadLetter, id }.into()),
+            (done, _) => Ok(done),
+        }
+    }
+
+    /// How this node's part of each output is doing.
+    pub fn health(&self) -> Vec<(QueueId, Arc<OutputHealth>)> {
+        self.health.lock().iter().map(|(id, health)| (*id, Arc::clone(health))).collect()
+    }
+
+    /// The same for another node.
+    pub fn reports(&self) -> OutputReports {
+        let report = |(id, health): (QueueId, Arc<OutputHealth>)| {
+            let (failure, failing) = health.failing();
+            let (problem, answer) = failure.map(|it| (it.problem, it.answer)).unwrap_or_default();
+            let (sent, skipped) =
+                (health.sent.load(Ordering::Relaxed), health.skipped.load(Ordering::Relaxed));
+            output_reports::Report { id: id.0, sent, skipped, failing: failing as u64, problem, answer }
+        };
+        OutputReports { reports: self.health().into_iter().map(report).collect() }
+    }
+
+    /// Makes dead letters of what is failing on this node. Returns the reports as they were before.
+    pub fn skip(&self, id: QueueId) -> OutputReports {
+        let before = self.reports();
+        self.health.lock().get(&id).into_iter().for_each(|health| health.skips.send_replace(()));
+        before
+    }
+
+    /// Whether this node reaches the target of an output, and may write there.
+    pub async fn test(&self, id: QueueId) -> NodeTest {
+        let host = Arc::clone(&self.host);
+        let tested = self.threads.spawn(async move {
+            let output = host.environment.catalog.read(|catalog| catalog.output_of_queue(id).cloned());
+            let output =
+                output.ok_or_else(|| SendFailure::not_ready("node", "it does not know the output"))?;
+            let (_, target, secrets) =
+                targets::open(&host, &output, &Arc::new(OutputHealth::new(&output))).await?;
+            let silent = || {
+                SendFailure::not_ready(
+                    "connect",
+                    format_args!("the target does not answer within {TEST_WAIT:?}"),
+                )
+            };
+            timeout(TEST_WAIT, target.test())
+                .await
+                .unwrap_or_else(|_| Err(silent()))
+                .map_err(|it| it.without(secrets.values()))
+        });
+        match tested.await.unwrap_or_else(|_stopped| Err(SendFailure::not_ready("node", "it stops"))) {
+            Ok(()) => NodeTest { ok: true, ..NodeTest::default() },
+            Err(failure) => NodeTest {
+                step: failure.step.to_owned(),
+                problem: failure.to_string(),
+                ..NodeTest::default()
+            },
+        }
+    }
+
+    /// Takes the keys of secrets that another node has, and returns all.
+    ///
+    /// # Errors
+    /// [`OutputError::Keys`].
+    pub async fn exchange_keys(&self, theirs: Vec<Bytes>) -> Result<Vec<Bytes>, OutputError> {
+        Ok(self.host.merge_keys(theirs).await?)
+    }
+}

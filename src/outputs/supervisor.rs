@@ -1,0 +1,134 @@
+//! Decides which outputs run on this node.
+//!
+//! A node sends what is in the partitions that it leads. So the work is spread as they are, nothing is read across the
+//! network, and after the loss of a node sending goes on as soon as they have new leaders. A bridge has one connection
+//! in the whole cluster: the leader of one partition, chosen by its id, reads all.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rookery_background::task;
+use rookery_engine::domain::output::Output;
+use rookery_engine::domain::queue::QueueId;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use crate::definition::split::target_of;
+use crate::health::OutputHealth;
+use crate::host::OutputHost;
+use crate::runner::{self, Assignment, RunnerOrders};
+
+/// How often the leaders of partitions are looked at while there are outputs.
+const LOOK_AGAIN: Duration = Duration::from_millis(200);
+
+/// By output.
+pub(crate) type HealthTable = Arc<Mutex<BTreeMap<QueueId, Arc<OutputHealth>>>>;
+
+/// An output as it is, and what runs for it.
+struct Supervised {
+    output: Arc<Output>,
+    is_bridge: bool,
+    /// The epoch in which its runner was started, and how that is told.
+    orders: Option<(u64, watch::Sender<RunnerOrders>)>,
+    /// The last runner, which may be stopping.
+    runner: Option<JoinHandle<()>>,
+}
+
+struct Supervisor {
+    host: Arc<OutputHost>,
+    health: HealthTable,
+    outputs: BTreeMap<QueueId, Supervised>,
+}
+
+/// Runs until `is_stopping` says so, and then waits for the runners.
+pub(crate) async fn supervise(
+    host: Arc<OutputHost>,
+    health: HealthTable,
+    mut is_stopping: watch::Receiver<bool>,
+) {
+    let mut changes = host.environment.catalog.watch_outputs();
+    let mut supervisor = Supervisor { host, health, outputs: BTreeMap::new() };
+    supervisor.follow_catalog();
+    loop {
+        supervisor.assign();
+        let pause = if supervisor.outputs.is_empty() { Duration::MAX } else { LOOK_AGAIN };
+        tokio::select! {
+            changed = timeout(pause, changes.changed()) => match changed {
+                Ok(Ok(())) => supervisor.follow_catalog(),
+                Ok(Err(_closed)) => break,
+                Err(_elapsed) => {}
+            },
+            _ = is_stopping.changed() => break,
+        }
+    }
+    let runners: Vec<_> = supervisor.outputs.into_values().filter_map(|it| it.runner).collect();
+    futures::future::join_all(runners).await;
+}
+
+impl Supervisor {
+    fn follow_catalog(&mut self) {
+        let (catalog, mut health) = (self.host.environment.catalog.view(), self.health.lock());
+        self.outputs.retain(|id, _| catalog.output_of_queue(*id).is_some());
+        health.retain(|id, _| catalog.output_of_queue(*id).is_some());
+        for output in catalog.outputs() {
+            if self.outputs.get(&output.id).is_none_or(|known| known.output != *output) {
+                let keys = serde_json::from_str(&output.definition).unwrap_or_default();
+                let is_bridge = target_of(&keys).is_some_and(|(name, _)| name == "mqtt");
+                let runner = self.outputs.remove(&output.id).and_then(|known| known.runner);
+                self.outputs.insert(
+                    output.id,
+                    Supervised { output: Arc::clone(output), is_bridge, orders: None, runner },
+                );
+                health.entry(output.id).or_insert_with(|| Arc::new(OutputHealth::new(output)));
+            }
+        }
+    }
+
+    fn assign(&mut self) {
+        if self.outputs.is_empty() {
+            return;
+        }
+        let environment = &self.host.environment;
+        let (views, own) = (environment.queues.partitions(), environment.own_node.get().map(u64::from));
+        let led = (0..).zip(&views).filter(|(_, it)| own.is_some() && it.leader_node == own);
+        let led = led.fold(0_u64, |all, (partition, _): (u32, _)| all | 1 << partition);
+        let partitions_of = |it: &Supervised| match it.is_bridge {
+            _ if it.output.is_paused || led == 0 => 0,
+            true if led >> (it.output.id.0 / 2 % views.len() as u64) & 1 == 1 => {
+                u64::MAX >> (64 - views.len())
+            }
+            true => 0,
+            false => led,
+        };
+        let running = self.outputs.values().filter(|it| partitions_of(it) != 0).count();
+        let memory_bytes = self.host.settings.memory_bytes_max / running.max(1);
+        // Between two leaders of the catalog there is none. The runners wait then, and mostly go on in the same.
+        let epoch = environment.lease.epoch();
+        for it in self.outputs.values_mut() {
+            let wanted = RunnerOrders { partitions: partitions_of(it), memory_bytes };
+            it.orders.take_if(|(begun, _)| wanted.partitions == 0 || epoch.is_some_and(|now| now != *begun));
+            match (&it.orders, epoch) {
+                (Some((_, orders)), _) => {
+                    drop(orders.send_if_modified(|it| std::mem::replace(it, wanted) != wanted))
+                }
+                (None, Some(epoch)) if wanted.partitions != 0 => {
+                    let (sender, orders) = watch::channel(wanted);
+                    let (host, output) = (Arc::clone(&self.host), Arc::clone(&it.output));
+                    let health = Arc::clone(&self.health.lock()[&output.id]);
+                    let before = it.runner.take();
+                    it.orders = Some((epoch, sender));
+                    it.runner = Some(tokio::spawn(task::essential("output", async move {
+                        if let Some(before) = before {
+                            let _ended = before.await;
+                        }
+                        runner::run(Assignment { host, output, epoch, health, orders }).await
+                    })));
+                }
+                (None, _) => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! One connection to the remote broker, from CONNECT on.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use rookery_engine::mqtt::client_side::{
+    ServerPacket, decode_server_packet, encode_connect, encode_subscribe,
+};
+use rookery_engine::mqtt::frame::{FrameLimits, next_frame};
+use rookery_engine::mqtt::packet::connect::{ConnectProperties, ConnectRef};
+use rookery_engine::mqtt::packet::subscribe::{RetainHandling, SubscribeOptions, SubscribeRequest};
+use rookery_engine::mqtt::qos::{PacketIdentifier, QoS};
+use rookery_engine::mqtt::reason::Reason;
+use rookery_engine::mqtt::version::Version;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
+use tokio::time::timeout;
+use zeroize::Zeroizing;
+
+use crate::definition::target::MqttKeys;
+use crate::dial::{TargetDialer, TargetStream};
+use crate::failure::SendFailure;
+
+/// The largest packet that is taken: the largest payload of any server of ours, and its topic and properties.
+const LIMITS: FrameLimits = FrameLimits { packet_bytes_max: (4 << 20) + (64 << 10) };
+const KEEP_ALIVE_S: u16 = 30;
+/// How long the remote keeps what the bridge is to receive, and how many such messages may be under way.
+const SESSION_EXPIRY_S: u32 = 7 * 24 * 3600;
+pub(super) const RECEIVE_MAXIMUM: u16 = 256;
+const CONNACK_WAIT: Duration = Duration::from_secs(10);
+/// Far from those that messages begin with.
+const SUBSCRIBE_IDENTIFIER: PacketIdentifier = PacketIdentifier::new(u16::MAX).expect("it is not 0");
+
+/// Who the bridge is to the remote.
+pub(super) struct BridgeLogin {
+    pub dialer: TargetDialer,
+    pub keys: MqttKeys,
+    pub password: Option<Zeroizing<String>>,
+}
+
+/// What the remote has announced.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RemoteLimits {
+    pub version: Version,
+    pub receive_maximum: usize,
+    pub packet_bytes_max: usize,
+    pub has_retain: bool,
+    pub keep_alive: Duration,
+}
+
+/// A connection that has had its CONNACK.
+pub(super) struct BridgeLink {
+    reader: ReadHalf<Box<dyn TargetStream>>,
+    writer: WriteHalf<Box<dyn TargetStream>>,
+    received: BytesMut,
+    /// Packets that are yet to be written.
+    pub out: Vec<u8>,
+    is_flushed: bool,
+    pub remote: RemoteLimits,
+    name: String,
+}
+
+impl BridgeLink {
+    /// Connects with MQTT 5, or else 3.1.1, and asks for the subscriptions. `is_kept` says whether with a session.
+    pub async fn open(login: &BridgeLogin, client_id: &str, is_kept: bool) -> Result<Self, SendFailure> {
+        let mut link = match Self::connect(login, Version::V5, client_id, is_kept).await? {
+            Ok(link) => link,
+            Err(_older) => Self::connect(login, Version::V3_1_1, client_id, is_kept).await??,
+        };
+        let MqttKeys { prefix, receive, .. } = &login.keys;
+        let filters: Vec<String> = receive.iter().map(|filter| format!("{prefix}{filter}")).collect();
+        // Retained messages would be published here again after each reconnect.
+        let options = SubscribeOptions {
+            no_local: true,
+            retain_as_published: true,
+            retain_handling: RetainHandling::SendIfNew,
+        };
+        let requests =
+            filters.iter().map(|filter| SubscribeRequest { filter, qos: QoS::AtLeastOnce, options });
+        if !filters.is_empty() {
+            encode_subscribe(&mut link.out, link.remote.version, SUBSCRIBE_IDENTIFIER, None, requests)
+                .expect("the keys are short");
+        }
+        Ok(link)
+    }
+
+    /// The inner error is one that an older version may not have.
+    async fn connect(
+        login: &BridgeLogin,
+        version: Version,
+        client_id: &str,
+        is_kept: bool,
+    ) -> Result<Result<Self, SendFailure>, SendFailure> {
+        let BridgeLogin { dialer, keys, password } = login;
+        let (reader, writer) = tokio::io::split(dialer.connect(&keys.url.address).await?);
+        let keep_alive = Duration::from_secs(KEEP_ALIVE_S.into());
+        let remote = RemoteLimits {
+            version,
+            receive_maximum: usize::from(u16::MAX),
+            packet_bytes_max: usize::MAX,
+            has_retain: true,
+            keep_alive,
+        };
+        let name = keys.url.address.to_string();
+        let mut link = Self {
+            reader,
+            writer,
+            received: BytesMut::new(),
+            out: Vec::new(),
+            is_flushed: true,
+            remote,
+            name,
+        };
+        let properties = ConnectProperties {
+            session_expiry_s: if is_kept { SESSION_EXPIRY_S } else { 0 },
+            receive_maximum: RECEIVE_MAXIMUM,
+            packet_bytes_max: LIMITS.packet_bytes_max as u32,
+            ..ConnectProperties::default()
+        };
+        let (username, password) = (keys.username.as_deref(), password.as_ref().map(|it| it.as_bytes()));
+        let connect = ConnectRef {
+            version,
+            clean_session: !is_kept,
+            keep_alive_s: KEEP_ALIVE_S,
+            client_id,
+            will: None,
+            username,
+            password,
+            properties,
+        };
+        encode_connect(&mut link.out, &connect).expect("the keys are short");
+        let packet = match timeout(CONNACK_WAIT, link.next_packet(true)).await {
+            Ok(Ok(packet)) => packet,
+            Ok(Err(closed)) => return Ok(Err(closed)),
+            Err(_elapsed) => return Err(link.failure("connect", "does not answer CONNECT")),
+        };
+        let (reason, properties) = match link.decode(&packet) {
+            Ok(ServerPacket::Connack { reason, properties, .. }) => (reason, properties),
+            // That is how an older server refuses the version.
+            _ => return Ok(Err(link.failure("connect", "does not speak MQTT"))),
+        };
+        if reason.is_error() {
+            let refused = link.failure("login", &format!("refuses the login: {}", reason.text()));
+            let refused = refused.saying(properties.reason_string.unwrap_or_default());
+            return if reason == Reason::UnsupportedProtocolVersion {
+                Ok(Err(refused))
+            } else {
+                Err(refused)
+            };
+        } else if properties.qos_maximum == Some(0) {
+            return Err(link.failure("login", "takes no message with QoS 1"));
+        }
+        link.remote = RemoteLimits {
+            version,
+            // Version 3.1.1 has no way to say, and its servers drop what is beyond their own limit.
+            receive_maximum: properties
+                .receive_maximum
+                .map_or(if version.has_properties() { 1000 } else { 20 }, usize::from),
+            packet_bytes_max: properties.packet_bytes_max.map_or(usize::MAX, |it| it as usize),
+            has_retain: properties.retain_available,
+            keep_alive: properties
+                .server_keep_alive_s
+                .filter(|it| *it > 0)
+                .map_or(keep_alive, |it| Duration::from_secs(it.into())),
+        };
+        Ok(Ok(link))
+    }
+
+    pub fn failure(&self, step: &'static str, what: &str) -> SendFailure {
+        SendFailure::not_ready(step, format_args!("{} {what}", self.name))
+    }
+
+    /// Reads what [`Self::next_packet`] has given. A refused subscription and DISCONNECT are errors.
+    pub fn decode<'a>(&self, packet: &'a [u8]) -> Result<ServerPacket<'a>, SendFailure> {
+        let frame = next_frame(packet, LIMITS).ok().flatten().expect("it was cut as one");
+        match decode_server_packet(&frame, self.remote.version) {
+            Ok(ServerPacket::Suback(answers))
+                if let Some(reason) = answers.reasons().find(|it| it.is_error()) =>
+            {
+                Err(self.failure("topic", &format!("refuses a filter of `receive`: {}", reason.text())))
+            }
+            Ok(ServerPacket::Disconnect { reason, reason_string }) => Err(self
+                .failure("send", &format!("ends the connection: {}", reason.text()))
+                .saying(reason_string.unwrap_or_default())),
+            decoded => {
+                decoded.map_err(|violation| self.failure("send", "breaks the protocol").saying(violation))
+            }
+        }
+    }
+
+    /// Writes what there is to write until a packet has come; without `reads`, until the connection fails. Nothing is
+    /// lost if it is dropped.
+    pub async fn next_packet(&mut self, reads: bool) -> Result<Bytes, SendFailure> {
+        loop {
+            let frame = next_frame(&self.received, LIMITS)
+                .map_err(|it| self.failure("send", "breaks the protocol").saying(it))?;
+            if let Some(bytes) = frame.map(|it| it.len).filter(|_| reads) {
+                return Ok(self.received.split_to(bytes).freeze());
+            }
+            self.received.reserve(16 * 1024);
+            let Self { reader, writer, received, out, is_flushed, .. } = self;
+            let has_output = !out.is_empty() || !*is_flushed;
+            let write = async {
+                if out.is_empty() {
+                    return writer.flush().await.map(|()| *is_flushed = true);
+                }
+                let written = writer.write(out).await?;
+                out.drain(..written);
+                *is_flushed = false;
+                Ok(())
+            };
+            let went_on = tokio::select! {
+                written = write, if has_output => written.map(|()| true),
+                read = reader.read_buf(received), if reads => read.map(|bytes| bytes > 0),
+                () = std::future::pending() => Ok(true),
+            };
+            if !matches!(went_on, Ok(true)) {
+                return Err(self
+                    .failure("send", "closes the connection")
+                    .saying(went_on.err().map(|it| it.to_string()).unwrap_or_default()));
+            }
+        }
+    }
+
+    /// Writes the rest, and closes.
+    pub async fn close(mut self) {
+        let _gone = async { self.writer.write_all(&self.out).await.and(self.writer.shutdown().await) }.await;
+    }
+}

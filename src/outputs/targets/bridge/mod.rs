@@ -1,0 +1,216 @@
+//! Another MQTT broker, in both directions over one [`link`]: [`sending`] and [`receiving`].
+//!
+//! The client is made of the engine's codec. A library would acknowledge what it receives by itself, or hide which
+//! PUBACK is of which message, and both decide here whether a message is lost.
+
+mod link;
+mod receiving;
+mod sending;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::{FuturesOrdered, StreamExt as _};
+use rookery_background::Backoff;
+use rookery_engine::clock;
+use rookery_engine::domain::output::Output;
+use rookery_engine::mqtt::client_side::{ServerPacket, encode_disconnect, encode_pingreq, encode_puback};
+use rookery_engine::mqtt::packet::control::DisconnectRef;
+use rookery_engine::mqtt::properties::Properties;
+use rookery_engine::mqtt::qos::PacketIdentifier;
+use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::time::{Instant, interval_at, sleep};
+
+use self::link::{BridgeLink, BridgeLogin, RECEIVE_MAXIMUM};
+use self::receiving::LocalSide;
+use self::sending::{BridgeBatch, RemoteMessage};
+use super::contract::{Outgoing, OutputTarget};
+use crate::definition::target::MqttKeys;
+use crate::dial::TargetDialer;
+use crate::failure::SendFailure;
+use crate::health::{OutputHealth, Trouble};
+use crate::host::OutputHost;
+use crate::secrets::Secrets;
+
+/// The pauses before a bridge that receives connects again.
+const RECONNECT: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(15));
+/// Bytes of received messages that may wait to be published; beyond them the connection is not read.
+const RECEIVED_BYTES_MAX: usize = 4 << 20;
+
+/// Received messages on their way, in their order. Each gives its packet identifier and its size.
+type Publishing<'a> = FuturesOrdered<BoxFuture<'a, Result<(Option<PacketIdentifier>, usize), SendFailure>>>;
+
+pub(super) struct BridgeTarget {
+    login: BridgeLogin,
+    client_id: String,
+    local: LocalSide,
+    batches: mpsc::Sender<BridgeBatch>,
+    /// Held by [`OutputTarget::run`].
+    waiting: Mutex<mpsc::Receiver<BridgeBatch>>,
+}
+
+impl BridgeTarget {
+    pub fn new(
+        host: &Arc<OutputHost>,
+        output: &Arc<Output>,
+        health: &Arc<OutputHealth>,
+        (keys, secrets): (&MqttKeys, &Secrets),
+        dialer: TargetDialer,
+    ) -> Self {
+        let (batches, waiting) = mpsc::channel(1);
+        Self {
+            login: BridgeLogin { dialer, keys: keys.clone(), password: secrets.0.get("password").cloned() },
+            // Every server takes 23 letters and digits.
+            client_id: keys.client_id.clone().unwrap_or_else(|| format!("rookery{}", output.id)),
+            local: LocalSide {
+                host: Arc::clone(host),
+                output: Arc::clone(output),
+                health: Arc::clone(health),
+                via: output.id.to_string(),
+            },
+            batches,
+            waiting: Mutex::new(waiting),
+        }
+    }
+
+    /// A bridge that receives is always connected. Any other connects for its first batch.
+    async fn keep_connected(&self) {
+        let (receives, mut waiting) = (!self.login.keys.receive.is_empty(), self.waiting.lock().await);
+        let (mut backoff, mut pause, mut trouble) = (RECONNECT, Duration::ZERO, None);
+        loop {
+            let mut batch = tokio::select! {
+                batch = waiting.recv() => batch,
+                () = sleep(pause), if receives => None,
+            };
+            let failure = match BridgeLink::open(&self.login, &self.client_id, receives).await {
+                Ok(mut link) => {
+                    let (begun, is_subscribed) = (clock::monotonic(), || trouble = None);
+                    let Err(failure) = self.serve(&mut link, &mut batch, &mut waiting, is_subscribed).await;
+                    if begun.elapsed() > link.remote.keep_alive {
+                        backoff.reset();
+                    }
+                    failure
+                }
+                Err(failure) => failure,
+            };
+            let failure = failure.without(self.login.password.iter().map(|it| it.as_str()));
+            if receives {
+                trouble.get_or_insert_with(|| Trouble::new(&self.local.health)).note(failure.clone(), 0);
+            }
+            batch.into_iter().for_each(|batch| batch.finish(Some(failure.clone())));
+            pause = backoff.next_delay();
+        }
+    }
+
+    /// Ends when the connection does. What was received and not acknowledged comes again.
+    async fn serve(
+        &self,
+        link: &mut BridgeLink,
+        batch: &mut Option<BridgeBatch>,
+        waiting: &mut mpsc::Receiver<BridgeBatch>,
+        mut is_subscribed: impl FnMut(),
+    ) -> Result<std::convert::Infallible, SendFailure> {
+        let (mut publishing, mut publishing_bytes, mut is_heard) = (Publishing::new(), 0, true);
+        let mut pings = interval_at(Instant::now() + link.remote.keep_alive / 2, link.remote.keep_alive / 2);
+        pings.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            batch.iter_mut().for_each(|batch| batch.write(link));
+            batch.take_if(|batch| batch.is_over()).into_iter().for_each(|batch| batch.finish(None));
+            let reads = publishing.len() < RECEIVE_MAXIMUM.into() && publishing_bytes < RECEIVED_BYTES_MAX;
+            let is_idle = batch.is_none();
+            tokio::select! {
+                packet = link.next_packet(reads) => {
+                    let packet = packet?;
+                    is_heard = true;
+                    match link.decode(&packet)? {
+                        ServerPacket::Puback(answer) => batch.iter_mut().for_each(|batch| batch.answered(answer, link)),
+                        ServerPacket::Suback(_) => is_subscribed(),
+                        ServerPacket::Publish(publish, _) => {
+                            let (message, done) = (self.local.local(&self.login.keys, &publish), (publish.packet_identifier, packet.len()));
+                            publishing_bytes += packet.len();
+                            publishing.push_back(Box::pin(async move {
+                                let Some(message) = message else { return Ok(done) };
+                                self.local.publish(message).await.map(|()| done)
+                            }));
+                        }
+                        _ => {}
+                    }
+                }
+                Some(published) = publishing.next() => {
+                    let (identifier, bytes) = published?;
+                    publishing_bytes -= bytes;
+                    identifier.into_iter().for_each(|identifier| encode_puback(&mut link.out, identifier));
+                }
+                next = waiting.recv(), if is_idle => *batch = next,
+                () = given_up(batch) => return Err(link.failure("send", "does not answer")),
+                _ = pings.tick() => {
+                    if !std::mem::take(&mut is_heard) && reads {
+                        return Err(link.failure("send", "does not answer"));
+                    }
+                    encode_pingreq(&mut link.out);
+                }
+            }
+        }
+    }
+}
+
+/// Ends when the runner waits no longer for the batch.
+async fn given_up(batch: &mut Option<BridgeBatch>) {
+    match batch {
+        Some(batch) => batch.reply.closed().await,
+        None => std::future::pending().await,
+    }
+}
+
+impl OutputTarget for BridgeTarget {
+    fn send<'a>(&'a self, batch: &'a [Outgoing<'a>]) -> BoxFuture<'a, Result<(), SendFailure>> {
+        let now = clock::now();
+        let messages = batch.iter().enumerate().flat_map(|(at, Outgoing { message, records, .. })| {
+            let name = String::from_utf8_lossy(&message.topic);
+            let topic = format!("{}{}", self.login.keys.prefix, name.strip_prefix('$').unwrap_or(&name));
+            let properties: Bytes =
+                message.properties_at(now).unwrap_or_else(|| message.properties_with_expiry(1));
+            let (properties, retain) =
+                (self.local.marked(Properties::from_checked(&properties)), message.retain);
+            records.iter().map(move |it| RemoteMessage {
+                at,
+                topic: topic.clone(),
+                properties: properties.clone(),
+                payload: it.body.clone(),
+                retain,
+            })
+        });
+        let (reply, answer) = oneshot::channel();
+        let batch = BridgeBatch::new(messages.collect(), reply);
+        Box::pin(async move {
+            let _never_closed = self.batches.send(batch).await;
+            answer.await.unwrap_or_else(|_stopped| Err(SendFailure::not_ready("node", "it stops")))
+        })
+    }
+
+    /// With another client identifier, or it would take over from the bridge itself.
+    fn test(&self) -> BoxFuture<'_, Result<(), SendFailure>> {
+        Box::pin(async move {
+            let client_id = format!("rookerytest{:08x}", rand::random::<u32>());
+            let mut link = BridgeLink::open(&self.login, &client_id, false).await?;
+            let mut is_subscribed = self.login.keys.receive.is_empty();
+            while !is_subscribed {
+                let packet = link.next_packet(true).await?;
+                is_subscribed = matches!(link.decode(&packet)?, ServerPacket::Suback(_));
+            }
+            encode_disconnect(&mut link.out, link.remote.version, DisconnectRef::default());
+            link.close().await;
+            Ok(())
+        })
+    }
+
+    fn run(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.keep_connected())
+    }
+
+    fn parallel_max(&self) -> usize {
+        1
+    }
+}

@@ -1,0 +1,83 @@
+//! What a bridge receives is published here, and acknowledged to the remote after that.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use rookery_engine::clock;
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::output::Output;
+use rookery_engine::domain::placement::home_of_topic;
+use rookery_engine::domain::queue::QueuedMessage;
+use rookery_engine::domain::queue::command::QueueCommand;
+use rookery_engine::mqtt::packet::publish::PublishRef;
+use rookery_engine::mqtt::properties::{Properties, Property};
+use rookery_engine::mqtt::topic;
+
+use crate::dead_letters::{self, NotPublished};
+use crate::definition::target::MqttKeys;
+use crate::failure::SendFailure;
+use crate::health::OutputHealth;
+use crate::host::OutputHost;
+use crate::record::VIA;
+
+/// This side of a bridge.
+pub(super) struct LocalSide {
+    pub host: Arc<OutputHost>,
+    pub output: Arc<Output>,
+    pub health: Arc<OutputHealth>,
+    /// The id of the output, as the value of [`VIA`].
+    pub via: String,
+}
+
+impl LocalSide {
+    /// The properties of a message that passes the bridge.
+    pub fn marked(&self, properties: Properties<'_>) -> Bytes {
+        let mut marked = properties.without_unsendable().unwrap_or_else(|| properties.to_vec());
+        Property::UserProperty(VIA, &self.via).write(&mut marked).expect("an id is short");
+        marked.into()
+    }
+
+    /// The message to publish here. There is none if it has passed this bridge before, or if a kept session brings it
+    /// for a filter that the output has no more.
+    pub fn local(&self, keys: &MqttKeys, packet: &PublishRef<'_>) -> Option<QueuedMessage> {
+        let name = packet.topic.strip_prefix(&keys.prefix)?;
+        let is_wanted = keys.receive.iter().any(|filter| topic::matches(filter, name))
+            && !packet
+                .properties
+                .iter()
+                .any(|it| matches!(it, Property::UserProperty(VIA, via) if via == self.via));
+        is_wanted.then(|| {
+            let [name, payload] = [name.as_bytes(), packet.payload].map(Bytes::copy_from_slice);
+            let message =
+                QueuedMessage::new(clock::now(), name, packet.qos, self.marked(packet.properties), payload);
+            QueuedMessage { retain: packet.retain, ..message }
+        })
+    }
+
+    /// Succeeds when the message is published, or is a dead letter.
+    pub async fn publish(&self, message: QueuedMessage) -> Result<(), SendFailure> {
+        let Self { host, output, health, .. } = self;
+        let not_now = |why: &str| {
+            SendFailure::not_ready("send", format_args!("what it receives cannot be published now: {why}"))
+        };
+        let error = match dead_letters::publish(host, &output.space, &message).await {
+            Ok(()) => {
+                health.received.fetch_add(1, Ordering::Relaxed);
+                return Ok(());
+            }
+            Err(NotPublished::NotNow(why)) => return Err(not_now(&why)),
+            Err(NotPublished::Refused(why)) => format!("received, and not published: {why}"),
+        };
+        let environment = &host.environment;
+        let partition = home_of_topic(&message.topic, environment.catalog.read(Catalog::partition_count));
+        let letter = dead_letters::letter(
+            &environment.enveloped(message, &dead_letters::owner_of(&output.space)),
+            &error,
+            true,
+        );
+        let append = vec![QueueCommand::Append(vec![output.dead_letters()], letter)];
+        let is_kept = host.submit(partition, environment.lease.epoch().unwrap_or_default(), append).await;
+        is_kept.then(|| health.note_dead(1)).ok_or_else(|| not_now("the node has lost its cluster"))
+    }
+}

@@ -1,0 +1,182 @@
+//! A web service.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use hyper::{Method, StatusCode};
+use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
+use ring::hmac;
+use rookery_engine::clock;
+use rookery_engine::mqtt::properties::{Properties, Property};
+use zeroize::Zeroizing;
+
+use super::contract::{Outgoing, OutputTarget};
+use super::web::WebClient;
+use crate::definition::Definition;
+use crate::definition::keys::RecordFormat;
+use crate::definition::target::{HttpBody, HttpKeys};
+use crate::dial::TargetDialer;
+use crate::error::InvalidKey;
+use crate::failure::SendFailure;
+use crate::record::device_of;
+use crate::secrets::Secrets;
+
+const JSON: HeaderValue = HeaderValue::from_static("application/json");
+
+/// What is encoded in `Rookery-Topic`, beside all that is not ASCII.
+const ENCODED_IN_TOPICS: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'"');
+
+pub(super) struct HttpTarget {
+    client: WebClient,
+    signing_key: Option<hmac::Key>,
+    body: HttpBody,
+    format: RecordFormat,
+}
+
+/// The headers of an output.
+pub(super) fn headers(keys: &HttpKeys, secrets: &Secrets) -> Result<HeaderMap, InvalidKey> {
+    let header = |(name, value): (&String, &serde_json::Value)| {
+        let key = format!("headers.{name}");
+        let text = secrets.get(&key).or(value.as_str()).unwrap_or_default();
+        let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(text).ok());
+        header.ok_or_else(|| InvalidKey::new(key, "must be one line"))
+    };
+    keys.headers.iter().map(header).collect()
+}
+
+pub(super) fn signing_key(secrets: &Secrets) -> Result<Option<hmac::Key>, InvalidKey> {
+    let read = |text: &str| {
+        let bytes = text.strip_prefix("whsec_").and_then(|it| STANDARD.decode(it).ok()).map(Zeroizing::new);
+        let key = bytes.filter(|it| !it.is_empty()).map(|it| hmac::Key::new(hmac::HMAC_SHA256, &it));
+        key.ok_or_else(|| {
+            InvalidKey::new(
+                "signing_key",
+                "must be whsec_ and Base64, as `echo whsec_$(openssl rand -base64 32)` makes it",
+            )
+        })
+    };
+    secrets.get("signing_key").map(read).transpose()
+}
+
+/// As Standard Webhooks defines it.
+fn signature(key: &hmac::Key, id: &str, seconds: u64, body: &[u8]) -> String {
+    let mut signed = hmac::Context::with_key(key);
+    signed.update(format!("{id}.{seconds}.").as_bytes());
+    signed.update(body);
+    format!("v1,{}", STANDARD.encode(signed.sign()))
+}
+
+fn insert(headers: &mut HeaderMap, name: &'static str, value: &str) {
+    headers.extend(HeaderValue::try_from(value).ok().map(|value| (HeaderName::from_static(name), value)));
+}
+
+impl HttpTarget {
+    pub fn new(
+        definition: &Definition,
+        keys: &HttpKeys,
+        secrets: &Secrets,
+        dialer: TargetDialer,
+    ) -> Result<Self, InvalidKey> {
+        let client = WebClient::new(&keys.url, headers(keys, secrets)?, dialer);
+        Ok(Self { client, signing_key: signing_key(secrets)?, body: keys.body, format: definition.format })
+    }
+
+    async fn post(&self, id: &str, mut headers: HeaderMap, body: Bytes) -> Result<(), SendFailure> {
+        if let Some(key) = &self.signing_key {
+            let seconds = clock::now().seconds();
+            insert(&mut headers, "webhook-id", id);
+            insert(&mut headers, "webhook-timestamp", &seconds.to_string());
+            insert(&mut headers, "webhook-signature", &signature(key, id, seconds, &body));
+        }
+        self.client.verdict(&self.client.request(Method::POST, headers, body).await?)
+    }
+
+    async fn send_each(&self, batch: &[Outgoing<'_>]) -> Result<(), SendFailure> {
+        for (at, Outgoing { message, records, .. }) in batch.iter().enumerate() {
+            for record in *records {
+                let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, JSON)]);
+                if self.format == RecordFormat::Raw {
+                    let mut properties = Properties::from_checked(&message.properties).iter();
+                    let kind = properties
+                        .find_map(|it| if let Property::ContentType(kind) = it { Some(kind) } else { None });
+                    insert(&mut headers, "content-type", kind.unwrap_or("application/octet-stream"));
+                    insert(&mut headers, "rookery-id", &record.id);
+                    insert(
+                        &mut headers,
+                        "rookery-topic",
+                        &percent_encode(&message.topic, ENCODED_IN_TOPICS).to_string(),
+                    );
+                    insert(&mut headers, "rookery-device", device_of(message));
+                }
+                self.post(&record.id, headers, record.body.clone())
+                    .await
+                    .map_err(|it| SendFailure { at: Some(at), ..it })?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn send_together(
+        &self,
+        batch: &[Outgoing<'_>],
+        [before, between, after]: [&str; 3],
+        kind: HeaderValue,
+    ) -> Result<(), SendFailure> {
+        let (mut body, mut ids) = (Vec::new(), ring::digest::Context::new(&ring::digest::SHA256));
+        for (index, record) in batch.iter().flat_map(|it| it.records).enumerate() {
+            body.extend_from_slice(if index == 0 { before } else { between }.as_bytes());
+            body.extend_from_slice(&record.body);
+            ids.update(record.id.as_bytes());
+        }
+        body.extend_from_slice(after.as_bytes());
+        // The same only for the same records: a receiver may drop a request whose id it knows.
+        let id: String = ids.finish().as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
+        self.post(&id, HeaderMap::from_iter([(CONTENT_TYPE, kind)]), body.into()).await
+    }
+}
+
+impl OutputTarget for HttpTarget {
+    fn send<'a>(&'a self, batch: &'a [Outgoing<'a>]) -> BoxFuture<'a, Result<(), SendFailure>> {
+        match (self.format, self.body) {
+            // U-I5.
+            (RecordFormat::Trigger, _) => {
+                Box::pin(self.send_together(batch, [r#"{"messages":["#, ",", "]}"], JSON))
+            }
+            (_, HttpBody::Single) => Box::pin(self.send_each(batch)),
+            (_, HttpBody::Array) => Box::pin(self.send_together(batch, ["[", ",", "]"], JSON)),
+            (_, HttpBody::Lines) => Box::pin(self.send_together(
+                batch,
+                ["", "\n", "\n"],
+                HeaderValue::from_static("application/x-ndjson"),
+            )),
+        }
+    }
+
+    /// Services that take POST alone answer HEAD in many ways, so only a refused login and a redirect count.
+    fn test(&self) -> BoxFuture<'_, Result<(), SendFailure>> {
+        Box::pin(async move {
+            let answer = self.client.request(Method::HEAD, HeaderMap::new(), Bytes::new()).await?;
+            let is_telling = answer.status == StatusCode::UNAUTHORIZED && self.signing_key.is_none()
+                || answer.status.is_redirection();
+            if is_telling { self.client.verdict(&answer) } else { Ok(()) }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_example_of_standard_webhooks_has_its_signature() {
+        let secrets = Secrets(
+            [("signing_key".into(), "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw".to_owned().into())].into(),
+        );
+        let key = signing_key(&secrets).unwrap().unwrap();
+        let signed =
+            signature(&key, "msg_p5jXN8AQM9LWM0D4loKWxJek", 1_614_265_330, br#"{"test": 2432232314}"#);
+        assert_eq!(signed, "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=");
+    }
+}

@@ -1,0 +1,83 @@
+//! InfluxDB. A point that is written again replaces itself, so a batch that was partly taken can be repeated.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use futures::future::BoxFuture;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
+use hyper::{Method, StatusCode};
+
+use super::contract::{Outgoing, OutputTarget};
+use super::web::{WebAnswer, WebClient};
+use crate::definition::target::InfluxKeys;
+use crate::dial::TargetDialer;
+use crate::error::InvalidKey;
+use crate::failure::SendFailure;
+use crate::secrets::Secrets;
+
+pub(super) struct InfluxTarget(WebClient);
+
+pub(super) fn headers(keys: &InfluxKeys, secrets: &Secrets) -> Result<HeaderMap, InvalidKey> {
+    let mut headers =
+        HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"))]);
+    if let Some(token) = secrets.get("token") {
+        let login = match keys.url.path() {
+            // Version 1 has users and passwords.
+            path if token.contains(':') && !path.contains("api/") => {
+                format!("Basic {}", STANDARD.encode(token))
+            }
+            path if path.contains("api/v3/") => format!("Bearer {token}"),
+            _ => format!("Token {token}"),
+        };
+        headers.insert(
+            AUTHORIZATION,
+            login.try_into().map_err(|_invalid| InvalidKey::new("token", "must be one line"))?,
+        );
+    }
+    Ok(headers)
+}
+
+impl InfluxTarget {
+    pub fn new(keys: &InfluxKeys, secrets: &Secrets, dialer: TargetDialer) -> Result<Self, InvalidKey> {
+        Ok(Self(WebClient::new(&keys.url, headers(keys, secrets)?, dialer)))
+    }
+
+    async fn write(&self, batch: &[Outgoing<'_>]) -> Result<WebAnswer, SendFailure> {
+        let lines: Vec<&[u8]> =
+            batch.iter().flat_map(|it| it.records).map(|record| &record.body[..]).collect();
+        self.0.request(Method::POST, HeaderMap::new(), lines.join(&b'\n').into()).await
+    }
+
+    /// A write without points. Version 2 finds fault with that itself, after it has checked the rest.
+    async fn check(&self) -> Result<(), SendFailure> {
+        let answer = self.write(&[]).await?;
+        match self.0.verdict(&answer) {
+            Err(failure)
+                if answer.status == StatusCode::BAD_REQUEST
+                    && ["point", "empty"].iter().any(|it| failure.answer.contains(it)) =>
+            {
+                Ok(())
+            }
+            Err(failure) if matches!(answer.status, StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND) => {
+                Err(SendFailure { step: "table", blame: crate::failure::Blame::Target, ..failure })
+            }
+            verdict => verdict,
+        }
+    }
+}
+
+impl OutputTarget for InfluxTarget {
+    fn send<'a>(&'a self, batch: &'a [Outgoing<'a>]) -> BoxFuture<'a, Result<(), SendFailure>> {
+        Box::pin(async move {
+            let answer = self.write(batch).await?;
+            // A URL without its database gets 400 too, and that is no fault of the messages.
+            if answer.status == StatusCode::BAD_REQUEST {
+                self.check().await?;
+            }
+            self.0.verdict(&answer)
+        })
+    }
+
+    fn test(&self) -> BoxFuture<'_, Result<(), SendFailure>> {
+        Box::pin(self.check())
+    }
+}

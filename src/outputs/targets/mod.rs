@@ -1,0 +1,73 @@
+//! The targets, each behind the same [`contract`]: [`http`] and [`influx`], which share a [`web`] client, [`postgres`],
+//! `kafka`, and the [`bridge`].
+
+mod bridge;
+pub(crate) mod contract;
+mod http;
+mod influx;
+#[cfg(feature = "kafka")]
+mod kafka;
+mod postgres;
+mod web;
+
+use std::sync::Arc;
+
+use rookery_engine::domain::output::Output;
+
+use self::contract::OutputTarget;
+use crate::definition::Definition;
+use crate::definition::target::TargetKeys;
+use crate::dial::{TargetDialer, tls_config};
+use crate::error::InvalidKey;
+use crate::failure::SendFailure;
+use crate::health::OutputHealth;
+use crate::host::OutputHost;
+use crate::secrets::Secrets;
+
+/// Checks the form of the secrets of a target. An error names its key within the target.
+pub(crate) fn check(keys: &TargetKeys, secrets: &Secrets) -> Result<(), InvalidKey> {
+    keys.tls().map(|tls| tls_config(tls, secrets)).transpose()?;
+    match keys {
+        TargetKeys::Http(keys) => {
+            http::headers(keys, secrets).and_then(|_| http::signing_key(secrets)).map(drop)
+        }
+        TargetKeys::Influx(keys) => influx::headers(keys, secrets).map(drop),
+        _ => Ok(()),
+    }
+}
+
+/// The target of an output, which is not connected yet.
+pub(crate) async fn open(
+    host: &Arc<OutputHost>,
+    output: &Arc<Output>,
+    health: &Arc<OutputHealth>,
+) -> Result<(Arc<Definition>, Box<dyn OutputTarget>, Secrets), SendFailure> {
+    let secrets = host.open(output).await.map_err(|error| SendFailure::not_ready("secrets", error))?;
+    let unreadable = |error: InvalidKey| {
+        SendFailure::not_ready("node", format_args!("this release cannot run it: {error}"))
+    };
+    let definition = Arc::new(Definition::of_stored(&output.definition, &output.space).map_err(unreadable)?);
+    let tls = definition.target.tls().map(|tls| tls_config(tls, &secrets)).transpose().map_err(unreadable)?;
+    let dialer = TargetDialer { tls, ..host.dialer(output.is_trusted) };
+    let target: Box<dyn OutputTarget> = match &definition.target {
+        TargetKeys::Http(keys) => {
+            Box::new(http::HttpTarget::new(&definition, keys, &secrets, dialer).map_err(unreadable)?)
+        }
+        TargetKeys::Influx(keys) => {
+            Box::new(influx::InfluxTarget::new(keys, &secrets, dialer).map_err(unreadable)?)
+        }
+        TargetKeys::Postgres(keys) => {
+            Box::new(postgres::PostgresTarget::new(&definition, keys, output.id, &secrets, dialer))
+        }
+        #[cfg(feature = "kafka")]
+        TargetKeys::Kafka(keys) => {
+            Box::new(kafka::KafkaTarget::new(&definition, keys, &output.space, &secrets, dialer))
+        }
+        #[cfg(not(feature = "kafka"))]
+        TargetKeys::Kafka(_) => unreachable!("without the feature no definition has it"),
+        TargetKeys::Mqtt(keys) => {
+            Box::new(bridge::BridgeTarget::new(host, output, health, (keys, &secrets), dialer))
+        }
+    };
+    Ok((definition, target, secrets))
+}
