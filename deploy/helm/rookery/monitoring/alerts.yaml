@@ -64,7 +64,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "queues that {{ $labels.instance }} leads have dropped {{ $value | humanize }} messages ({{ $labels.reason }})"
-          action: "rookery queue list names the owners. Bring the client back, or raise device_queue or backend_queue."
+          action: "rookery queue list or output list names the owners. Bring the client back, or raise device_queue or backend_queue."
       - alert: RookeryGroupFallsBehind
         expr: max without (instance, pod) (rookery_group_oldest_seconds) > 300
         for: 5m
@@ -72,6 +72,26 @@ groups:
         annotations:
           summary: "a message has waited {{ $value | humanizeDuration }} for the group {{ $labels.group }}"
           action: "rookery group show ID says which members are offline or slow. Start them, or add more."
+      - alert: RookeryOutputFallsBehind
+        expr: max without (instance, pod) (rookery_output_oldest_age_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a message has waited {{ $value | humanizeDuration }} for the output {{ $labels.output }}"
+          action: "rookery output list says whether it is paused, or why it is retrying; rookery output test NAME checks the target."
+      - alert: RookeryOutputHasDeadLetters
+        expr: sum without (instance, pod) (rookery_output_dead_letters) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the output {{ $labels.output }} has set {{ $value | humanize }} messages aside"
+          action: "rookery output dead list NAME has their errors. Correct the output or its target, then retry or delete them."
+      - alert: RookeryOutputDrops
+        expr: sum without (instance, pod, result) (increase(rookery_output_messages_total{result="dropped"}[10m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "the output {{ $labels.output }} has dropped {{ $value | humanize }} messages at the limits of its queue"
+          action: "They are lost. Repair the target, or raise bytes or age in the output's key queue."
       - alert: RookeryPartitionsWithoutLeader
         expr: rookery_partitions_leaderless > 0
         for: 1m
