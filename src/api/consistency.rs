@@ -48,7 +48,8 @@ impl Consistency {
                 | "rookery.admin.v1.GroupService"
                 | "rookery.admin.v1.QueueService"
                 | "rookery.admin.v1.SpaceService"
-                | "rookery.admin.v1.BackupService",
+                | "rookery.admin.v1.BackupService"
+                | "rookery.outputs.v1.OutputService",
                 _,
             ) => Self::BestEffort,
             // An export or a read of stored messages must include everything that was acknowledged.

@@ -6,6 +6,7 @@ use prost_types::Any;
 use rookery_engine::domain::catalog::{PageError, Rejection, Resource};
 use rookery_engine::store::{MembershipError, StoreError};
 use rookery_engine::verify::pool::PoolError;
+use rookery_outputs::OutputError;
 use rookery_proto::google::rpc as pb;
 use tonic::{Code, Status};
 
@@ -55,6 +56,9 @@ pub enum ApiError {
     /// A change of the cluster's members is refused, or not possible now.
     #[error(transparent)]
     Membership(#[from] MembershipError),
+    /// A call about an output fails for a reason that only outputs have.
+    #[error(transparent)]
+    Output(OutputError),
     /// The new password cannot be hashed now.
     #[error(transparent)]
     Passwords(#[from] PoolError),
@@ -72,6 +76,16 @@ impl From<FieldViolation> for ApiError {
 impl From<Vec<FieldViolation>> for ApiError {
     fn from(violations: Vec<FieldViolation>) -> Self {
         Self::Invalid(violations)
+    }
+}
+
+impl From<OutputError> for ApiError {
+    fn from(error: OutputError) -> Self {
+        match error {
+            OutputError::Invalid(invalid) => FieldViolation::new(invalid.key, invalid.rule).into(),
+            OutputError::Store(error) => Self::Store(error),
+            error => Self::Output(error),
+        }
     }
 }
 
@@ -101,6 +115,9 @@ impl ApiError {
             Self::Passwords(PoolError::Busy { .. }) => Code::ResourceExhausted,
             Self::Passwords(PoolError::Closing) => Code::Unavailable,
             Self::Store(error) => code_of_store_error(error),
+            Self::Output(OutputError::Denied(_)) => Code::PermissionDenied,
+            Self::Output(OutputError::HoldsMessages { .. }) => Code::FailedPrecondition,
+            Self::Output(_) => Code::Unavailable,
         }
     }
 }
@@ -122,10 +139,11 @@ fn code_of_rejection(rejection: &Rejection) -> Code {
         Rejection::TooMany { .. } => Code::ResourceExhausted,
         Rejection::RegistryNotEmpty { .. }
         | Rejection::ExportExists { .. }
+        | Rejection::HasOutput { .. }
         | Rejection::LastAdministrator { .. }
         | Rejection::NotAdmitted(_)
         | Rejection::SessionOver { .. } => Code::FailedPrecondition,
-        Rejection::OldRevision { .. } => Code::Aborted,
+        Rejection::OldRevision { .. } | Rejection::OutputChangedMeanwhile { .. } => Code::Aborted,
         Rejection::EpochOver { .. } | Rejection::PartMissing | Rejection::SpoolFull => Code::Unavailable,
     }
 }

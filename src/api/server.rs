@@ -24,6 +24,7 @@ use rookery_proto::rookery::fleet::v1::rule_service_server::RuleServiceServer;
 use rookery_proto::rookery::fleet::v1::settings_service_server::SettingsServiceServer;
 use rookery_proto::rookery::fleet::v1::status_service_server::StatusServiceServer;
 use rookery_proto::rookery::messages::v1::message_service_server::MessageServiceServer;
+use rookery_proto::rookery::outputs::v1::output_service_server::OutputServiceServer;
 use rookery_proto::transport::{self, Connection, HttpService};
 use rookery_proto::yandex::cloud::endpoint::api_endpoint_service_server::ApiEndpointServiceServer;
 use rookery_proto::yandex::cloud::iam::v1::iam_token_service_server::IamTokenServiceServer;
@@ -59,6 +60,7 @@ use super::grpc::iam_token::IamTokenApi;
 use super::grpc::message::MessageApi;
 use super::grpc::node::NodeApi;
 use super::grpc::operation::OperationApi;
+use super::grpc::output::OutputApi;
 use super::grpc::partition::PartitionApi;
 use super::grpc::queue::QueueApi;
 use super::grpc::registry::RegistryApi;
@@ -222,6 +224,7 @@ fn services(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Resu
         .with(limited!(NodeServiceServer, NodeApi::new(backend.clone())))
         .with(limited!(SessionServiceServer, SessionApi::new(backend.clone())))
         .with(limited!(GroupServiceServer, GroupApi::new(backend.clone())))
+        .with(limited!(OutputServiceServer, OutputApi::new(backend.clone())))
         .with(limited!(QueueServiceServer, QueueApi::new(backend.clone())))
         .with(limited!(PartitionServiceServer, PartitionApi::new(backend.clone())))
         .with(limited!(SpaceServiceServer, SpaceApi::new(backend.clone())))

@@ -17,13 +17,17 @@ use rookery_engine::actors::session::fence;
 use rookery_engine::actors::shard::counters::CounterTotals;
 use rookery_engine::actors::shard::{Control, Inspection};
 use rookery_engine::clock;
+use rookery_engine::domain::queue::QueueId;
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::observe::audit_log::AuditLog;
 use rookery_engine::store::{MemberRole, Release, Store};
+use rookery_outputs::Outputs;
 use rookery_proto::rookery::admin::v1::{
     DrainNodeResponse, LinkDetails, NodeDetails, NodeStatus, SessionQueues, ShedNodeResponse, StateHash,
 };
-use rookery_proto::rookery::node::v1::{Answer, Backlog, Backlogs, Done, Question, answer, question};
+use rookery_proto::rookery::node::v1::{
+    Answer, Backlog, Backlogs, Done, Question, SecretKeys, answer, question,
+};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -57,6 +61,8 @@ pub struct NodeConditions {
     pub token: HeldToken,
     /// Who has changed what through this node.
     pub audit_log: AuditLog,
+    /// Its part in running outputs.
+    pub outputs: Arc<Outputs>,
 }
 
 /// Answers questions about this node.
@@ -69,6 +75,7 @@ pub struct NodeAnswers {
     trust: Arc<SharedTrust>,
     token: HeldToken,
     audit_log: AuditLog,
+    outputs: Arc<Outputs>,
     data_dir: PathBuf,
     started: Instant,
     /// The newest state hash; locked while the next one is computed, so that this happens once at a time.
@@ -86,7 +93,7 @@ impl NodeAnswers {
         conditions: &NodeConditions,
         data_dir: &Path,
     ) -> Self {
-        let NodeConditions { drain, certificate, trust, token, audit_log } = conditions.clone();
+        let NodeConditions { drain, certificate, trust, token, audit_log, outputs } = conditions.clone();
         Self {
             release,
             store: Arc::clone(store),
@@ -96,6 +103,7 @@ impl NodeAnswers {
             trust,
             token,
             audit_log,
+            outputs,
             data_dir: data_dir.to_owned(),
             started: clock::monotonic(),
             hash: Arc::default(),
@@ -191,6 +199,15 @@ impl NodeAnswers {
             }
             question::Question::Backlogs(count) => answer::Answer::Backlogs(self.backlogs(count).await?),
             question::Question::Sessions(asked) => answer::Answer::Backlogs(self.sessions(asked.ids).await?),
+            question::Question::Outputs(_) => answer::Answer::Outputs(self.outputs.reports()),
+            question::Question::SkipOutput(id) => answer::Answer::Outputs(self.outputs.skip(QueueId(id))),
+            question::Question::TestOutput(id) => {
+                answer::Answer::TestOutput(self.outputs.test(QueueId(id)).await)
+            }
+            question::Question::SecretKeys(theirs) => {
+                let keys = self.outputs.exchange_keys(theirs.keys).await.map_err(unavailable)?;
+                answer::Answer::SecretKeys(SecretKeys { keys })
+            }
             question::Question::Kick(id) => {
                 let slot = self.own_slot(&id)?;
                 let shard = &self.environment.shards[usize::from(slot.shard)];

@@ -246,6 +246,7 @@ fn serve_api(
     let backend = Backend {
         catalog: parts.store.catalog(),
         queues: parts.store.queues(),
+        outputs: Arc::clone(parts.outputs),
         publisher: Arc::new(MessagePath(Arc::clone(parts.environment))),
         sessions: Arc::new(ApiSessions::new(parts.environment, parts.arbiters)),
         passwords: Arc::clone(parts.verifier),

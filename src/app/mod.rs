@@ -11,8 +11,9 @@
 //! * it serves the API: [`publisher`] and [`api_sessions`] lead into the message path, [`operators`] to the cluster;
 //!   [`answers`] replies to other nodes, from [`connection_log`], [`audit_log`] and [`device_history`];
 //! * it watches itself: [`serving`] (whether it serves, and why not), [`health`], [`balancers`] (closing ports
-//!   meanwhile), [`samples`], [`queue_samples`] and [`group_samples`] (metrics), [`disk`], [`astray`] (being in the
-//!   wrong cluster), [`certificates`] and [`token_file`] (renewed files, see [`secret_file`]), [`renewal`] (SIGHUP);
+//!   meanwhile), [`samples`], [`queue_samples`], [`group_samples`] and [`output_samples`] (metrics), [`disk`],
+//!   [`astray`] (being in the wrong cluster), [`certificates`] and [`token_file`] (renewed files, see [`secret_file`]),
+//!   [`renewal`] (SIGHUP);
 //! * it ends: [`drain`], then [`stop`].
 
 mod answers;
@@ -31,6 +32,7 @@ mod group_samples;
 mod health;
 mod listeners;
 mod operators;
+mod output_samples;
 mod parts;
 mod peers;
 mod publisher;
@@ -78,6 +80,7 @@ use rookery_engine::store::{
 };
 use rookery_engine::verify::password::{PasswordVerifier, VerifierError, VerifierSettings};
 use rookery_engine::verify::throttle::{Throttle, ThrottleSettings};
+use rookery_outputs::{OutputSettings, Outputs};
 pub use stop::Signals;
 use threads::Threads;
 use token_file::HeldToken;
@@ -147,6 +150,7 @@ pub struct RunningNode {
     environment: Arc<Environment>,
     store: Arc<store::Store>,
     drain: Arc<Drain>,
+    outputs: Arc<Outputs>,
     listeners: listeners::Listeners,
     arbiters: Vec<Arbiter>,
     /// Raft, storage, the API and operations.
@@ -227,11 +231,13 @@ pub async fn start(
         arbiters: &arbiters,
         certificate: &conditions.certificate,
         audit_log: &conditions.audit_log,
+        outputs: &conditions.outputs,
     };
     let listeners = listeners::open(config, &parts, &service, &acceptor).await?;
     let trust = conditions.trust.run(listeners.certificates_wanted());
     service.spawn(task::essential("cluster CA", trust).boxed());
-    Ok(RunningNode { environment, store, drain, listeners, arbiters, service, acceptor })
+    let outputs = conditions.outputs;
+    Ok(RunningNode { environment, store, drain, outputs, listeners, arbiters, service, acceptor })
 }
 
 impl RunningNode {
@@ -292,7 +298,14 @@ fn answer_questions(
     config: &Config,
 ) -> Result<NodeConditions, NodeStartError> {
     let audit_log = AuditLog::open(&config.node.data_dir.join("audit"));
+    let settings = OutputSettings {
+        allow_networks: config.outputs.allow_networks.as_slice().into(),
+        memory_bytes_max: config.outputs.memory_bytes_max,
+        key_file: first_start::own_certificates(config).join("secrets.key"),
+    };
+    let outputs = Outputs::start(Arc::clone(environment), Arc::clone(store), settings);
     let conditions = NodeConditions {
+        outputs: Arc::new(outputs.map_err(NodeStartError::system("threads of outputs"))?),
         audit_log: audit_log.map_err(NodeStartError::system("audit log"))?,
         drain: Arc::clone(drain),
         token,

@@ -7,6 +7,7 @@ use rookery_engine::actors::environment::Environment;
 use rookery_engine::observe::audit_log::AuditLog;
 use rookery_engine::store::Store;
 use rookery_engine::verify::password::PasswordVerifier;
+use rookery_outputs::Outputs;
 
 use super::certificates::CertificateState;
 use super::operators::ClusterOperators;
@@ -27,4 +28,6 @@ pub struct ListenerParts<'a> {
     pub certificate: &'a Arc<CertificateState>,
     /// Who has changed what through this node.
     pub audit_log: &'a AuditLog,
+    /// The outputs.
+    pub outputs: &'a Arc<Outputs>,
 }

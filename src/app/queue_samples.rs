@@ -102,6 +102,7 @@ fn drops(metrics: &QueueMetrics) -> Family {
         ("purged", &metrics.dropped_purged),
         ("session_ended", &metrics.dropped_session_ended),
         ("forbidden", &metrics.dropped_forbidden),
+        ("congested", &metrics.dropped_congested),
     ];
     let values = reasons
         .map(|(reason, count)| (vec![("reason", reason.to_owned())], SampleValue::Counter(read(count))));

@@ -18,7 +18,7 @@ use rookery_engine::verify::password::PasswordVerifier;
 
 use super::certificates::CertificateState;
 use super::parts::ListenerParts;
-use super::{group_samples, health, queue_samples, serving};
+use super::{group_samples, health, output_samples, queue_samples, serving};
 use crate::logging;
 use crate::ops::Operations;
 
@@ -65,7 +65,12 @@ pub fn operations(
         queues,
         Arc::new(move || certificate.samples()),
     ];
-    let families = vec![drops, group_samples::source(parts.store), Arc::new(move || traffic(&for_traffic))];
+    let families = vec![
+        drops,
+        group_samples::source(parts.store),
+        output_samples::source(parts),
+        Arc::new(move || traffic(&for_traffic)),
+    ];
     Operations { metrics: Metrics::new(sources, families), alive: health::liveness(parts), ready }
 }
 

@@ -71,6 +71,7 @@ impl RunningNode {
         // The last messages and wills of the clients must reach the other nodes before this one reports that it has
         // stopped. An unreachable node does not hold up the shutdown.
         let _ = tokio::time::timeout(SENT_MAX, all_sent(&self.store)).await;
+        self.outputs.stop().await;
         self.store.queues().hand_over().await;
         tracing::info!(clean, "MQTT clients are disconnected");
         self.listeners.close_others().await;

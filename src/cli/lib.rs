@@ -9,7 +9,8 @@
 //! [`fleet`] and [`import`] are the commands for fleet files, which they read through [`tree`] and [`table`];
 //! [`source`] marks what an import has made; [`recover`] works on a data directory. The rest are small tools:
 //! [`entity`], [`pairs`], [`certificate`], [`secret`] and [`session_settings`] read arguments, [`confirm`] asks,
-//! [`next`] suggests commands, [`sealed`] encrypts backups, [`kubernetes`] speaks to its API.
+//! [`next`] suggests commands, [`sealed`] encrypts backups, [`kubernetes`] speaks to its API, [`output_keys`] are
+//! those of an output.
 //!
 //! Exit codes: 0 done; 1 refused by the server, or not possible; 2 wrong usage; 3 `apply --dry-run` found something
 //! to change.
@@ -27,6 +28,7 @@ pub mod kubernetes;
 pub mod mqtt;
 pub mod next;
 pub mod output;
+mod output_keys;
 mod pairs;
 mod recover;
 mod resource;
@@ -56,6 +58,7 @@ use self::arguments::group::GroupCommand;
 use self::arguments::import::ImportCommand;
 use self::arguments::message::MessageCommand;
 use self::arguments::mqtt::MqttCommand;
+use self::arguments::output::{OutputCommand, PreviewArguments};
 use self::arguments::presence::RefusedArguments;
 use self::arguments::queue::{PartitionCommand, QueuesCommand};
 use self::arguments::registry::RegistryCommand;
@@ -103,6 +106,8 @@ pub enum CliCommand {
     Broker(BrokerCommand),
     Apply(ApplyArguments),
     Export(ExportArguments),
+    #[command(subcommand, visible_alias = "outputs")]
+    Output(OutputCommand),
     #[command(subcommand, visible_alias = "operations")]
     Operation(OperationCommand),
     #[command(subcommand, visible_alias = "tokens")]
@@ -261,6 +266,10 @@ async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
         CliCommand::Refused(arguments) => session(cli, formats)?.refused(arguments).await,
         CliCommand::Session(command) => session(cli, formats)?.session(command).await,
         CliCommand::Group(command) => session(cli, formats)?.group(command).await,
+        CliCommand::Output(OutputCommand::Preview(arguments @ PreviewArguments { file: Some(file), .. })) => {
+            session(cli, formats)?.preview_file(arguments, file).await
+        }
+        CliCommand::Output(command) => session(cli, formats)?.output(command).await,
         CliCommand::Queue(command) => session(cli, formats)?.queue(command).await,
         CliCommand::Partition(command) => session(cli, formats)?.partition(command).await,
         CliCommand::Space(command) => session(cli, formats)?.space(command).await,

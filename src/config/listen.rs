@@ -22,7 +22,7 @@ impl ProblemList {
         let listen = Listen {
             mqtts: self.addresses("listen.mqtts", &raw.mqtts),
             mqtt: self.addresses("listen.mqtt", &raw.mqtt),
-            proxies: raw.proxies.iter().filter_map(|text| self.network(text)).collect(),
+            proxies: self.networks("listen.proxies", &raw.proxies),
             websocket_origins: raw.websocket_origins.iter().filter_map(|text| self.origin(text)).collect(),
             api: self.address("listen.api", &raw.api),
             ops: self.address("listen.ops", &raw.ops),
@@ -80,15 +80,15 @@ impl ProblemList {
         }
     }
 
+    pub(super) fn networks(&mut self, key: &str, texts: &Texts) -> Vec<IpNet> {
+        texts.iter().filter_map(|text| self.network(key, text)).collect()
+    }
+
     /// An address, or a network with the length of its prefix.
-    fn network(&mut self, text: &str) -> Option<IpNet> {
+    fn network(&mut self, key: &str, text: &str) -> Option<IpNet> {
         let network = text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
         if network.is_none() {
-            self.add(
-                "listen.proxies",
-                text,
-                "must be an address or a network, such as 192.0.2.7 or 10.0.0.0/8",
-            );
+            self.add(key, text, "must be an address or a network, such as 192.0.2.7 or 10.0.0.0/8");
         }
         network
     }

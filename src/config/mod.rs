@@ -93,6 +93,8 @@ pub struct Config {
     pub quotas: CatalogLimits,
     /// What it does for the queues of persistent sessions.
     pub queues: QueueConfig,
+    /// What it does for outputs.
+    pub outputs: OutputConfig,
     /// How it logs.
     pub log: Log,
     /// Probable mistakes, for the log.
@@ -181,6 +183,15 @@ pub struct QueueConfig {
     pub storage: StorageSettings,
     /// The rate at which they arrive.
     pub move_bytes_per_second: u64,
+}
+
+/// What the node does for outputs.
+#[derive(Debug, Clone)]
+pub struct OutputConfig {
+    /// Inner networks in which any editor may have targets.
+    pub allow_networks: Vec<IpNet>,
+    /// What all outputs may hold in memory.
+    pub memory_bytes_max: usize,
 }
 
 /// Certificates and tokens.

@@ -189,6 +189,12 @@ settings! {
         sessions_per_device_max: u64 = CatalogLimits::default().sessions_per_device_max, POSITIVE;
         /// Persistent sessions of the login of one registry or broker.
         sessions_per_login_max: u64 = CatalogLimits::default().sessions_per_login_max, POSITIVE;
+        /// Outputs of one registry or broker.
+        outputs_per_space_max: u64 = CatalogLimits::default().outputs_per_space_max, ANY;
+        /// Outputs of the cluster.
+        outputs_max: u64 = CatalogLimits::default().outputs_max, ANY;
+        /// The most that an output may give as the size of its queue.
+        output_queue_bytes_max: u64 = CatalogLimits::default().output_queue_bytes_max, QUEUE_BYTES;
         /// Bytes of all stored messages.
         permanent_bytes_max: u64 = CatalogLimits::default().permanent_bytes_max, ANY;
         /// API tokens.
@@ -213,6 +219,14 @@ settings! {
         move_bytes_per_second_max: u64 = 50 * 1024 * 1024, 1024 * 1024..=u64::MAX;
         /// Their number, for tests and measurements. Counts for the first persistent session of a cluster only.
         partitions: u16 = PARTITIONS, 1..=PARTITIONS_MAX as u64;
+    }
+
+    /// Sending to the targets of outputs.
+    RawOutputs "outputs" {
+        /// Inner networks in which any editor may have targets.
+        allow_networks: Texts = Texts::More(Vec::new());
+        /// Messages that all outputs hold in memory; beyond it their queues are read later.
+        memory_bytes_max: usize = 64 * 1024 * 1024, 1024 * 1024..=u64::MAX;
     }
 
     /// How the node belongs to a cluster.
@@ -279,6 +293,7 @@ pub struct Raw {
     pub limits: Limits,
     pub quotas: RawQuotas,
     pub queues: RawQueues,
+    pub outputs: RawOutputs,
     pub cluster: RawCluster,
     pub log: RawLog,
 }
@@ -293,6 +308,7 @@ impl Raw {
             self.limits.check(),
             self.quotas.check(),
             self.queues.check(),
+            self.outputs.check(),
             self.cluster.check(),
             self.log.check(),
         ]

@@ -13,8 +13,8 @@ use tracing_subscriber::EnvFilter;
 
 use super::settings::{Limits, Raw, RawCluster, RawQuotas};
 use super::{
-    Cluster, Config, Log, LogFormat, NODE_NAME_BYTES_MAX, NodeConfig, Problem, Problems, QueueConfig,
-    Security,
+    Cluster, Config, Log, LogFormat, NODE_NAME_BYTES_MAX, NodeConfig, OutputConfig, Problem, Problems,
+    QueueConfig, Security,
 };
 
 /// Turns the tree as read into the typed one, or reports everything that is wrong with it.
@@ -34,6 +34,10 @@ pub fn validate(raw: &Raw) -> Result<Config, Problems> {
         limits: found.limits(&raw.limits),
         quotas: quotas(&raw.quotas),
         queues: found.queues(raw),
+        outputs: OutputConfig {
+            allow_networks: found.networks("outputs.allow_networks", &raw.outputs.allow_networks),
+            memory_bytes_max: raw.outputs.memory_bytes_max,
+        },
         log: Log { format: found.log_format(&raw.log.format), filter: found.log_filter(&raw.log.filter) },
         notes: Vec::new(),
     };

@@ -70,8 +70,8 @@ pub(crate) fn letter(message: &QueuedMessage, error: &str, is_received: bool) ->
     with_cause(message, Some(DeadLetterCause { at: clock::now(), error, is_received }))
 }
 
-/// As whom a bridge publishes.
-pub(crate) fn owner_of(space: &SpaceId) -> Principal {
+/// The registry or broker of an output, as whom a bridge publishes.
+pub fn owner_of(space: &SpaceId) -> Principal {
     match space.clone() {
         SpaceId::Registry(id) => Principal::Registry(id),
         SpaceId::Broker(id) => Principal::Broker(id),

@@ -112,7 +112,7 @@ impl Supervisor {
             it.orders.take_if(|(begun, _)| wanted.partitions == 0 || epoch.is_some_and(|now| now != *begun));
             match (&it.orders, epoch) {
                 (Some((_, orders)), _) => {
-                    drop(orders.send_if_modified(|it| std::mem::replace(it, wanted) != wanted))
+                    orders.send_if_modified(|it| std::mem::replace(it, wanted) != wanted);
                 }
                 (None, Some(epoch)) if wanted.partitions != 0 => {
                     let (sender, orders) = watch::channel(wanted);

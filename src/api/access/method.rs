@@ -125,7 +125,8 @@ impl Method {
             (
                 "rookery.admin.v1.SessionService"
                 | "rookery.admin.v1.GroupService"
-                | "rookery.admin.v1.QueueService",
+                | "rookery.admin.v1.QueueService"
+                | "rookery.outputs.v1.OutputService",
                 "List",
             )
             | ("rookery.fleet.v1.StatusService", "ListDevices") => FolderScope::Filtered,
@@ -195,7 +196,8 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
             return (Needed::Action(ApiAction::Change), Relaxation::Publisher);
         }
         // Contents of messages are for editors, here as in a live view.
-        ("rookery.admin.v1.QueueService", "Peek") => Needed::Action(ApiAction::Change),
+        ("rookery.admin.v1.QueueService", "Peek")
+        | ("rookery.outputs.v1.OutputService", "ListDeadLetters") => Needed::Action(ApiAction::Change),
         _ if service.starts_with("yandex.") && INSPECTIONS.contains(&method) => {
             if request.get_field_by_name(VIEW.0).is_some() {
                 return (Needed::Action(ApiAction::Read), Relaxation::View);

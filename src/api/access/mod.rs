@@ -38,7 +38,7 @@ use tower::{Layer, Service};
 
 use self::decision::{AccessRefusal, Verdict};
 use self::method::{Method, Needed};
-use self::named::{names_of, resource_of};
+use self::named::{names_of, output_of, resource_of};
 use super::audit::{AffectedResource, AuditedCall, Auditor};
 use super::consistency::Consistency;
 use super::error::ApiError;
@@ -203,6 +203,9 @@ impl AccessGate {
             let (names, catalog) = (names_of(message), self.tokens.catalog());
             let folder = names.iter().find_map(|name| name.folder(&catalog));
             call.set_resource(&resource_of(message), &catalog);
+            if let Some(output) = output_of(message) {
+                call.resource_name = format!("{}/{output}", call.resource_name);
+            }
             call.folder_id = folder.map(|folder| folder.to_string()).unwrap_or_default();
         }
         if let Verdict::Depends(action) = verdict {

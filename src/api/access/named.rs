@@ -152,6 +152,13 @@ pub fn resource_of(request: &DynamicMessage) -> String {
     text.unwrap_or_default()
 }
 
+/// The output that a request is about, within its registry or broker.
+pub fn output_of(request: &DynamicMessage) -> Option<String> {
+    let is_about_output = request.descriptor().package_name() == "rookery.outputs.v1";
+    let name = request.get_field_by_name("name").filter(|_| is_about_output)?;
+    name.as_str().filter(|name| !name.is_empty()).map(shortened)
+}
+
 fn shortened(text: &str) -> String {
     text.chars().take(ID_CHARACTERS_MAX).collect()
 }

@@ -72,6 +72,9 @@ impl Context {
             Object::Registry(registry) => self.registry(registry),
             Object::Device(device) => self.device(device),
             Object::Broker(broker) => self.broker(broker),
+            Object::Output(_) => {
+                Err(FieldViolation::new("object", "an output must follow a registry or broker"))
+            }
         }
     }
 

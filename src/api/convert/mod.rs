@@ -12,6 +12,7 @@ pub mod fleet;
 pub mod group;
 pub mod message;
 pub mod operation;
+pub mod output;
 pub mod registry;
 pub mod rule;
 pub mod session;

@@ -9,6 +9,7 @@ use rookery_engine::domain::principal::Principal;
 use rookery_engine::store::queues::Queues;
 use rookery_engine::store::{CatalogHandle, MutationContext};
 use rookery_engine::verify::password::PasswordVerifier;
+use rookery_outputs::Outputs;
 use rookery_proto::yandex::cloud::operation as pb;
 use smol_str::SmolStr;
 use tonic::metadata::MetadataMap;
@@ -37,6 +38,8 @@ pub struct Backend {
     pub catalog: CatalogHandle,
     /// The queues of persistent sessions.
     pub queues: Queues,
+    /// The outputs.
+    pub outputs: Arc<Outputs>,
     /// The message path.
     pub publisher: Arc<dyn Publisher>,
     /// Sessions for callers.

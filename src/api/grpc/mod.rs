@@ -5,7 +5,7 @@
 //! * the published API: [`registry`], [`device`] and [`broker`], with what they share in [`owned`]; [`registry_data`],
 //!   [`device_data`] and [`broker_data`] publish; [`operation`] and [`operation_filter`]; [`endpoint`] and
 //!   [`iam_token`], which official clients call first;
-//! * our additions for fleets: [`rule`], [`settings`], [`retained`], [`fleet`], [`message`], [`status`];
+//! * our additions for fleets: [`rule`], [`settings`], [`retained`], [`fleet`], [`message`], [`status`], [`output`];
 //! * for operators: [`cluster`], [`node`], [`session`], [`group`], [`queue`], [`partition`], [`space`],
 //!   [`connection_log`], [`backup`], [`token`], [`access`], [`audit`], [`health`].
 
@@ -28,6 +28,7 @@ pub mod message;
 pub mod node;
 pub mod operation;
 pub mod operation_filter;
+pub mod output;
 pub mod owned;
 pub mod partition;
 pub mod queue;

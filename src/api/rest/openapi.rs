@@ -5,9 +5,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use http_body_util::Full;
-use prost_reflect::{
-    EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, MethodDescriptor,
-};
+use prost_reflect::{EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 use serde_json::{Map, Value as Json, json};
 use tonic::body::Body;
 use tonic::codegen::http::{Response, StatusCode};
@@ -91,7 +89,7 @@ impl SchemaWriter {
             if method.is_server_streaming() { "application/x-ndjson" } else { "application/json" };
         let answer = self.message(&method.output());
         let mut operation = json!({
-            "operationId": operation_id(method),
+            "operationId": operation_id(route),
             "tags": [method.parent_service().full_name()],
             "description": self.comment(&method.parent_service().parent_file(), method.path()),
             "parameters": parameters,
@@ -268,8 +266,9 @@ fn reference(name: &str) -> Json {
 }
 
 /// `DeviceService_Get`; the package too where two services have one name.
-fn operation_id(method: &MethodDescriptor) -> String {
-    format!("{}_{}", method.parent_service().full_name(), method.name()).replace('.', "_")
+fn operation_id(RestRoute { method, number, .. }: &RestRoute) -> String {
+    let suffix = if *number == 0 { String::new() } else { (number + 1).to_string() };
+    format!("{}_{}{suffix}", method.parent_service().full_name(), method.name()).replace('.', "_")
 }
 
 /// Types whose JSON is not that of their fields.
@@ -280,6 +279,7 @@ fn well_known(message: &MessageDescriptor) -> Option<Json> {
         "google.protobuf.FieldMask" => {
             Some(json!({ "type": "string", "description": "Names of fields, with commas between them." }))
         }
+        "google.protobuf.Value" => Some(json!({})),
         "google.protobuf.Any" => Some(json!({
             "type": "object",
             "properties": { "@type": { "type": "string" } },

@@ -22,6 +22,8 @@ pub struct RestRoute {
     template: Template,
     /// Whether the fields that are not in the path are in the body; otherwise they are in the query.
     pub has_body: bool,
+    /// Which of the method's paths this is, from 0.
+    pub number: usize,
     /// The method.
     pub method: MethodDescriptor,
     /// Its path in gRPC.
@@ -133,9 +135,8 @@ impl Routes {
         let option = pool.get_extension_by_name("google.api.http").ok_or("google.api.http is not defined")?;
         let mut routes = Vec::new();
         for method in pool.services().flat_map(|service| service.methods().collect::<Vec<_>>()) {
-            let route =
-                route(&method, &option).map_err(|error| format!("{}: {error}", method.full_name()))?;
-            routes.extend(route);
+            let found = routes_of(&method, &option);
+            routes.extend(found.map_err(|error| format!("{}: {error}", method.full_name()))?);
         }
         // `/a/{id}:verb` before `/a/{id}`, which would take the verb for a part of the id.
         routes.sort_by_key(|route| route.template.suffix.is_empty());
@@ -167,11 +168,10 @@ impl Routes {
     }
 }
 
-/// The route of a method, if it has one.
-fn route(method: &MethodDescriptor, option: &ExtensionDescriptor) -> Result<Option<RestRoute>, String> {
+fn routes_of(method: &MethodDescriptor, option: &ExtensionDescriptor) -> Result<Vec<RestRoute>, String> {
     let options = method.options();
     if !options.has_extension(option) {
-        return Ok(None);
+        return Ok(Vec::new());
     }
     if method.is_client_streaming() {
         return Err("a stream of requests has no form in REST".to_owned());
@@ -179,20 +179,28 @@ fn route(method: &MethodDescriptor, option: &ExtensionDescriptor) -> Result<Opti
     let Value::Message(rule) = options.get_extension(option).into_owned() else {
         return Err("the option is no message".to_owned());
     };
-    let (verb, path) = verb_and_path(&rule).ok_or("has no path")?;
-    let has_body = match text(&rule, "body").as_str() {
+    let more = rule.get_field_by_name("additional_bindings");
+    let more =
+        more.as_deref().and_then(Value::as_list).unwrap_or_default().iter().filter_map(Value::as_message);
+    [&rule].into_iter().chain(more).enumerate().map(|(number, rule)| route(method, number, rule)).collect()
+}
+
+fn route(method: &MethodDescriptor, number: usize, rule: &DynamicMessage) -> Result<RestRoute, String> {
+    let (verb, path) = verb_and_path(rule).ok_or("has no path")?;
+    let has_body = match text(rule, "body").as_str() {
         "" => false,
         "*" => true,
         other => return Err(format!("body {other:?} is more than this server reads")),
     };
     let grpc = format!("/{}/{}", method.parent_service().full_name(), method.name());
-    Ok(Some(RestRoute {
+    Ok(RestRoute {
         verb,
+        number,
         template: Template::parse(&path, method)?,
         has_body,
         method: method.clone(),
         path: grpc.parse().map_err(|error| format!("{grpc}: {error}"))?,
-    }))
+    })
 }
 
 fn verb_and_path(rule: &DynamicMessage) -> Option<(Method, String)> {

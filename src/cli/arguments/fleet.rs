@@ -26,10 +26,10 @@ pub struct ApplyArguments {
     /// Only say what would change
     #[arg(long)]
     pub dry_run: bool,
-    /// Also remove devices and credentials that the file does not have, in registries, devices and brokers that it has
+    /// Also remove devices, outputs and credentials that the file does not have, in registries, devices and brokers that it has
     #[arg(long)]
     pub prune: bool,
-    /// Most devices and credentials that --prune may remove; with more, nothing is changed
+    /// Most devices, outputs and credentials that --prune may remove; with more, nothing is changed
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub deletions_max: u32,
     /// File to which new passwords are added (`generate: true`), as a table; only its owner can read it

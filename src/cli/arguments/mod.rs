@@ -6,7 +6,7 @@
 //! Reading order: [`server`] has `serve` and `demo`. [`target`] and [`credential`] are what [`registry`], [`device`]
 //! and [`broker`] share; [`rule`], [`logs`] and [`presence`] add commands to those, and [`text`] says how files are
 //! read. Then one file per group: [`fleet`], [`import`], [`message`], [`mqtt`], [`cluster`], [`group`], [`queue`],
-//! [`backup`], [`admin`] (operations and tokens), [`audit`].
+//! [`output`], [`backup`], [`admin`] (operations and tokens), [`audit`].
 
 pub mod admin;
 pub mod audit;
@@ -21,6 +21,7 @@ pub mod import;
 pub mod logs;
 pub mod message;
 pub mod mqtt;
+pub mod output;
 pub mod presence;
 pub mod queue;
 pub mod registry;

@@ -200,7 +200,7 @@ fn parse_retain_handling(text: &str) -> Result<RetainHandling, String> {
     }
 }
 
-fn parse_user_property(text: &str) -> Result<(String, String), String> {
+pub(super) fn parse_user_property(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("must be NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
 }

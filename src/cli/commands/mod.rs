@@ -2,7 +2,7 @@
 //!
 //! Reading order: [`list`] and [`change`] are the two shapes of most commands. Then, by subject:
 //! * the fleet: [`registry`] and [`broker`], which share [`space`], [`device`], their [`credential`]s, [`rule`],
-//!   [`export`] (data streams), [`message`];
+//!   [`export`] (data streams), [`message`], [`output`];
 //! * its clients: [`presence`] (who is online, and why not), [`logs`], [`session`], [`group`], [`queue`];
 //! * the cluster: [`health`] judges it for [`status`], [`top`] and [`cluster`]; [`members`], [`leave`] and
 //!   [`rebalance`] change it;
@@ -24,6 +24,7 @@ mod list;
 mod logs;
 mod members;
 pub mod message;
+mod output;
 mod partition;
 mod presence;
 mod queue;

@@ -10,6 +10,7 @@ use serde_json::{Number, json};
 use super::CommandContext;
 use super::cluster::CLUSTER;
 use super::health::{self, nodes};
+use super::output::OutputFindings;
 use crate::arguments::Format;
 use crate::error::CliError;
 use crate::output::table::seconds;
@@ -80,7 +81,7 @@ impl MessageRates {
 }
 
 impl CommandContext {
-    /// Prints the summary; fails if the cluster is not healthy, as `cluster status` does.
+    /// Prints the summary; fails if the cluster is not healthy, as `cluster status` does, or an output needs a look.
     pub async fn status(&mut self) -> Result<(), CliError> {
         let (before, begun) = (self.status_of_all().await?, clock::monotonic());
         tokio::time::sleep(SAMPLE_INTERVAL).await;
@@ -94,12 +95,17 @@ impl CommandContext {
             Err(CliError::Refused { code: tonic::Code::Unimplemented, .. }) => None,
             Err(error) => return Err(error),
         };
-        let summary = Summary { status: &status, fleet: fleet.map(|fleet| (fleet, flow)) };
+        let outputs = self.output_findings().await?;
+        let summary = Summary { status: &status, fleet: fleet.map(|fleet| (fleet, flow)), outputs };
         match self.format {
             Format::Text => write(&summary.text(terminal::width().unwrap_or(WIDTH)))?,
             format => print_object(format, &summary.object(format.spelling()))?,
         }
-        health::verdict(&status)
+        health::verdict(&status)?;
+        match &summary.outputs.problems[..] {
+            [] => Ok(()),
+            problems => Err(CliError::NotDone(problems.join("; "))),
+        }
     }
 }
 
@@ -107,6 +113,7 @@ struct Summary<'a> {
     status: &'a Value,
     /// Who is there and how much flows, if the server reports it.
     fleet: Option<(Value, MessageRates)>,
+    outputs: OutputFindings,
 }
 
 /// The kinds of clients, as fields of the answer.
@@ -123,7 +130,7 @@ impl Summary<'_> {
                 _ => complaint,
             }
         });
-        complaints.collect()
+        complaints.chain(self.outputs.problems.iter().cloned()).collect()
     }
 
     /// What will be wrong soon.
@@ -139,7 +146,7 @@ impl Summary<'_> {
             let day = time.get(..10).filter(|_| *time < soon)?;
             Some(format!("{}: the server's certificate {verb} on {day}", node.text("name")))
         };
-        nodes(self.status).iter().filter_map(ends).collect()
+        nodes(self.status).iter().filter_map(ends).chain(self.outputs.warnings.iter().cloned()).collect()
     }
 
     fn serving(&self) -> usize {
@@ -247,7 +254,11 @@ mod tests {
         let fleet =
             r#"{"devices":{"total":7,"online":5},"registries":{"total":2,"online":1},"brokers":{"total":0}}"#;
         let flow = MessageRates { received: 12.5, sent: 300.0 };
-        Summary { status, fleet: Some((serde_json::from_str(fleet).unwrap(), flow)) }
+        Summary {
+            status,
+            fleet: Some((serde_json::from_str(fleet).unwrap(), flow)),
+            outputs: OutputFindings::default(),
+        }
     }
 
     #[test]

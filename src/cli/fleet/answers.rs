@@ -37,16 +37,18 @@ impl ProgressLine {
     }
 }
 
-/// What became of one object, or of a device that is not in the file.
+/// What became of one object, or of a device or output that is not in the file.
 #[derive(Debug, Clone)]
 pub(super) struct ObjectResult {
-    /// `None` for a device that is not in the file.
+    /// `None` for one that is not in the file.
     pub(super) object: Option<usize>,
     pub(super) change: Change,
     pub(super) details: Vec<String>,
     pub(super) id: String,
     pub(super) name: String,
     pub(super) new_passwords: Vec<String>,
+    /// Whether one that is not in the file is an output.
+    pub(super) is_output: bool,
 }
 
 /// All answers to a call.
@@ -120,6 +122,7 @@ pub(super) async fn call(
                 id: answer.id,
                 name: answer.name,
                 new_passwords: answer.new_passwords,
+                is_output: answer.is_output,
             }),
         }
     }
@@ -134,7 +137,7 @@ fn request(objects: &[Object], index: usize, supplement: &Supplement) -> pb::App
         Some(Message::Registry(registry)) => &mut registry.passwords,
         Some(Message::Device(device)) => &mut device.passwords,
         Some(Message::Broker(broker)) => &mut broker.passwords,
-        None => &mut Vec::new(),
+        Some(Message::Output(_)) | None => &mut Vec::new(),
     };
     for (id, hash) in supplement.hashes.get(&index).into_iter().flatten() {
         for password in passwords.iter_mut().filter(|password| password.id == *id) {

@@ -153,14 +153,15 @@ fn prepare(
     Ok(Supplement { hashes: secrets::hash(passwords, &ProgressLine::new())?, new_ids })
 }
 
-/// The objects for the real run: those that differ, and every registry, because devices belong to the one before them.
-/// To remove what the file does not have, the server must know all that it has.
+/// The objects for the real run: those that differ, and every registry and broker, because devices and outputs belong
+/// to the one before them. To remove what the file does not have, the server must know all that it has.
 fn changed(objects: &[Object], planned: &ApplyResults, is_prune: bool) -> Vec<usize> {
     let differs: std::collections::HashSet<usize> =
         planned.changes.iter().filter_map(|answer| answer.object).collect();
     let is_sent = |index: &usize| {
-        let is_registry = matches!(objects[*index].message.object, Some(Message::Registry(_)));
-        is_prune || is_registry || differs.contains(index)
+        let is_owner =
+            matches!(objects[*index].message.object, Some(Message::Registry(_) | Message::Broker(_)));
+        is_prune || is_owner || differs.contains(index)
     };
     (0..objects.len()).filter(is_sent).collect()
 }

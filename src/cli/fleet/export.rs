@@ -9,6 +9,8 @@ use pb::fleet_object::Object as Message;
 use rookery_engine::domain::log_options::LogLevel;
 use rookery_engine::input::file;
 use rookery_proto::rookery::fleet::v1 as pb;
+use rookery_proto::rookery::outputs::v1::Output;
+use rookery_proto::rookery::outputs::v1::output::Target;
 
 use crate::arguments::Format;
 use crate::arguments::fleet::ExportArguments;
@@ -17,6 +19,7 @@ use crate::error::CliError;
 use crate::output::settings::session_fields;
 use crate::output::value::{Spelling, Value};
 use crate::output::{json, write_bytes, yaml};
+use crate::output_keys;
 use crate::session_settings::GivenSessionSettings;
 
 /// Bytes that are written at once.
@@ -47,7 +50,7 @@ impl CommandContext {
         let mut document = Document::new(matches!(self.format, Format::Json | Format::JsonRest));
         while let Some(object) = objects.message().await.map_err(|status| self.client.failed(status))? {
             if let Some(object) = object.object {
-                document.add(object);
+                document.add(object)?;
             }
             if document.text.len() >= CHUNK_BYTES && !output.write(&std::mem::take(&mut document.text))? {
                 return Ok(());
@@ -113,20 +116,37 @@ enum List {
 struct Document {
     is_json: bool,
     list: Option<List>,
+    /// The last registry, device or broker, with the outputs that have followed it.
+    held: Option<(List, Value, Vec<Value>)>,
     text: String,
 }
 
 impl Document {
     fn new(is_json: bool) -> Self {
-        Self { is_json, list: None, text: if is_json { "{".to_owned() } else { String::new() } }
+        Self { is_json, list: None, held: None, text: if is_json { "{".to_owned() } else { String::new() } }
     }
 
-    fn add(&mut self, object: Message) {
+    fn add(&mut self, object: Message) -> Result<(), CliError> {
         let (list, value) = match object {
             Message::Registry(registry) => (List::Registries, registry_value(registry)),
             Message::Device(device) => (List::Devices, device_value(device)),
             Message::Broker(broker) => (List::Brokers, broker_value(broker)),
+            Message::Output(output) => {
+                let output = output_value(&output)?;
+                self.held.iter_mut().for_each(|(_, _, outputs)| outputs.push(output.clone()));
+                return Ok(());
+            }
         };
+        self.write_held();
+        self.held = Some((list, value, Vec::new()));
+        Ok(())
+    }
+
+    fn write_held(&mut self) {
+        let Some((list, mut value, outputs)) = self.held.take() else { return };
+        if !outputs.is_empty() {
+            value.push("outputs", Value::List(outputs));
+        }
         match self.is_json {
             true => self.add_json(list, &value),
             false => self.add_yaml(list, value),
@@ -174,6 +194,7 @@ impl Document {
     }
 
     fn end(&mut self) {
+        self.write_held();
         self.text.push_str(match (self.is_json, self.list) {
             (false, None) => "registries: []\n",
             (false, _) => "",
@@ -232,6 +253,29 @@ fn broker_value(broker: pb::Broker) -> Value {
     fields.extend(sessions(broker.session_expiry_s, broker.device_queue, broker.backend_queue));
     fields.extend(credentials(broker.certificates, broker.passwords));
     Value::Object(fields.into_iter().flatten().collect())
+}
+
+fn output_value(output: &Output) -> Result<Value, CliError> {
+    let mut value = output_keys::to_value(output)?;
+    as_in_a_file(&mut value);
+    if output.topics.is_empty()
+        && matches!(&output.target, Some(Target::Mqtt(mqtt)) if !mqtt.receive.is_empty())
+    {
+        value.push("topics", Value::List(Vec::new()));
+    }
+    Ok(value)
+}
+
+/// A secret stays on the server, and a size is a whole number.
+fn as_in_a_file(value: &mut Value) {
+    match value {
+        Value::Object(fields) => match &mut fields[..] {
+            [(key, Value::Bool(true))] if key == "set" => "keep".clone_into(key),
+            fields => fields.iter_mut().for_each(|(_, value)| as_in_a_file(value)),
+        },
+        Value::Number(number) => *number = (number.as_f64().unwrap_or_default() as u64).into(),
+        _ => {}
+    }
 }
 
 type Field = Option<(String, Value)>;
@@ -336,7 +380,7 @@ mod tests {
 
     fn written(is_json: bool, objects: Vec<Message>) -> String {
         let mut document = Document::new(is_json);
-        objects.into_iter().for_each(|object| document.add(object));
+        objects.into_iter().for_each(|object| document.add(object).unwrap());
         document.end();
         document.text
     }

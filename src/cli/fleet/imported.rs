@@ -277,6 +277,7 @@ impl ReplacedPasswords {
                         id: device.id.clone(),
                         name: String::new(),
                         new_passwords: Vec::new(),
+                        is_output: false,
                     });
                 }
             }

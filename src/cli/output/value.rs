@@ -116,6 +116,15 @@ impl Value {
         }
     }
 
+    /// Gives a field of an object another value.
+    pub fn replace(&mut self, name: &str, value: Self) {
+        if let Self::Object(fields) = self
+            && let Some((_, known)) = fields.iter_mut().find(|(key, _)| key == name)
+        {
+            *known = value;
+        }
+    }
+
     /// Appends a text field to an object.
     pub fn push_text(&mut self, name: &str, text: &str) {
         self.push(name, Self::Text(text.to_owned()));

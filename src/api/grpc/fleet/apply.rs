@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures::{StreamExt as _, stream};
+use futures::future::ready;
+use futures::{FutureExt as _, StreamExt as _, stream};
 use parking_lot::Mutex;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{
@@ -18,15 +19,20 @@ use rookery_engine::domain::catalog::{
 };
 use rookery_engine::domain::id::{FolderId, OperationId, RegistryId};
 use rookery_engine::store::{CatalogHandle, StoreError, fresh_id};
+use rookery_outputs::OutputError;
 use rookery_proto::google::rpc;
 use rookery_proto::rookery::fleet::v1 as pb;
+use rookery_proto::rookery::fleet::v1::fleet_object::Object;
 use smol_str::SmolStr;
 use tokio::sync::mpsc;
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use super::author::Author;
+use super::outputs::{FileOutputs, ListedOutput};
+use super::target::PutTarget;
 use crate::api::convert::fleet::{Context, Parts};
 use crate::api::error::ApiError;
+use crate::api::grpc::call::Backend;
 use crate::api::validate::FieldViolation;
 
 /// Commands that wait for the disk at once.
@@ -47,7 +53,7 @@ type Answers = mpsc::Sender<Result<pb::ApplyResponse, Status>>;
 
 /// Applies and answers each object, until the client has no more or is gone.
 pub(super) async fn run(
-    catalog: CatalogHandle,
+    backend: Backend,
     author: Author,
     mut requests: Streaming<pb::ApplyRequest>,
     answers: Answers,
@@ -56,25 +62,17 @@ pub(super) async fn run(
         let first = requests.message().await?;
         let missing = || Status::invalid_argument("options: must come first");
         let options = first.and_then(|first| first.options).ok_or_else(missing)?;
-        catalog.until_fleet_format().await.map_err(|format| {
+        backend.catalog.until_fleet_format().await.map_err(|format| {
             let text =
                 "fleet files need format 2; it comes by itself when all members run a release that writes it";
             Status::failed_precondition(format!("the cluster still writes format {format}: {text}"))
         })?;
-        Apply::new(catalog, author, options, answers.clone()).run(requests).await
+        Apply::new(backend, author, options, answers.clone()).run(requests).await
     };
     if let Err(status) = applied.await {
         // The client may have gone.
         let _gone = answers.send(Err(status)).await;
     }
-}
-
-/// Where commands go.
-#[derive(Clone)]
-enum PutTarget {
-    /// A copy that is thrown away.
-    Copy(Arc<Mutex<Catalog>>),
-    Log(CatalogHandle),
 }
 
 /// What all attempts share.
@@ -95,37 +93,25 @@ struct PutAttempt {
     outcome: Result<(Command, PutResult), (Option<Command>, ApiError)>,
 }
 
+/// What has become of an object when it is read.
+enum ReadObject {
+    Tried(PutAttempt),
+    /// It waits for its registry or broker.
+    Output(ListedOutput),
+}
+
 /// One call.
 struct Apply {
     shared: ApplyContext,
     options: pb::ApplyOptions,
     answers: Answers,
     postponed: Vec<(u64, Command, ApiError)>,
+    outputs: FileOutputs,
     registries: HashSet<SmolStr>,
     devices: HashSet<SmolStr>,
     created: u64,
     updated: u64,
     refused: u64,
-}
-
-impl PutTarget {
-    async fn make(&self, command: &Command) -> Result<Outcome, StoreError> {
-        match self {
-            Self::Log(catalog) => catalog.make(command).await,
-            Self::Copy(catalog) => {
-                let mut catalog = catalog.lock();
-                let index = catalog.applied_index();
-                Ok(catalog.apply(index, command.clone(), &mut Vec::new())?)
-            }
-        }
-    }
-
-    fn read<T>(&self, read: impl FnOnce(&Catalog) -> T) -> T {
-        match self {
-            Self::Log(catalog) => catalog.read(read),
-            Self::Copy(catalog) => read(&catalog.lock()),
-        }
-    }
 }
 
 impl ApplyContext {
@@ -196,13 +182,15 @@ impl ApplyContext {
 }
 
 impl Apply {
-    fn new(catalog: CatalogHandle, author: Author, options: pb::ApplyOptions, answers: Answers) -> Self {
+    fn new(backend: Backend, author: Author, options: pb::ApplyOptions, answers: Answers) -> Self {
+        let Backend { catalog, outputs, .. } = backend;
         let machine = match options.dry_run {
             true => PutTarget::Copy(Arc::new(Mutex::new(catalog.view()))),
             false => PutTarget::Log(catalog.clone()),
         };
         let deletions_max = usize::try_from(options.deletions_max).unwrap_or(usize::MAX);
         Self {
+            outputs: FileOutputs::new(outputs, machine.clone(), author.clone()),
             shared: ApplyContext { machine, catalog, author, removals: Arc::default(), deletions_max },
             options,
             answers,
@@ -225,6 +213,7 @@ impl Apply {
         };
         self.take_objects(requests, context).await?;
         self.repeat_postponed().await?;
+        self.put_outputs().await?;
         let deleted = match self.options.prune && self.refused == 0 {
             true => self.prune().await?,
             false => 0,
@@ -243,23 +232,50 @@ impl Apply {
         mut context: Context,
     ) -> Result<(), Status> {
         let (shared, subject) = (self.shared.clone(), self.shared.author.subject());
-        let mut number = 0;
-        let attempts = requests.map(move |request| {
-            let object = request.map(|request| {
-                number += 1;
-                let command = read(&mut context, request).map(|parts| Command::Put(put(parts, &subject)));
-                shared.clone().attempt(number, command)
-            });
-            async move {
-                match object {
-                    Ok(attempt) => Ok(attempt.await),
-                    Err(status) => Err(status),
+        let (mut number, mut last_space) = (0, None);
+        let objects = requests.map(move |request| {
+            let mut request = match request {
+                Ok(request) => request,
+                Err(status) => return ready(Err(status)).left_future(),
+            };
+            number += 1;
+            match (request.object.as_mut().and_then(|it| it.object.as_mut()), last_space) {
+                (Some(Object::Registry(_) | Object::Broker(_)), _) => last_space = Some(number),
+                (Some(Object::Output(keys)), Some(owner)) => {
+                    let listed = ListedOutput { number, owner, keys: Box::new(std::mem::take(keys)) };
+                    return ready(Ok(ReadObject::Output(listed))).left_future();
+                }
+                _ => {}
+            }
+            let command = read(&mut context, request).map(|parts| Command::Put(put(parts, &subject)));
+            shared.clone().attempt(number, command).map(|it| Ok(ReadObject::Tried(it))).right_future()
+        });
+        let mut objects = std::pin::pin!(objects.buffer_unordered(UNDER_WAY_MAX));
+        while let Some(object) = objects.next().await {
+            match object? {
+                ReadObject::Tried(attempt) => self.take(attempt).await?,
+                ReadObject::Output(listed) => {
+                    if let Err((number, error)) = self.outputs.add(listed) {
+                        self.refuse(number, error).await?;
+                    }
                 }
             }
-        });
-        let mut attempts = std::pin::pin!(attempts.buffer_unordered(UNDER_WAY_MAX));
-        while let Some(attempt) = attempts.next().await {
-            self.take(attempt?).await?;
+        }
+        Ok(())
+    }
+
+    async fn put_outputs(&mut self) -> Result<(), Status> {
+        for listed in self.outputs.take_listed() {
+            let number = listed.number;
+            match self.outputs.put(listed).await {
+                Ok(answer) => {
+                    self.created += u64::from(answer.change() == pb::apply_response::Change::Create);
+                    self.updated += u64::from(answer.change() == pb::apply_response::Change::Update);
+                    self.answer(answer).await?;
+                }
+                Err(error) if concerns_all(&error) => return Err(error.into()),
+                Err(error) => self.refuse(number, error).await?,
+            }
         }
         Ok(())
     }
@@ -290,7 +306,7 @@ impl Apply {
         let PutAttempt { number, outcome } = attempt;
         match outcome {
             Ok((command, result)) => {
-                self.remember(&command, &result);
+                self.remember(number, &command, &result);
                 let answer = pb::ApplyResponse {
                     number,
                     change: change_of(result.change).into(),
@@ -311,13 +327,14 @@ impl Apply {
         }
     }
 
-    fn remember(&mut self, command: &Command, result: &PutResult) {
+    fn remember(&mut self, number: u64, command: &Command, result: &PutResult) {
         match result.change {
             PutChange::Unchanged => {}
             PutChange::Created => self.created += 1,
             PutChange::Updated => self.updated += 1,
         }
         let Command::Put(put) = command else { return };
+        self.outputs.note_owner(number, &put.entity, &result.id);
         if !self.options.dry_run {
             let note = |catalog: &Catalog| {
                 self.shared.author.note_put(&put.entity, result.change, &result.id, catalog);
@@ -334,7 +351,7 @@ impl Apply {
 
     async fn refuse(&mut self, number: u64, error: ApiError) -> Result<(), Status> {
         self.refused += 1;
-        let (field, is_denied) = (field_of(&error).to_owned(), matches!(error, ApiError::Denied(_)));
+        let (field, is_denied) = (field_of(&error).to_owned(), error.code() == Code::PermissionDenied);
         let status = Status::from(error);
         if is_denied {
             self.shared.author.note_refusal(&status);
@@ -349,7 +366,8 @@ impl Apply {
         self.answers.send(Ok(answer)).await.map_err(|_gone| Status::cancelled("the client has gone"))
     }
 
-    /// Removes the devices that the file does not mention from the registries that it does. Returns how many.
+    /// Removes the devices and outputs that the file does not mention from the registries and brokers that it does.
+    /// Returns how many.
     async fn prune(&mut self) -> Result<usize, Status> {
         let surplus = self.shared.machine.read(|catalog| {
             let all = PageRequest::first(usize::MAX);
@@ -357,10 +375,14 @@ impl Apply {
             let devices = registries.flat_map(|registry| catalog.devices_of_registry(&registry, &all).items);
             devices.filter(|device| !self.devices.contains(device.id.as_str())).collect::<Vec<_>>()
         });
-        let total = self.shared.removals.load(Ordering::Relaxed) + surplus.len();
+        let outputs = self.outputs.surplus().await?;
+        let count = surplus.len() + outputs.len();
+        let total = self.shared.removals.load(Ordering::Relaxed) + count;
         let is_allowed = total <= self.shared.deletions_max;
-        let count = surplus.len();
         if is_allowed || self.options.dry_run {
+            for output in &outputs {
+                self.answer(self.outputs.delete(output).await?).await?;
+            }
             let (shared, subject) = (self.shared.clone(), self.shared.author.subject());
             let deletions =
                 surplus.into_iter().map(move |device| shared.clone().delete(device, subject.clone()));
@@ -383,7 +405,8 @@ impl Apply {
             return Ok(count);
         }
         let max = self.shared.deletions_max;
-        let text = format!("{total} devices and credentials would be removed, and at most {max} may be");
+        let what = if outputs.is_empty() { "devices" } else { "devices, outputs" };
+        let text = format!("{total} {what} and credentials would be removed, and at most {max} may be");
         Err(Status::failed_precondition(text))
     }
 }
@@ -458,6 +481,9 @@ fn field_of(error: &ApiError) -> &str {
     }
     if let ApiError::Denied(_) = error {
         return "folder_id";
+    }
+    if let ApiError::Output(OutputError::Denied(denied)) = error {
+        return &denied.key;
     }
     if let ApiError::OtherFolder { .. } = error {
         return "id";

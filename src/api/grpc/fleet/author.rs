@@ -125,7 +125,8 @@ impl Author {
         self.note("rookery.audit.FleetService.Apply", ("", ""), None, Err(status));
     }
 
-    fn note(
+    /// Records what the file has done to a resource, given by its id and name.
+    pub fn note(
         &self,
         event_type: &'static str,
         (id, name): (&str, &str),

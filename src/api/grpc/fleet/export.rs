@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use futures::{Stream, stream};
 use rookery_engine::domain::catalog::{Broker, Catalog, Owner, PageRequest, Registry};
+use rookery_engine::domain::principal::SpaceId;
 use rookery_proto::rookery::fleet::v1 as pb;
 use tonic::Status;
 
 use crate::api::convert::fleet::{
     Credentials, broker_to_pb, certificate_to_pb, device_to_pb, password_to_pb, registry_to_pb,
 };
+use crate::api::convert::output::keys_to_pb;
 
 /// Devices that are converted at once.
 const DEVICES_AT_ONCE: usize = 100;
@@ -72,13 +74,21 @@ impl ExportCursor {
                 let rules = self.catalog.rules(&registry.id);
                 let rules = rules.map_or(&[][..], |known| known.rules.list());
                 self.ready.push_back(registry_to_pb(&registry, rules, credentials));
+                self.take_outputs(&SpaceId::Registry(registry.id.clone()));
                 self.devices = Some((registry, PageRequest::first(DEVICES_AT_ONCE)));
             } else {
                 let broker = self.brokers.pop_front()?;
                 let credentials = self.credentials(&Owner::Broker(broker.id.clone()));
-                return Some(broker_to_pb(&broker, credentials));
+                self.ready.push_back(broker_to_pb(&broker, credentials));
+                self.take_outputs(&SpaceId::Broker(broker.id.clone()));
             }
         }
+    }
+
+    fn take_outputs(&mut self, space: &SpaceId) {
+        let outputs =
+            self.catalog.outputs_of(space).map(|it| pb::fleet_object::Object::Output(keys_to_pb(it)));
+        self.ready.extend(outputs.map(|object| pb::FleetObject { object: Some(object) }));
     }
 
     fn take_devices(&mut self, registry: Arc<Registry>, page: &PageRequest) {

@@ -1,11 +1,13 @@
 //! `rookery.fleet.v1.FleetService`.
 //!
-//! Reading order: [`apply`] writes the objects of a fleet file, [`author`] decides which of them the caller may change,
-//! [`export`] streams the whole fleet.
+//! Reading order: [`apply`] writes the objects of a fleet file to a [`target`], and its [`outputs`] last; [`author`]
+//! decides which of them the caller may change; [`export`] streams the whole fleet.
 
 mod apply;
 mod author;
 mod export;
+mod outputs;
+mod target;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -59,7 +61,7 @@ impl FleetService for FleetApi {
         let (answers, answered) = mpsc::channel(ANSWERS_MAX);
         // The API's time limit applies to the first answer, so the work runs in a task that this answer does not wait
         // for.
-        tokio::spawn(apply::run(self.backend.catalog.clone(), author, request.into_inner(), answers).boxed());
+        tokio::spawn(apply::run(self.backend.clone(), author, request.into_inner(), answers).boxed());
         Ok(Response::new(Box::pin(ReceiverStream::new(answered))))
     }
 

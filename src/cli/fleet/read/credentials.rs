@@ -39,25 +39,31 @@ pub enum PasswordLocation {
     Generate,
 }
 
-impl PasswordReference {
-    /// The password itself. The error says why there is none, and nothing of what was read.
-    pub fn obtain(&self) -> Result<Zeroizing<String>, String> {
-        let text = match &self.source {
-            PasswordLocation::Generate => return Ok(generate::password()),
-            PasswordLocation::File(path) => {
-                let text =
-                    file::text(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-                Zeroizing::new(text.trim_end_matches(['\r', '\n']).to_owned())
+impl PasswordLocation {
+    /// What is there, without the end of its last line. The error says nothing of what was read.
+    pub fn read(&self) -> Result<Zeroizing<String>, String> {
+        let text = match self {
+            Self::Generate => generate::password(),
+            Self::File(path) => {
+                file::text(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?
             }
-            PasswordLocation::Variable(name) => match std::env::var(name) {
-                // A shell profile with Windows line endings appends a carriage return to each value.
-                Ok(text) => Zeroizing::new(Zeroizing::new(text).trim_end_matches(['\r', '\n']).to_owned()),
+            Self::Variable(name) => match std::env::var(name) {
+                Ok(text) => Zeroizing::new(text),
                 Err(std::env::VarError::NotPresent) => return Err(format!("the variable {name} is not set")),
                 Err(std::env::VarError::NotUnicode(_)) => {
                     return Err(format!("the variable {name} is no text"));
                 }
             },
         };
+        // A shell profile with Windows line endings appends a carriage return to each value, too.
+        Ok(Zeroizing::new(text.trim_end_matches(['\r', '\n']).to_owned()))
+    }
+}
+
+impl PasswordReference {
+    /// The password itself. The error says why there is none, and nothing of what was read.
+    pub fn obtain(&self) -> Result<Zeroizing<String>, String> {
+        let text = self.source.read()?;
         if text.contains(['\r', '\n']) {
             return Err("must be one line".to_owned());
         }
@@ -201,7 +207,7 @@ pub(super) fn passwords(
 }
 
 /// The one field of several that is there.
-fn one_of<const N: usize>(
+pub(super) fn one_of<const N: usize>(
     fields: &mut Fields,
     keys: [&'static str; N],
     path: &Path<'_>,

@@ -24,7 +24,19 @@ const EXTENSION: &str = "x-";
 /// # Errors
 /// If the path itself cannot be read. What is wrong with its content is among the mistakes.
 pub fn read(path: &FilePath, encoding: Option<TextEncoding>) -> io::Result<FleetFile> {
-    let mut fleet = FleetFile { encoding, ..FleetFile::default() };
+    read_into(FleetFile { encoding, ..FleetFile::default() }, path)
+}
+
+/// As [`read`], for a caller that sends no output to its target and need not have its secrets.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_without_secrets(path: &FilePath) -> io::Result<FleetFile> {
+    read_into(FleetFile { skips_secrets: true, ..FleetFile::default() }, path)
+}
+
+fn read_into(mut fleet: FleetFile, path: &FilePath) -> io::Result<FleetFile> {
+    let encoding = fleet.encoding;
     if path.to_str() == Some("-") {
         let text = document::read_stream(io::stdin().lock(), FILE_BYTES_MAX, encoding)?;
         fleet.take_file("standard input", FilePath::new(""), &text);

@@ -5,10 +5,11 @@
 //! that the server's dry run finds the other mistakes in the same run.
 //!
 //! [`credentials`] reads certificates and passwords, [`source`] what an import has left, [`rules`] topic rules,
-//! [`sessions`] the settings of persistent sessions.
+//! [`sessions`] the settings of persistent sessions, [`outputs`] outputs.
 
 mod credentials;
 mod files;
+mod outputs;
 mod rules;
 mod sessions;
 mod source;
@@ -29,12 +30,12 @@ use rookery_engine::input::document::TextEncoding;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 pub use self::credentials::{PasswordLocation, PasswordReference};
-pub use self::files::read;
+pub use self::files::{read, read_without_secrets};
 use crate::source::ImportSource;
 pub use crate::tree::location::{Location, Mistakes, Path};
 use crate::tree::node::{self, Fields, Node};
 
-const REGISTRY_KEYS: [&str; 18] = [
+const REGISTRY_KEYS: [&str; 19] = [
     "id",
     "name",
     "folder",
@@ -53,10 +54,11 @@ const REGISTRY_KEYS: [&str; 18] = [
     "device_queue",
     "backend_queue",
     "source",
+    "outputs",
 ];
 const DEVICE_KEYS: [&str; 8] =
     ["id", "name", "description", "labels", "topic_aliases", "certificates", "passwords", "created_at"];
-const BROKER_KEYS: [&str; 14] = [
+const BROKER_KEYS: [&str; 15] = [
     "id",
     "name",
     "folder",
@@ -71,6 +73,7 @@ const BROKER_KEYS: [&str; 14] = [
     "session_expiry",
     "device_queue",
     "backend_queue",
+    "outputs",
 ];
 const LOG_KEYS: [&str; 4] = ["level", "off", "group", "folder"];
 const LOG_LEVELS: [&str; 6] = ["trace", "debug", "info", "warn", "error", "fatal"];
@@ -90,7 +93,7 @@ const BLAMED: [&str; 11] = [
     "rules",
 ];
 
-/// A registry, device or broker of a file.
+/// A registry, device, broker or output of a file.
 #[derive(Debug)]
 pub struct Object {
     /// Where it begins.
@@ -101,6 +104,8 @@ pub struct Object {
     pub message: pb::FleetObject,
     /// Where its fields are.
     fields: Vec<(&'static str, Location)>,
+    /// Where those of an output are, by their paths.
+    keys: outputs::KeyLocations,
     /// Passwords without a hash.
     pub passwords: Vec<PasswordReference>,
 }
@@ -109,13 +114,14 @@ impl Object {
     /// One that no file has.
     pub fn unlisted(location: Location, title: String, message: Message) -> Self {
         let message = pb::FleetObject { object: Some(message) };
-        Self { location, title, message, fields: Vec::new(), passwords: Vec::new() }
+        Self { location, title, message, fields: Vec::new(), keys: Vec::new(), passwords: Vec::new() }
     }
 
     /// The position of a field, or of the object.
     pub fn location_of(&self, field: &str) -> Location {
         let field = if field == "folder_id" { "folder" } else { field };
-        self.fields.iter().find(|(known, _)| *known == field).map_or(self.location, |(_, location)| *location)
+        let own = self.fields.iter().find(|(known, _)| *known == field).map(|(_, location)| *location);
+        own.or_else(|| outputs::nearest(&self.keys, field)).unwrap_or(self.location)
     }
 }
 
@@ -134,9 +140,11 @@ pub struct FleetFile {
     registries: usize,
     /// That of the files which are not Unicode.
     encoding: Option<TextEncoding>,
+    /// Whether the secrets of outputs stay unread.
+    skips_secrets: bool,
 }
 
-/// The registry that devices belong to.
+/// The registry or broker that devices and outputs belong to.
 struct Parent {
     /// Its name, or its id.
     word: String,
@@ -210,7 +218,20 @@ impl FleetFile {
 
         self.registries += 1;
         let parent = Parent { word, scope: format!("device of registry {}", self.registries), is_identified };
+        self.outputs(&mut fields, directory, path, &parent);
         self.devices(&mut fields, directory, path, &parent);
+    }
+
+    fn outputs(&mut self, fields: &mut Fields, directory: &FilePath, path: &Path<'_>, parent: &Parent) {
+        let (path, skips_secrets) = (Path::Key(path, "outputs"), self.skips_secrets);
+        let Some(node) = fields.take("outputs") else { return };
+        for (location, output, keys) in
+            outputs::outputs(node, directory, skips_secrets, &path, &mut self.mistakes)
+        {
+            let title = format!("output {}/{}", parent.word, output.name);
+            let object = Object { keys, ..Object::unlisted(location, title, Message::Output(output)) };
+            self.objects.extend(parent.is_identified.then_some(object));
+        }
     }
 
     /// The devices of a registry: its own list, then its files.
@@ -281,6 +302,11 @@ impl FleetFile {
             retained.and_then(|node| node.into_flag(&Path::Key(path, "retained"), &mut self.mistakes));
         self.check_unique(&mut common, format!("broker in folder {folder_id:?}"), path);
         let title = format!("broker {}", common.word());
+        let parent = Parent {
+            word: common.word().to_owned(),
+            scope: String::new(),
+            is_identified: common.is_identified,
+        };
         let EntityFields { location, fields: locations, sources, is_identified, .. } = common;
         let message = Message::Broker(pb::Broker {
             id: common.id,
@@ -301,6 +327,7 @@ impl FleetFile {
         if is_identified {
             self.push(location, title, locations, message, sources);
         }
+        self.outputs(&mut fields, directory, path, &parent);
     }
 
     fn push(
@@ -312,7 +339,7 @@ impl FleetFile {
         passwords: Vec<PasswordReference>,
     ) {
         let message = pb::FleetObject { object: Some(message) };
-        self.objects.push(Object { location, title, message, fields, passwords });
+        self.objects.push(Object { location, title, message, fields, keys: Vec::new(), passwords });
     }
 
     fn common(&mut self, fields: &mut Fields, directory: &FilePath, path: &Path<'_>) -> EntityFields {

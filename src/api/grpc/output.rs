@@ -1,0 +1,251 @@
+//! `rookery.outputs.v1.OutputService`.
+
+use std::sync::Arc;
+
+use rookery_engine::domain::catalog::{Catalog, Command, OutputChange};
+use rookery_engine::domain::id::RegistryId;
+use rookery_engine::domain::output::Output;
+use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::domain::token::{ApiAction, ApiToken};
+use rookery_engine::message_properties;
+use rookery_outputs::dead_letters::{DeadLetterAction, owner_of};
+use rookery_outputs::plan::WantedOutput;
+use rookery_outputs::preview::PreviewQuestion;
+use rookery_proto::rookery::messages::v1::Message;
+use rookery_proto::rookery::node::v1::{answer, question};
+use rookery_proto::rookery::outputs::v1::list_outputs_response::UnservedExport;
+use rookery_proto::rookery::outputs::v1::{self as pb, output_service_server::OutputService};
+use tonic::{Request, Response, Status};
+
+use super::call::{Backend, Call, accept, limit};
+use crate::api::convert::output::{dead_letter, keys_of, keys_to_pb};
+use crate::api::convert::timestamp;
+use crate::api::error::ApiError;
+use crate::api::operators::ask_all;
+use crate::api::output_reports::{NodeParts, OutputStatuses};
+use crate::api::validate::FieldViolation;
+
+/// Stands for a registry that does not exist yet, in a preview.
+const SOME_REGISTRY: &str = "REGISTRY";
+
+/// The service.
+pub struct OutputApi {
+    backend: Backend,
+}
+
+fn space_of(catalog: &Catalog, id: &str) -> Result<SpaceId, Status> {
+    let space = catalog.principal(id).map(|it| it.space()).filter(|space| space.as_str() == id);
+    space.ok_or_else(|| Status::not_found(format!("space_id: there is no registry or broker {id:?}")))
+}
+
+fn allows(token: &ApiToken, action: ApiAction, space: &SpaceId, catalog: &Catalog) -> bool {
+    token.allows(action) || catalog.folder_of(&owner_of(space)).is_some_and(|it| token.allows_in(it, action))
+}
+
+impl OutputApi {
+    /// Serves the outputs of the catalog.
+    pub fn new(backend: Backend) -> Self {
+        Self { backend }
+    }
+
+    fn find(&self, space_id: &str, name: &str) -> Result<Arc<Output>, Status> {
+        self.backend.catalog.read(|catalog| {
+            let output = catalog.require_output(&space_of(catalog, space_id)?, name);
+            Ok(Arc::clone(output.map_err(ApiError::from)?))
+        })
+    }
+
+    async fn with_status(&self, call: &Call, outputs: &[Arc<Output>]) -> Vec<pb::Output> {
+        if outputs.is_empty() {
+            return Vec::new();
+        }
+        let statuses = OutputStatuses::of(&self.backend.outputs, &*self.backend.operators, outputs).await;
+        let catalog = self.backend.catalog.view();
+        let shown = |output: &Arc<Output>| {
+            let is_editor = allows(&call.caller.token, ApiAction::Change, &output.space, &catalog);
+            pb::Output {
+                space_id: output.space.as_str().to_owned(),
+                id: output.id.to_string(),
+                space_name: catalog.name_of(&owner_of(&output.space)).to_owned(),
+                created_at: Some(timestamp(output.created_at)),
+                status: Some(statuses.get(output, is_editor)),
+                ..keys_to_pb(output)
+            }
+        };
+        outputs.iter().map(shown).collect()
+    }
+
+    async fn show(&self, call: &Call, space_id: &str, name: &str) -> Result<Response<pb::Output>, Status> {
+        let shown = self.with_status(call, &[self.find(space_id, name)?]).await;
+        Ok(Response::new(shown.into_iter().next().unwrap_or_default()))
+    }
+
+    async fn change(&self, change: OutputChange) -> Result<(), ApiError> {
+        Ok(self.backend.outputs.change(&Command::ChangeOutput(change)).await?)
+    }
+
+    async fn set_paused(
+        &self,
+        request: Request<pb::OutputName>,
+        is_paused: bool,
+    ) -> Result<Response<pb::Output>, Status> {
+        let (call, pb::OutputName { space_id, name }) = accept(request)?;
+        self.change(OutputChange::Pause(self.find(&space_id, &name)?.id, is_paused)).await?;
+        self.show(&call, &space_id, &name).await
+    }
+
+    async fn change_dead(
+        &self,
+        request: Request<pb::DeadLetterSelection>,
+        action: DeadLetterAction,
+    ) -> Result<Response<pb::MessageCount>, Status> {
+        let (_, pb::DeadLetterSelection { space_id, name, ids }) = accept(request)?;
+        let output = self.find(&space_id, &name)?;
+        let (messages, more) =
+            self.backend.outputs.change_dead(&output, ids, action).await.map_err(ApiError::from)?;
+        Ok(Response::new(pb::MessageCount { messages, more }))
+    }
+}
+
+impl OutputService for OutputApi {
+    async fn put(&self, request: Request<pb::Output>) -> Result<Response<pb::Output>, Status> {
+        let (call, request) = accept(request)?;
+        let (catalog, outputs) = (self.backend.catalog.view(), &self.backend.outputs);
+        let (space, name) = (space_of(&catalog, &request.space_id)?, request.name.clone());
+        let wanted = WantedOutput {
+            space: space.clone(),
+            name: name.clone(),
+            keys: keys_of(request).map_err(ApiError::from)?,
+            is_administrator: call.caller.token.allows(ApiAction::Administer),
+        };
+        let plan = outputs.plan(catalog, wanted).await.map_err(ApiError::from)?;
+        if plan.changes() {
+            let command = outputs.command(&plan, true).await.map_err(ApiError::from)?;
+            outputs.change(&command).await.map_err(ApiError::from)?;
+        }
+        self.show(&call, space.as_str(), &name).await
+    }
+
+    async fn get(&self, request: Request<pb::OutputName>) -> Result<Response<pb::Output>, Status> {
+        let (call, pb::OutputName { space_id, name }) = accept(request)?;
+        self.show(&call, &space_id, &name).await
+    }
+
+    async fn list(
+        &self,
+        request: Request<pb::ListOutputsRequest>,
+    ) -> Result<Response<pb::ListOutputsResponse>, Status> {
+        let (call, pb::ListOutputsRequest { space_id, name }) = accept(request)?;
+        let catalog = self.backend.catalog.view();
+        let only = (!space_id.is_empty()).then(|| space_of(&catalog, &space_id)).transpose()?;
+        let is_meant = |space: &SpaceId| {
+            only.as_ref().is_none_or(|only| only == space)
+                && allows(&call.caller.token, ApiAction::Read, space, &catalog)
+        };
+        let outputs =
+            catalog.outputs().filter(|it| is_meant(&it.space) && (name.is_empty() || it.name == name));
+        let outputs: Vec<_> = outputs.cloned().collect();
+        let unserved = catalog.unserved_exports().filter_map(|export| {
+            let space = SpaceId::Registry(export.registry_id.clone());
+            (name.is_empty() && is_meant(&space)).then(|| UnservedExport {
+                registry_id: export.registry_id.to_string(),
+                registry_name: catalog.name_of(&owner_of(&space)).to_owned(),
+                stream: export.stream.to_string(),
+            })
+        });
+        let unserved_exports = unserved.collect();
+        let outputs = self.with_status(&call, &outputs).await;
+        Ok(Response::new(pb::ListOutputsResponse { outputs, unserved_exports }))
+    }
+
+    async fn delete(&self, request: Request<pb::DeleteOutputRequest>) -> Result<Response<()>, Status> {
+        let (_, pb::DeleteOutputRequest { space_id, name, discard }) = accept(request)?;
+        let output = self.find(&space_id, &name)?;
+        if !discard {
+            self.backend.outputs.check_empty(&output).await.map_err(ApiError::from)?;
+        }
+        self.change(OutputChange::Delete(output.id)).await?;
+        Ok(Response::new(()))
+    }
+
+    async fn preview(
+        &self,
+        request: Request<pb::PreviewRequest>,
+    ) -> Result<Response<pb::PreviewResponse>, Status> {
+        let (_, pb::PreviewRequest { space_id, name, topic, payload, user_properties, output }) =
+            accept(request)?;
+        let space = match (space_id.as_str(), &output) {
+            ("", Some(_)) => SpaceId::Registry(RegistryId::new(SOME_REGISTRY)),
+            (id, _) => self.backend.catalog.read(|catalog| space_of(catalog, id))?,
+        };
+        let output = match output {
+            Some(output) => output,
+            None => keys_to_pb(&*self.find(&space_id, &name)?),
+        };
+        let properties = message_properties::encode(&Message { user_properties, ..Message::default() })
+            .map_err(|error| ApiError::from(FieldViolation::new(error.field, error.rule)))?;
+        let keys = keys_of(output).map_err(ApiError::from)?;
+        let question = PreviewQuestion { space, keys, topic, properties, payload };
+        Ok(Response::new(self.backend.outputs.preview(question).await.map_err(ApiError::from)?))
+    }
+
+    async fn test(&self, request: Request<pb::OutputName>) -> Result<Response<pb::TestResponse>, Status> {
+        let (_, pb::OutputName { space_id, name }) = accept(request)?;
+        let question = question::Question::TestOutput(self.find(&space_id, &name)?.id.0);
+        let take = |answer| if let answer::Answer::TestOutput(test) = answer { Some(test) } else { None };
+        let answers = ask_all(&*self.backend.operators, &question, take).await;
+        let told = answers.told.into_iter().map(|(node, test)| pb::NodeTest { node, ..test });
+        let silent = answers.silent_nodes.into_iter().map(|node| pb::NodeTest {
+            node,
+            ok: false,
+            step: "node".to_owned(),
+            problem: "it does not answer".to_owned(),
+        });
+        Ok(Response::new(pb::TestResponse { nodes: told.chain(silent).collect() }))
+    }
+
+    async fn pause(&self, request: Request<pb::OutputName>) -> Result<Response<pb::Output>, Status> {
+        self.set_paused(request, true).await
+    }
+
+    async fn resume(&self, request: Request<pb::OutputName>) -> Result<Response<pb::Output>, Status> {
+        self.set_paused(request, false).await
+    }
+
+    async fn skip(&self, request: Request<pb::OutputName>) -> Result<Response<pb::MessageCount>, Status> {
+        let (_, pb::OutputName { space_id, name }) = accept(request)?;
+        let output = self.find(&space_id, &name)?;
+        let parts =
+            NodeParts::ask(&*self.backend.operators, &question::Question::SkipOutput(output.id.0)).await;
+        let messages = parts.of(&output).map(|it| it.failing).sum();
+        Ok(Response::new(pb::MessageCount { messages, more: false }))
+    }
+
+    async fn list_dead_letters(
+        &self,
+        request: Request<pb::ListDeadLettersRequest>,
+    ) -> Result<Response<pb::ListDeadLettersResponse>, Status> {
+        let (_, pb::ListDeadLettersRequest { space_id, name, ids, page_size, page_token }) = accept(request)?;
+        let output = self.find(&space_id, &name)?;
+        let page = self.backend.outputs.list_dead(&output, ids, limit(page_size), &page_token).await;
+        let page = page.map_err(ApiError::from)?;
+        Ok(Response::new(pb::ListDeadLettersResponse {
+            dead_letters: page.letters.iter().map(|letter| dead_letter(letter)).collect(),
+            next_page_token: page.next_token,
+        }))
+    }
+
+    async fn retry_dead_letters(
+        &self,
+        request: Request<pb::DeadLetterSelection>,
+    ) -> Result<Response<pb::MessageCount>, Status> {
+        self.change_dead(request, DeadLetterAction::Retry).await
+    }
+
+    async fn delete_dead_letters(
+        &self,
+        request: Request<pb::DeadLetterSelection>,
+    ) -> Result<Response<pb::MessageCount>, Status> {
+        self.change_dead(request, DeadLetterAction::Delete).await
+    }
+}

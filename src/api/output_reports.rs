@@ -1,0 +1,92 @@
+//! How outputs are doing: what their partitions hold, and what every node says of its part.
+
+use std::sync::Arc;
+
+use rookery_engine::clock;
+use rookery_engine::domain::output::Output;
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_outputs::Outputs;
+use rookery_outputs::backlog::OutputBacklogs;
+use rookery_proto::rookery::node::v1::{AskOutputs, OutputReports, answer, output_reports, question};
+use rookery_proto::rookery::outputs::v1 as pb;
+
+use super::convert::timestamp;
+use super::operators::{ClusterAnswers, Operators, ask_all};
+
+/// An output whose oldest message has waited for so long needs a look.
+const BEHIND_S: u64 = 5 * 60;
+
+/// For so long after it has dropped something, too.
+const DROPPED_LATELY_S: u64 = 3600;
+
+/// What the nodes answer to a question about their part of all outputs.
+pub struct NodeParts(ClusterAnswers<OutputReports>);
+
+impl NodeParts {
+    /// Asks all nodes at once.
+    pub async fn ask(operators: &dyn Operators, question: &question::Question) -> Self {
+        let take = |answer| if let answer::Answer::Outputs(reports) = answer { Some(reports) } else { None };
+        Self(ask_all(operators, question, take).await)
+    }
+
+    /// What they say of one output.
+    pub fn of<'a>(&'a self, output: &'a Output) -> impl Iterator<Item = &'a output_reports::Report> {
+        self.0.told.iter().flat_map(|(_, it)| &it.reports).filter(|report| report.id == output.id.0)
+    }
+}
+
+/// The answers about some outputs.
+pub struct OutputStatuses {
+    backlogs: OutputBacklogs,
+    parts: NodeParts,
+}
+
+impl OutputStatuses {
+    /// Asks the partitions and the nodes at the same time, so that those that are silent are waited for once.
+    pub async fn of(outputs: &Outputs, operators: &dyn Operators, meant: &[Arc<Output>]) -> Self {
+        let question = question::Question::Outputs(AskOutputs {});
+        let (backlogs, parts) = tokio::join!(outputs.backlogs(meant), NodeParts::ask(operators, &question));
+        Self { backlogs, parts }
+    }
+
+    /// What a target has said may quote a message, so it is for editors only.
+    pub fn get(&self, output: &Output, is_for_editor: bool) -> pb::OutputStatus {
+        let (backlog, now) = (self.backlogs.get(output), clock::now());
+        let age_s = |at: Timestamp| now.seconds().saturating_sub(at.seconds());
+        let trouble = self.parts.of(output).find(|it| !it.problem.is_empty() && !output.is_paused);
+        let problem = trouble.map(|it| match is_for_editor && !it.answer.is_empty() {
+            true => format!("{}: {}", it.problem, it.answer),
+            false => it.problem.clone(),
+        });
+        let state = match problem {
+            _ if output.is_paused => "paused",
+            Some(_) => "retrying",
+            None => "ok",
+        };
+        let oldest_age_s = backlog.oldest_at.map_or(0, age_s);
+        let is_behind = oldest_age_s >= BEHIND_S && !output.is_paused;
+        let has_dropped = backlog.last_dropped_at.is_some_and(|at| age_s(at) < DROPPED_LATELY_S);
+        let complaints = [
+            is_behind.then(|| format!("is {} minutes behind", oldest_age_s / 60)),
+            (backlog.dead > 0).then(|| {
+                format!("has {} dead letter{}", backlog.dead, if backlog.dead == 1 { "" } else { "s" })
+            }),
+            has_dropped.then(|| "has dropped messages in the last hour".to_owned()),
+        ];
+        pb::OutputStatus {
+            state: state.to_owned(),
+            waiting: backlog.waiting,
+            waiting_bytes: backlog.bytes,
+            oldest_age_s,
+            sent: self.parts.of(output).map(|it| it.sent).sum(),
+            skipped: self.parts.of(output).map(|it| it.skipped).sum(),
+            dead: backlog.dead,
+            dropped: backlog.dropped,
+            last_dropped_at: backlog.last_dropped_at.map(timestamp),
+            problem: problem.unwrap_or_default(),
+            complaints: complaints.into_iter().flatten().collect(),
+            silent_partitions: self.backlogs.silent_partitions.iter().copied().map(u32::from).collect(),
+            silent_nodes: self.parts.0.silent_nodes.clone(),
+        }
+    }
+}

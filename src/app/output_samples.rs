@@ -1,0 +1,62 @@
+//! The metrics of outputs. Each node counts what it has sent, and what waits in the partitions that it leads.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use rookery_engine::domain::queue::QueueId;
+use rookery_engine::observe::metrics::{Family, FamilySource, SampleValue};
+use rookery_engine::store::queues::{GroupBacklog, QueueMetrics};
+use rookery_outputs::Outputs;
+
+use super::parts::ListenerParts;
+
+/// Every node has the series of every output, so that none comes and goes as partitions move.
+pub fn source(parts: &ListenerParts<'_>) -> FamilySource {
+    let (catalog, queues, outputs) = (parts.store.catalog(), parts.store.queues(), Arc::clone(parts.outputs));
+    Arc::new(move || {
+        let ids: Vec<_> = catalog.read(|it| it.outputs().map(|it| (it.id, it.dead_letters())).collect());
+        let backlogs = queues.metrics().outputs.lock().clone();
+        let of_queue = |id| backlogs.get(id).copied().unwrap_or_default();
+        let gauge = |name, help, read: fn(GroupBacklog, GroupBacklog) -> u64| {
+            let values = ids.iter().map(|(id, dead)| {
+                (vec![("output", id.to_string())], SampleValue::Gauge(read(of_queue(id), of_queue(dead))))
+            });
+            Family { name, help, values: values.collect() }
+        };
+        vec![
+            messages(&outputs, queues.metrics()),
+            gauge(
+                "rookery_output_waiting_messages",
+                "Messages of an `output` in the partitions that this node leads",
+                |waiting, _| waiting.messages,
+            ),
+            gauge(
+                "rookery_output_oldest_age_seconds",
+                "Age of the oldest message of an `output` in the partitions that this node leads",
+                |waiting, _| waiting.oldest_seconds,
+            ),
+            gauge(
+                "rookery_output_dead_letters",
+                "Dead letters of an `output` in the partitions that this node leads",
+                |_, dead| dead.messages,
+            ),
+        ]
+    })
+}
+
+fn messages(outputs: &Outputs, metrics: &QueueMetrics) -> Family {
+    let dropped = |id: QueueId| metrics.dropped_of_outputs.lock().get(&id).copied().unwrap_or_default();
+    let values = outputs.health().into_iter().flat_map(|(id, it)| {
+        let counted =
+            [("sent", &it.sent), ("skipped", &it.skipped), ("dead", &it.dead), ("received", &it.received)];
+        let counted = counted.map(|(result, count)| (result, count.load(Ordering::Relaxed)));
+        counted.into_iter().chain([("dropped", dropped(id))]).map(move |(result, count)| {
+            (vec![("output", id.to_string()), ("result", result.to_owned())], SampleValue::Counter(count))
+        })
+    });
+    Family {
+        name: "rookery_output_messages",
+        help: "Messages of an `output` by `result`",
+        values: values.collect(),
+    }
+}

@@ -1,0 +1,364 @@
+//! `rookery output`.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use prost_reflect::DynamicMessage;
+use rookery_engine::domain::plain_text::one_line;
+use rookery_proto::rookery::outputs::v1 as pb;
+use serde_json::{Value as Json, json};
+
+use super::CommandContext;
+use super::list::note_more;
+use super::message::row;
+use super::queue::note_silent_partitions;
+use super::session::PAGE_MAX;
+use crate::arguments::Format;
+use crate::arguments::output::{
+    DeadLetterCommand, NamedOutput, OutputCommand, OutputOwner, PreviewArguments, SomeDeadLetters,
+};
+use crate::arguments::target::Reference;
+use crate::error::CliError;
+use crate::mqtt::properties::object;
+use crate::output::table::{Column, ID, NAME};
+use crate::output::value::{Spelling, Value};
+use crate::output::{counted, note, print_facts, print_object, write};
+use crate::resource::{BROKER, Pages, REGISTRY, entries, id_in, typed};
+
+const OUTPUTS: &str = "rookery.outputs.v1.OutputService";
+
+const COLUMNS: &[Column] = &[
+    NAME,
+    Column::new("OF", "space_name").place(1),
+    Column::new("STATE", "state"),
+    Column::new("WAITING", "waiting"),
+    Column::new("OLDEST", "oldest"),
+    Column::new("DEAD", "dead"),
+    Column::new("PROBLEM", "problem"),
+];
+
+const TEST_COLUMNS: &[Column] = &[
+    Column::new("NODE", "node"),
+    Column::new("OK", "ok"),
+    Column::new("STEP", "step"),
+    Column::new("PROBLEM", "problem"),
+];
+
+const DEAD_COLUMNS: &[Column] = &[
+    ID,
+    Column::new("TOPIC", "topic").place(2),
+    Column::new("PAYLOAD", "payload"),
+    Column::new("ERROR", "error"),
+    Column::new("FAILED AT", "since").place(1),
+];
+
+/// What `rookery status` says of outputs.
+#[derive(Debug, Default)]
+pub(super) struct OutputFindings {
+    pub problems: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+impl CommandContext {
+    /// Runs one command.
+    pub async fn output(&mut self, command: &OutputCommand) -> Result<(), CliError> {
+        match command {
+            OutputCommand::Create { output, topics, http } => self.create_output(output, topics, http).await,
+            OutputCommand::List(owner) => self.list_outputs(owner).await,
+            OutputCommand::Get(output) => self.show_output("Get", output).await,
+            OutputCommand::Pause(output) => self.show_output("Pause", output).await,
+            OutputCommand::Resume(output) => self.show_output("Resume", output).await,
+            OutputCommand::Preview(arguments) => {
+                let request = self.name_output(&arguments.output).await?;
+                self.preview(request, arguments).await
+            }
+            OutputCommand::Test(output) => self.test_output(output).await,
+            OutputCommand::Skip(output) => {
+                let request = self.name_output(output).await?;
+                print_facts(self.format, &self.client.call(OUTPUTS, "Skip", request).await?)
+            }
+            OutputCommand::Dead(DeadLetterCommand::List { letters, limit }) => {
+                self.list_dead_letters(letters, limit.limit).await
+            }
+            OutputCommand::Dead(DeadLetterCommand::Retry(letters)) => {
+                self.change_dead_letters("RetryDeadLetters", letters).await
+            }
+            OutputCommand::Dead(DeadLetterCommand::Delete { letters, confirmed }) => {
+                let which = if letters.ids.is_empty() { "all" } else { "these" };
+                confirmed
+                    .ask(&format!("Delete {which} dead letters of {}?", one_line(&letters.output.name)))?;
+                self.change_dead_letters("DeleteDeadLetters", letters).await
+            }
+            OutputCommand::Delete { output, discard, confirmed } => {
+                let mut request = self.name_output(output).await?;
+                if *discard {
+                    confirmed.ask(&format!(
+                        "Delete {} with all messages that it holds?",
+                        one_line(&output.name)
+                    ))?;
+                }
+                request["discard"] = json!(discard);
+                self.client.call(OUTPUTS, "Delete", request).await.map(drop)
+            }
+        }
+    }
+
+    /// The id of the registry or broker, if one is given.
+    pub(crate) async fn output_owner(&mut self, owner: &OutputOwner) -> Result<Option<String>, CliError> {
+        let given = [
+            (&REGISTRY, owner.registry_id.clone().map(Reference::Id)),
+            (&REGISTRY, owner.registry_name.clone().map(Reference::Name)),
+            (&BROKER, owner.broker_id.clone().map(Reference::Id)),
+            (&BROKER, owner.broker_name.clone().map(Reference::Name)),
+        ];
+        match given.into_iter().find_map(|(kind, reference)| Some((kind, reference?))) {
+            Some((kind, reference)) => kind.id_as_known(&mut self.client, &reference).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    async fn outputs_named(&mut self, space_id: &str, name: &str) -> Result<Vec<pb::Output>, CliError> {
+        let answer = self.client.call(OUTPUTS, "List", json!({ "space_id": space_id, "name": name })).await?;
+        Ok(typed::<pb::ListOutputsResponse>(&answer)?.outputs)
+    }
+
+    /// The fields by which a request names an output.
+    async fn name_output(&mut self, NamedOutput { name, owner }: &NamedOutput) -> Result<Json, CliError> {
+        if let Some(space_id) = self.output_owner(owner).await? {
+            return Ok(json!({ "space_id": space_id, "name": name }));
+        }
+        match &self.outputs_named("", name).await?[..] {
+            [] => Err(CliError::NotDone(format!("there is no output {name:?}; see `rookery output list`"))),
+            [only] => Ok(json!({ "space_id": only.space_id, "name": name })),
+            several => {
+                let owners = several.iter().map(owner_word).collect::<Vec<_>>().join(", ");
+                let text =
+                    format!("{owners} each have an output {name:?}: add --registry-name or --broker-name");
+                Err(CliError::NotDone(text))
+            }
+        }
+    }
+
+    /// The registry or broker of the folder, if there is just one.
+    async fn only_space(&mut self) -> Result<String, CliError> {
+        let mut spaces = Vec::new();
+        for (kind, field) in [(&REGISTRY, "registries"), (&BROKER, "brokers")] {
+            let request = json!({ "folder_id": self.client.folder_id(), "page_size": 2 });
+            spaces.extend(entries(&self.client.call(kind.service, "List", request).await?, field));
+        }
+        match &spaces[..] {
+            [only] => id_in(only),
+            _ => Err(CliError::NotDone(
+                "--registry-name or --broker-name must say whose output it is".to_owned(),
+            )),
+        }
+    }
+
+    async fn create_output(
+        &mut self,
+        output: &NamedOutput,
+        topics: &[String],
+        url: &str,
+    ) -> Result<(), CliError> {
+        let space_id = match self.output_owner(&output.owner).await? {
+            Some(id) => id,
+            None => self.only_space().await?,
+        };
+        // The call would replace it, with all its keys.
+        if !output.name.is_empty() && !self.outputs_named(&space_id, &output.name).await?.is_empty() {
+            let text = format!("there is an output {:?} already; `rookery apply` changes it", output.name);
+            return Err(CliError::NotDone(text));
+        }
+        let request =
+            json!({ "space_id": space_id, "name": output.name, "topics": topics, "http": { "url": url } });
+        let answer = self.client.call(OUTPUTS, "Put", request).await?;
+        print_object(self.format, &shown(&answer, self.format.spelling())?)
+    }
+
+    async fn show_output(&mut self, method: &str, output: &NamedOutput) -> Result<(), CliError> {
+        let request = self.name_output(output).await?;
+        let answer = self.client.call(OUTPUTS, method, request).await?;
+        note_silence(&typed(&answer)?);
+        print_object(self.format, &shown(&answer, self.format.spelling())?)
+    }
+
+    async fn list_outputs(&mut self, owner: &OutputOwner) -> Result<(), CliError> {
+        let space_id = self.output_owner(owner).await?.unwrap_or_default();
+        let answer = self.client.call(OUTPUTS, "List", json!({ "space_id": space_id })).await?;
+        let list: pb::ListOutputsResponse = typed(&answer)?;
+        list.outputs.first().into_iter().for_each(note_silence);
+        let rows = match self.format {
+            Format::Text => Ok(list.outputs.iter().map(list_row).collect()),
+            format => entries(&answer, "outputs").iter().map(|it| shown(it, format.spelling())).collect(),
+        };
+        self.print_rows(COLUMNS, rows?)?;
+        unserved(&list).for_each(|text| note(&format!("note: {}", one_line(&text))));
+        Ok(())
+    }
+
+    /// Prints what becomes of a message. `request` names the output, or has its keys.
+    pub(crate) async fn preview(
+        &mut self,
+        mut request: Json,
+        message: &PreviewArguments,
+    ) -> Result<(), CliError> {
+        let properties =
+            message.user_properties.iter().map(|(name, value)| json!({ "name": name, "value": value }));
+        request["user_properties"] = properties.collect();
+        request["topic"] = json!(message.topic);
+        request["payload"] = json!(STANDARD.encode(&message.message));
+        let answer = self.client.call(OUTPUTS, "Preview", request).await?;
+        let preview: pb::PreviewResponse = typed(&answer)?;
+        if self.format == Format::Text {
+            preview.records.iter().try_for_each(|record| write(&format!("{}\n", record.trim_end())))?;
+            if !preview.skipped.is_empty() {
+                write(&format!("no record: {}\n", one_line(&preview.skipped)))?;
+            }
+            preview
+                .missing_keys
+                .iter()
+                .for_each(|key| note(&format!("note: missing key in {}", one_line(key))));
+        } else {
+            print_facts(self.format, &answer)?;
+        }
+        match preview.error.as_str() {
+            "" => Ok(()),
+            error => Err(CliError::NotDone(format!("it would become a dead letter: {error}"))),
+        }
+    }
+
+    async fn test_output(&mut self, output: &NamedOutput) -> Result<(), CliError> {
+        let request = self.name_output(output).await?;
+        let answer = self.client.call(OUTPUTS, "Test", request).await?;
+        self.print_flattened(TEST_COLUMNS, &entries(&answer, "nodes"))?;
+        match typed::<pb::TestResponse>(&answer)?.nodes.into_iter().find(|node| !node.ok) {
+            Some(pb::NodeTest { node, step, problem, .. }) => {
+                Err(CliError::NotDone(format!("{node} fails at the step {step}: {problem}")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    async fn list_dead_letters(&mut self, letters: &SomeDeadLetters, limit: u32) -> Result<(), CliError> {
+        let mut request = self.name_output(&letters.output).await?;
+        request["ids"] = json!(letters.ids);
+        let pages = Pages::of_service(OUTPUTS, "ListDeadLetters", "dead_letters", request);
+        let (found, more) = pages.take(&mut self.client, limit, PAGE_MAX).await?;
+        let rows = found.iter().map(|letter| dead_letter(letter, self.format));
+        self.print_rows(DEAD_COLUMNS, rows.collect::<Result<_, _>>()?)?;
+        if more {
+            note_more(limit);
+        }
+        Ok(())
+    }
+
+    async fn change_dead_letters(&mut self, method: &str, letters: &SomeDeadLetters) -> Result<(), CliError> {
+        let mut request = self.name_output(&letters.output).await?;
+        request["ids"] = json!(letters.ids);
+        let answer = self.client.call(OUTPUTS, method, request).await?;
+        print_facts(self.format, &answer)?;
+        // It is not repeated here: letters that fail again would be retried for ever.
+        match typed(&answer)? {
+            pb::MessageCount { more: false, .. } => Ok(()),
+            pb::MessageCount { messages, .. } => {
+                let done = counted(messages, "dead letter");
+                Err(CliError::NotDone(format!("time ran out after {done}; run it again for the rest")))
+            }
+        }
+    }
+
+    /// What needs a look.
+    pub(super) async fn output_findings(&mut self) -> Result<OutputFindings, CliError> {
+        let list: pb::ListOutputsResponse = match self.client.call(OUTPUTS, "List", json!({})).await {
+            Ok(answer) => typed(&answer)?,
+            // A node of an earlier release has no outputs, and tells only editors that it lacks a method.
+            Err(CliError::Refused {
+                code: tonic::Code::Unimplemented | tonic::Code::PermissionDenied,
+                ..
+            }) => {
+                return Ok(OutputFindings::default());
+            }
+            Err(error) => return Err(error),
+        };
+        let problems = list.outputs.iter().filter_map(|output| {
+            let status = output.status.as_ref().filter(|status| !status.complaints.is_empty())?;
+            let (complaints, colon) =
+                (status.complaints.join(", "), if status.problem.is_empty() { "" } else { ": " });
+            Some(format!(
+                "output {}/{} {complaints}{colon}{}",
+                owner_word(output),
+                output.name,
+                status.problem
+            ))
+        });
+        Ok(OutputFindings { problems: problems.collect(), warnings: unserved(&list).collect() })
+    }
+}
+
+fn owner_word(output: &pb::Output) -> &str {
+    if output.space_name.is_empty() { &output.space_id } else { &output.space_name }
+}
+
+fn unserved(list: &pb::ListOutputsResponse) -> impl Iterator<Item = String> {
+    list.unserved_exports.iter().map(|export| {
+        let registry =
+            if export.registry_name.is_empty() { &export.registry_id } else { &export.registry_name };
+        format!("no output serves the export of {registry} to the stream {}", export.stream)
+    })
+}
+
+fn note_silence(output: &pb::Output) {
+    let Some(status) = &output.status else { return };
+    note_silent_partitions(status.silent_partitions.clone());
+    for node in &status.silent_nodes {
+        note(&format!(
+            "note: no answer from {node}: what it has sent, and whether it is retrying, is not shown"
+        ));
+    }
+}
+
+fn part(message: &DynamicMessage, field: &str) -> Option<DynamicMessage> {
+    message.get_field_by_name(field)?.as_message().cloned()
+}
+
+/// The keys that are set, and all figures of the status.
+fn shown(output: &DynamicMessage, spelling: Spelling) -> Result<Value, CliError> {
+    let mut value = Value::from_message(output, spelling)?;
+    if let Some(status) = part(output, "status") {
+        value.replace("status", Value::facts(&status, spelling)?);
+    }
+    Ok(value)
+}
+
+fn list_row(output: &pb::Output) -> Value {
+    let status = output.status.clone().unwrap_or_default();
+    let oldest = match status.oldest_age_s {
+        _ if status.waiting == 0 => "-".to_owned(),
+        seconds @ 0..120 => format!("{seconds}s"),
+        seconds @ 120..7200 => format!("{}m", seconds / 60),
+        seconds => format!("{}h", seconds / 3600),
+    };
+    let cells = [
+        ("name", output.name.clone()),
+        ("space_name", owner_word(output).to_owned()),
+        ("state", status.state),
+        ("waiting", status.waiting.to_string()),
+        ("oldest", oldest),
+        ("dead", status.dead.to_string()),
+        ("problem", status.problem),
+    ];
+    Value::Object(cells.map(|(name, text)| (name.to_owned(), Value::Text(text))).into())
+}
+
+fn dead_letter(letter: &DynamicMessage, format: Format) -> Result<Value, CliError> {
+    let mut value = Value::from_message(letter, format.spelling())?;
+    let Some(message) = part(letter, "message") else { return Ok(value) };
+    if format != Format::Text {
+        value.replace("message", object(&message, format.spelling())?);
+        return Ok(value);
+    }
+    let mut cells = row(&message)?;
+    for (cell, field) in [("id", "id"), ("error", "error"), ("since", "time")] {
+        cells.push_text(cell, value.text(field));
+    }
+    Ok(cells)
+}

@@ -1,0 +1,73 @@
+//! `rookery output preview --file`: an output that is still being written.
+
+use std::path::Path;
+
+use pb::fleet_object::Object as Message;
+use rookery_proto::rookery::fleet::v1 as pb;
+use serde_json::json;
+
+use super::answers::ApplyResults;
+use super::{read, report};
+use crate::arguments::output::{OutputOwner, PreviewArguments};
+use crate::commands::CommandContext;
+use crate::error::CliError;
+use crate::output_keys;
+
+impl CommandContext {
+    /// Prints what an output of a fleet file would make of a message.
+    ///
+    /// # Errors
+    /// [`CliError`]; what is wrong with the file was printed before.
+    pub async fn preview_file(&mut self, arguments: &PreviewArguments, file: &Path) -> Result<(), CliError> {
+        let fleet = read::read_without_secrets(file).map_err(CliError::reading(file))?;
+        if fleet.mistakes.count() > 0 {
+            report::mistakes(self.format, &ApplyResults::default(), &fleet.mistakes)?;
+            return Err(CliError::NotDone("the file has mistakes".to_owned()));
+        }
+        let (name, mut owner, mut found) = (&arguments.output.name, None, Vec::new());
+        for object in fleet.objects.iter().filter_map(|it| it.message.object.as_ref()) {
+            let given = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+            match object {
+                Message::Registry(it) => {
+                    let (registry_id, registry_name) = (given(&it.id), given(&it.name));
+                    owner = Some(OutputOwner { registry_id, registry_name, ..OutputOwner::default() });
+                }
+                Message::Broker(it) => {
+                    let (broker_id, broker_name) = (given(&it.id), given(&it.name));
+                    owner = Some(OutputOwner { broker_id, broker_name, ..OutputOwner::default() });
+                }
+                Message::Output(output) if output.name == *name => {
+                    let meant = owner.clone().filter(|owner| is_meant(&arguments.output.owner, owner));
+                    found.extend(meant.map(|owner| (owner, output)));
+                }
+                Message::Output(_) | Message::Device(_) => {}
+            }
+        }
+        let (owner, output) = match &found[..] {
+            [only] => only,
+            [] => return Err(CliError::NotDone(format!("the file has no output {name:?}"))),
+            _ => {
+                let text =
+                    format!("the file has several outputs {name:?}: add --registry-name or --broker-name");
+                return Err(CliError::NotDone(text));
+            }
+        };
+        let space_id = match self.output_owner(owner).await {
+            // The file is yet to create it.
+            Err(CliError::NotFound { .. } | CliError::Refused { code: tonic::Code::NotFound, .. }) => None,
+            known => known?,
+        };
+        let output = output_keys::to_value(output)?;
+        self.preview(json!({ "space_id": space_id.unwrap_or_default(), "output": output }), arguments).await
+    }
+}
+
+fn is_meant(asked: &OutputOwner, owner: &OutputOwner) -> bool {
+    let pairs = [
+        (&asked.registry_id, &owner.registry_id),
+        (&asked.registry_name, &owner.registry_name),
+        (&asked.broker_id, &owner.broker_id),
+        (&asked.broker_name, &owner.broker_name),
+    ];
+    pairs.into_iter().all(|(asked, known)| asked.is_none() || asked == known)
+}
