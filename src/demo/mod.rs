@@ -4,12 +4,13 @@
 //! Everything goes through the public listeners: the API with the administrator's token, and MQTT over TLS with a
 //! certificate and with passwords. Nothing here touches the inside of the node.
 //!
-//! Reading order: [`fleet`] creates the first devices, [`story`] exchanges their messages, [`life`] keeps a larger
-//! fleet busy.
+//! Reading order: [`fleet`] creates the first devices, [`story`] exchanges their messages, of which an output
+//! sends one to the [`webhook`]; [`life`] keeps a larger fleet busy.
 
 mod fleet;
 mod life;
 mod story;
+mod webhook;
 
 use std::fs;
 use std::io::Write as _;
@@ -21,6 +22,7 @@ use rookery_cli::arguments::server::DemoArguments;
 use rookery_cli::arguments::{ClientArguments, Format};
 use rookery_cli::error::CliError;
 use rookery_cli::next;
+use webhook::Webhook;
 
 use crate::app::{self, RunningNode};
 use crate::config::{Config, Flags, Problems, Sources, load};
@@ -104,7 +106,9 @@ async fn perform(arguments: &DemoArguments, config: &Config, node: &RunningNode)
     say(&format!("  MQTT over TLS at {mqtts}, API at {api}"))?;
     let fleet = DemoFleet::create(&client, &config.node.data_dir).await?;
     fleet.introduce()?;
+    let webhook = Webhook::start(&client, &fleet).await?;
     story::tell(&client, mqtts, &fleet).await?;
+    webhook.tell().await?;
     if arguments.once {
         return say("Everything was delivered.");
     }

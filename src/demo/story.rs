@@ -17,7 +17,7 @@ use super::fleet::DemoFleet;
 use super::{DemoError, say};
 
 /// How long a message may take before the demo gives up.
-const WAIT_MAX: Duration = Duration::from_secs(20);
+pub const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// Telemetry goes up, a command comes down, both with QoS 1.
 pub async fn tell(client: &ClientArguments, mqtts: SocketAddr, fleet: &DemoFleet) -> Result<(), DemoError> {

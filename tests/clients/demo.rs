@@ -99,4 +99,5 @@ fn once_ends_by_itself_after_telemetry_and_a_command() {
     let text = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(0), "{text}{}", String::from_utf8_lossy(&output.stderr));
     assert!(text.contains("21.5") && text.contains("$me/device/commands/open  40"), "{text}");
+    assert!(text.contains(r#"{"device":"thermometer","reading":21.5}"#), "{text}");
 }
