@@ -26,7 +26,7 @@ pub fn sources(store: &Store) -> (Source, FamilySource) {
             gauge("groups", "Groups of the whole cluster", catalog.group_count() as u64),
             gauge(
                 "partitions",
-                "Partitions of the cluster; 0 before the first persistent session",
+                "Partitions of the cluster; 0 before the first persistent session or output",
                 all.partitions.into(),
             ),
             gauge(

@@ -353,6 +353,12 @@ mod tests {
 
     use super::*;
 
+    #[rustfmt::skip]
+    const WORDS: [&str; 30] = [
+        "json", ".t", ".s", ".big", ".n.l", "[", "]", "(", ")", "{", "}", ":", ",", "?", "-", "+", "*", "/", "%", "0",
+        "9223372036854775807", "1e308", "'é'", "size(", "int(", "has(", "timestamp(", "duration(", "from_unix(", " in ",
+    ];
+
     /// Compiling needs a deeper stack than a test has.
     fn compile(source: &str) -> Result<Expression, SyntaxError> {
         let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
@@ -396,6 +402,15 @@ mod tests {
             ["json.s * 2", "1 / 0", "json.big + 1", "from_unix(1700000000000)", "text", "1e308 * 10"]
         {
             assert!(matches!(evaluate(source), Err(NoValue::Failed(_))), "{source}");
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn no_text_panics(words in proptest::collection::vec(proptest::sample::select(&WORDS[..]), 0..9), any in ".{0,20}") {
+            for source in [words.concat(), any].iter().filter(|source| compile(source).is_ok()) {
+                let _either = evaluate(source);
+            }
         }
     }
 

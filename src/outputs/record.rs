@@ -372,3 +372,59 @@ impl Evaluation<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rookery_engine::domain::id::{DeviceId, RegistryId};
+    use rookery_engine::domain::queue::envelope::{IdAuthor, IdMint};
+    use rookery_engine::domain::timestamp::Timestamp;
+    use rookery_engine::mqtt::qos::QoS;
+
+    use super::*;
+
+    fn records(format: &str, payload: &[u8]) -> Vec<OutputRecord> {
+        let space = SpaceId::Registry(RegistryId::new("r"));
+        let keys = json!({ "format": format, "http": { "url": "https://example.com" } });
+        let renderer =
+            Renderer::new(Arc::new(Definition::read(&keys, &space).unwrap()), space, String::new());
+        let (at, payload) =
+            (Timestamp::from_nanoseconds(0x1849_e505_535f_ea2f), Bytes::copy_from_slice(payload));
+        let message =
+            QueuedMessage::new(at, "$devices/d/events".into(), QoS::AtLeastOnce, Bytes::new(), payload);
+        let message = message.enveloped(&IdMint::default(), IdAuthor::Node(1), Some(&DeviceId::new("d")));
+        renderer.render(&message, &Catalog::default()).unwrap().records
+    }
+
+    fn record(format: &str, payload: &[u8]) -> Json {
+        serde_json::from_slice(&records(format, payload)[0].body).unwrap()
+    }
+
+    #[test]
+    fn u_i1_u_i2_u_i3_an_event_of_a_trigger_is_that_of_the_original() {
+        let event = record("trigger", b"Test data");
+        assert_eq!(event["event_metadata"]["event_id"], "1849e505535fea2f00");
+        assert_eq!(event["event_metadata"]["created_at"], "2025-06-17T17:35:41.246540335Z");
+        let details = json!({ "registry_id": "r", "device_id": "d", "mqtt_topic": "$devices/d/events", "payload": "VGVzdCBkYXRh" });
+        assert_eq!(event["details"], details);
+    }
+
+    #[test]
+    fn u_i6_a_record_of_an_export_is_base64_only_if_it_is_no_text() {
+        let expected = |payload, is_base64| json!({ "device_id": "d", "mqtt_topic": "$devices/d/events", "payload": payload, "is_base64": is_base64 });
+        assert_eq!(record("record", b"21.5"), expected("21.5", false));
+        assert_eq!(record("record", b"\xff"), expected("/w==", true));
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn any_payload_gives_one_line_of_json(
+            text in r#"[\[\]{}",:\\ \n\r\x00u0-9e.-]{0,12}"#,
+            bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..12),
+        ) {
+            for payload in [text.as_bytes(), &bytes] {
+                let body = &records("json", payload)[0].body;
+                proptest::prop_assert!(serde_json::from_slice::<Json>(body).is_ok() && !body.contains(&b'\n'));
+            }
+        }
+    }
+}

@@ -10,7 +10,7 @@ use crate::repository::{Finding, Source, report, sources};
 use crate::tokens::Path;
 
 /// Where the code of the product lies, inner folders first.
-const PACKAGES: [&str; 4] = ["src/cli", "src/engine", "src", "cluster/src"];
+const PACKAGES: [&str; 5] = ["src/cli", "src/engine", "src/outputs", "src", "cluster/src"];
 
 /// Modules with fewer words than this are looked into: the package, and the modules at its top.
 const DEPTH: usize = 3;

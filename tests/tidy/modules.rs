@@ -7,16 +7,17 @@ use crate::tokens::Path;
 
 /// The modules of `src/` by rank. A module imports modules of lower rank only; equal ranks do not see each other.
 /// (`run` is the edge of the program and `main` the binary's entry; both count as above all.)
-const RANKS: [(usize, &[&str]); 9] = [
+const RANKS: [(usize, &[&str]); 10] = [
     (0, &["background", "console", "mqtt"]),
     (1, &["domain", "input", "message_properties"]),
     (2, &["config", "clock", "diagnosis", "observe", "pki", "verify"]),
     (3, &["logging", "store"]),
     (4, &["actors"]),
-    (5, &["net", "api", "ops"]),
-    (6, &["app", "cli"]),
-    (7, &["demo", "doctor", "founding"]),
-    (8, &["main", "run"]),
+    (5, &["outputs", "net", "ops"]),
+    (6, &["api"]),
+    (7, &["app", "cli"]),
+    (8, &["demo", "doctor", "founding"]),
+    (9, &["main", "run"]),
 ];
 
 /// Modules that are pure: values in, values out.
@@ -71,7 +72,10 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("actix", &["actors", "app"]),
     ("actix_rt", &["actors", "app", "run", "instructions"]),
     ("anyhow", &["demo", "run", "harness", "instructions", "load", "proto", "suites"]),
-    ("hyper::server", &["ops"]),
+    ("hyper::server", &["ops", "demo"]),
+    ("cel", &["outputs"]),
+    ("rskafka", &["outputs"]),
+    ("tokio_postgres", &["outputs"]),
     ("toml", &["config"]),
     ("rcgen", &["pki", "cli", "demo", "harness", "load", "suites", "cluster"]),
     ("rookery", &["main", "releases"]),
@@ -79,7 +83,18 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("rookery_harness", &["suites", "instructions"]),
     (
         "rookery_proto",
-        &["api", "store", "message_properties", "cli", "cluster", "app", "harness", "load", "suites"],
+        &[
+            "api",
+            "store",
+            "message_properties",
+            "outputs",
+            "cli",
+            "cluster",
+            "app",
+            "harness",
+            "load",
+            "suites",
+        ],
     ),
     (
         "std::env",
@@ -290,8 +305,9 @@ fn target(module: &[String], path: &Path) -> Option<String> {
     let supers = path.segments.iter().take_while(|segment| *segment == "super").count();
     let rest = match path.segments.first()?.as_str() {
         "rookery_cli" => return Some("cli".to_owned()),
-        // It is a package of its own.
-        "crate" if module[0] == "cli" => return None,
+        "rookery_outputs" => return Some("outputs".to_owned()),
+        // These are packages of their own.
+        "crate" if matches!(module[0].as_str(), "cli" | "outputs") => return None,
         "crate" | "rookery_engine" => &path.segments[1..],
         "super" if supers == place.len() => &path.segments[supers..],
         _ => return None,
@@ -331,7 +347,7 @@ mod tests {
         let rule = "src/engine/store/mod.rs:1: store (rank 3) must not import actors (rank 4)";
         assert_eq!(
             check("src/engine/store/mod.rs", text),
-            [rule, "src/engine/store/mod.rs:2: store (rank 3) must not import api (rank 5)"]
+            [rule, "src/engine/store/mod.rs:2: store (rank 3) must not import api (rank 6)"]
         );
         assert_eq!(check("src/engine/net/a.rs", "use super::super::api::X;").len(), 1);
         assert_eq!(

@@ -55,7 +55,7 @@ impl CommandContext {
             PartitionCommand::List { by_node } => {
                 let answer = self.client.call(PARTITIONS, "List", json!({})).await?;
                 if entries(&answer, "partitions").is_empty() {
-                    remark("no partitions: they start with the first persistent session");
+                    remark("no partitions: they start with the first persistent session or output");
                 }
                 match by_node {
                     true => self.print_entries(NODE_COLUMNS, &entries(&answer, "nodes"), node_row),

@@ -61,7 +61,7 @@ pub enum Intake {
     Everything,
     /// Those that one of these filters selects.
     Topics(Vec<SmolStr>),
-    /// Those that the registry's data stream export selects, while it has one with this stream.
+    /// Those that the registry's data stream export selects, while it has one with this stream (U-I7).
     Stream(SmolStr),
 }
 

@@ -122,7 +122,7 @@ impl Store {
         self.queues.clone()
     }
 
-    /// Starts this node's part in the partitions. They cost nothing before the first persistent session.
+    /// Starts this node's part in the partitions. They cost nothing before the first persistent session or output.
     ///
     /// # Errors
     /// When the system refuses a thread.

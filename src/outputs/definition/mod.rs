@@ -310,7 +310,7 @@ fn cannot_select(filter: &str, space: &SpaceId) -> Option<String> {
         }
         ME => format!("{ME}/registry"),
         LIFECYCLE => {
-            let kinds = ["connected", "disconnected", "created", "updated", "deleted", "command"];
+            let kinds = ["connected", "disconnected", "created", "updated", "deleted"];
             let selects =
                 kinds.iter().any(|kind| intersect(filter, &format!("{LIFECYCLE}/+/{kind}")).is_some());
             return (!selects)

@@ -91,3 +91,13 @@ fn secrets_leave_the_keys() {
     let headers = json!({ "Authorization": set, "X-Key": set, "X-Plain": "c", "X-Old": set });
     assert_eq!(keys, json!({ "http": { "headers": headers, "tls": { "key": set } } }));
 }
+
+proptest::proptest! {
+    #[test]
+    fn no_url_panics_or_has_its_password_repeated(url in "(https?|postgres|mqtts?)://(u:hunter2@)?[a-c0-9%é:/?#=&@.\\[\\]-]{0,16}") {
+        for target in ["http", "mqtt"] {
+            let told = read(json!({ target: { "url": url } })).map(|it| format!("{it:?}")).unwrap_or_else(|it| it.to_string());
+            proptest::prop_assert!(!told.contains("hunter2"), "{told}");
+        }
+    }
+}

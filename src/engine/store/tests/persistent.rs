@@ -13,13 +13,15 @@ use super::sessions::epoch;
 use crate::clock;
 use crate::domain::catalog::{
     AttributesPatch, Catalog, Change, ChangeSubscriptions, CloseSession, Command, Event, OpenSession,
-    QueueLimitsPatch, Record, SessionRequest, SessionSettingsPatch, SetPermanent, UpdateRegistry, WillFate,
+    OutputChange, QueueLimitsPatch, Record, SessionRequest, SessionSettingsPatch, SetPermanent,
+    UpdateRegistry, WillFate,
 };
 use crate::domain::id::RegistryId;
+use crate::domain::output::{Intake, Output};
 use crate::domain::placement::{PlacementChange, PlacementKind, StorageSettings, home, node_of};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::PublishTag;
-use crate::domain::queue::{QueueAddress, QueueId, WEEK_S};
+use crate::domain::queue::{QueueAddress, QueueId, QueueLimits, WEEK_S};
 use crate::domain::quota::CatalogLimits;
 use crate::domain::session::Will;
 use crate::domain::stamp::Stamp;
@@ -63,6 +65,22 @@ fn close(index: u32, epoch: u64, at: Timestamp) -> Command {
     })
 }
 
+fn output() -> Arc<Output> {
+    Arc::new(Output {
+        id: QueueId(u64::MAX - 1),
+        space: SpaceId::Registry(RegistryId::new("r1")),
+        name: "history".into(),
+        created_at: Timestamp::from_nanoseconds(3),
+        revision: 1,
+        intake: Intake::Topics(vec!["$lifecycle/#".into(), "a/+".into()]),
+        limits: QueueLimits { messages_max: None, bytes_max: 4096, age_max_s: 60 },
+        is_paused: false,
+        is_trusted: true,
+        definition: "{}".into(),
+        secrets: [("password".into(), "sealed".into())].into(),
+    })
+}
+
 /// Every new command. Applied to the sample state, they leave something of every kind.
 fn commands() -> Vec<Command> {
     let (now, stamp) = (Timestamp::from_nanoseconds(7), Stamp { term: 1, index: 2, serial: 3 });
@@ -85,11 +103,15 @@ fn commands() -> Vec<Command> {
     };
     (mutation.change, mutation.operation_id, mutation.idempotency_key) =
         (configure(1_000), crate::domain::id::OperationId::new("new"), None);
+    let output = output();
     vec![
         Command::Mutate(mutation),
         Command::SetLimits(CatalogLimits {
             sessions_per_device_max: 1,
             sessions_per_login_max: 9,
+            outputs_per_space_max: 3,
+            outputs_max: 4,
+            output_queue_bytes_max: 1 << 20,
             ..CatalogLimits::default()
         }),
         open(11, 100, 0),
@@ -120,14 +142,18 @@ fn commands() -> Vec<Command> {
             settings: Some(StorageSettings { zone: "a".into(), ..Default::default() }),
         },
         Command::SetStorage { node: 4, settings: None },
+        Command::ChangeOutput(OutputChange::Put { output: Arc::clone(&output), partitions: 2 }),
+        Command::ChangeOutput(OutputChange::Pause(output.id, true)),
     ]
 }
 
 #[test]
 fn every_command_reads_back() {
-    for command in
-        commands().into_iter().chain([Command::DeleteSession { id: sample::open_session(1, 1).id }])
-    {
+    let deletions = [
+        Command::DeleteSession { id: sample::open_session(1, 1).id },
+        Command::ChangeOutput(OutputChange::Delete(QueueId(2))),
+    ];
+    for command in commands().into_iter().chain(deletions) {
         assert_eq!(wire::decode_command(wire::encode_command(&command, 3), 3), Ok(command));
     }
 }
@@ -148,7 +174,7 @@ fn a_snapshot_holds_every_state_on_the_way_and_its_stamp() {
     }
     state.node_changed(300, NODE, None, &mut Vec::new());
     check(&state);
-    assert_eq!(state.spool_after(Stamp::default()).count(), 4, "subscription, message, will and fence");
+    assert_eq!(state.spool_after(Stamp::default()).count(), 5, "subscription, message, will, fence, event");
     assert!(state.records().any(|it| matches!(it, Record::PersistentSession { seen: Some(_), .. })));
     assert_eq!(state.group_count(), 1);
     let orphans = state.records().filter(|record| !matches!(record, Record::Partitions { .. }));

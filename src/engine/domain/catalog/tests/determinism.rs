@@ -14,8 +14,8 @@ use super::{
 };
 use crate::domain::catalog::{
     AttributesPatch, Catalog, Change, ChangeSubscriptions, CloseSession, Command, CreateDevice, EntriesPatch,
-    Event, IdempotencyKey, Mutation, NewCredentials, OpenSession, Put, PutCredentials, PutEntity,
-    RegistryReference, Rejection, SessionRequest, SetRules, UpdateDevice,
+    Event, IdempotencyKey, Mutation, NewCredentials, OpenSession, OutputChange, Put, PutCredentials,
+    PutEntity, RegistryReference, Rejection, SessionRequest, SetRules, UpdateDevice,
 };
 use crate::domain::credential::CredentialReference;
 use crate::domain::id::{BrokerId, DeviceId, FolderId, OperationId, PasswordId, RegistryId};
@@ -174,7 +174,7 @@ fn step() -> impl Strategy<Value = Step> {
                 Step::Resume(id, entity, client_id, is_clean, expiry_s, delay_s)
             }),
         4 => (session_id(), 1_u64..3, any::<bool>()).prop_map(|(id, epoch, will)| Step::Close(id, epoch, will)),
-        6 => (0_u8..6).prop_map(Step::Duty),
+        6 => (0_u8..8).prop_map(Step::Duty),
         3 => (session_id(), 1_u64..3, filters(), filters())
             .prop_map(|(id, epoch, added, removed)| Step::Subscribe(id, epoch, added, removed)),
     ]
@@ -252,6 +252,12 @@ fn persistent_command(catalog: &Catalog, step: &Step) -> Option<Command> {
             Command::Place(plan(catalog.placements(), size, &hosts, || 1))
         }
         Step::Duty(3) => Command::SettlePartitions(vec![(0, catalog.placements().first()?.version)]),
+        Step::Duty(4) => {
+            let output =
+                Arc::new(super::outputs::output(["r1", "r2"][now.seconds() as usize % 2], &["$lifecycle/#"]));
+            Command::ChangeOutput(OutputChange::Put { output, partitions: 2 })
+        }
+        Step::Duty(5) => Command::ChangeOutput(OutputChange::Delete(catalog.outputs().next()?.id)),
         _ => Command::Tick { now },
     })
 }

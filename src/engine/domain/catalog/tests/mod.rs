@@ -5,6 +5,7 @@ mod determinism;
 mod device_search;
 mod entries;
 mod groups;
+mod outputs;
 mod paging;
 mod partitions;
 mod persistent;
