@@ -1,0 +1,41 @@
+"""Measures outputs beside their peers, and prints each figure with its goal.
+
+    tests/.venv/bin/python tests/load/outputs target/release/rookery [postgres] [http] [kafka] [bridge] [paced] [node_lost]
+
+It needs the servers of tests/outputs, and the Debian packages nginx, wrk and kcat. Messages have 256 bytes and QoS 1.
+"""
+
+import argparse
+import pathlib
+import signal
+import sys
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "outputs"))
+
+import delays
+import rates
+from stage import Stage
+
+PARTS = {
+    it.__name__: it for it in (rates.postgres, rates.http, rates.kafka, rates.bridge, delays.paced, delays.node_lost)
+}
+SECONDS_MAX = 600
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("program", type=pathlib.Path)
+    parser.add_argument("parts", nargs="*", default=list(PARTS))
+    arguments = parser.parse_args()
+    if unknown := set(arguments.parts) - set(PARTS):
+        parser.error(f"no such part: {', '.join(unknown)}")
+    signal.signal(signal.SIGALRM, lambda *_: sys.exit(f"a part has taken more than {SECONDS_MAX} s"))
+    for name in arguments.parts:
+        signal.alarm(SECONDS_MAX)
+        with Stage(arguments.program.resolve()) as stage:
+            for figure, goal in PARTS[name](stage):
+                print(f"{name:10} {figure}  (goal: {goal})", flush=True)
+
+
+if __name__ == "__main__":
+    main()
