@@ -293,6 +293,10 @@ impl Variables {
         match self.0.resolve(&expression.tree) {
             Ok(value) => to_json(&value).map_err(|why| NoValue::Failed(why.to_owned())),
             Err(ExecutionError::NoSuchKey(key)) => Err(NoValue::MissingKey(key.to_string())),
+            // A payload such as `21.5` lacks every key.
+            Err(ExecutionError::NoSuchOverload(overload)) if overload.function() == "_._" => {
+                Err(NoValue::MissingKey("any, because the value is no object".to_owned()))
+            }
             Err(ExecutionError::UndeclaredReference(name)) if *name == "json" => {
                 Err(NoValue::Failed("the payload is not JSON".to_owned()))
             }
@@ -398,6 +402,7 @@ mod tests {
         for source in ["json.x", "json.n.x.y", "json.x * 2", "from_unix(json['x'])", "has(json.x.y)"] {
             assert_eq!(evaluate(source), Err(NoValue::MissingKey("x".to_owned())), "{source}");
         }
+        assert!(matches!(evaluate("has(json.t.x)"), Err(NoValue::MissingKey(_))));
         for source in
             ["json.s * 2", "1 / 0", "json.big + 1", "from_unix(1700000000000)", "text", "1e308 * 10"]
         {
