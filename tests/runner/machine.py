@@ -37,14 +37,18 @@ PACKAGES = {
     "npm": "npm",
     "openssl": "openssl",
     "paho.mqtt.c-examples": "paho_c_pub",
+    "postgresql": "pg_ctlcluster",
     "procps": "ps",
+    "util-linux": "setpriv",
     "valgrind": "valgrind",
 }
 PACKAGES_OF_ALL = {
+    "clickhouse-server": "clickhouse-server",
     "conntrack": "conntrack",
     "default-jdk-headless": "javac",
     "g++": "c++",
     "golang-go": "go",
+    "influxdb": "influxd",
     "iptables": "iptables",
     "maven": "mvn",
 }

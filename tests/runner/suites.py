@@ -16,22 +16,39 @@ WORKSPACE = ["--workspace", "--features", "rookery/otlp"]
 LOAD = ["--manifest-path", "tests/load/Cargo.toml"]
 
 # Long, or in need of large tools. Any other test target of the workspace runs by default.
-ONLY_IN_ALL = {"operations": "the operations pages", "deploy": "packages and Kubernetes", "sdks": "Go and Java clients"}
+ONLY_IN_ALL = {
+    "operations": "the operations pages",
+    "deploy": "packages and Kubernetes",
+    "sdks": "Go and Java clients",
+    "outputs_more": "InfluxDB, ClickHouse and Kafka",
+}
 
 # Suites start in this order, so that no long one begins when the others are done. The rest follows by name.
-LONGEST_FIRST = ("cluster", "operations", "deploy", "console", "rookery_cluster-lib", "mqtt", "fleet", "api", "cli")
+LONGEST_FIRST = (
+    "cluster",
+    "operations",
+    "deploy",
+    "outputs_more",
+    "console",
+    "outputs",
+    "rookery_cluster-lib",
+    "mqtt",
+    "fleet",
+    "api",
+    "cli",
+)
 
 # Suites whose nodes lose their leases when they are starved. All other work gives way to them, but only a little: on a
 # busy machine a job that is nicer still would never end.
-WITH_LEASES = {"cluster", "deploy", "operations", "replication", "rookery_cluster-lib"}
+WITH_LEASES = {"cluster", "deploy", "operations", "outputs", "replication", "rookery_cluster-lib"}
 NICENESS = 5
 
 # Most tests wait for a socket, not for a core.
 THREADS = 4
 # One for each place of its pool of clusters, and two for the tests that wait until they have all places.
 CLUSTER_THREADS = CORES + 3
-# A browser does not wait: it takes a core.
-THREADS_OF = {"cluster": CLUSTER_THREADS, "console": CORES}
+# A browser does not wait: it takes a core. So does Kafka while it starts.
+THREADS_OF = {"cluster": CLUSTER_THREADS, "console": CORES, "outputs_more": min(CORES, THREADS)}
 
 # Chromium aborts its requests whenever a network interface of the machine comes or goes, and as root other suites make
 # many. So the browser's suite gets a network of its own, where that is permitted.

@@ -1,0 +1,1 @@
+"""The cases. main.rs and more.rs name them, each as a test."""

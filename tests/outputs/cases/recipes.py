@@ -1,0 +1,111 @@
+"""The recipes of docs/outputs.md, with their files and commands as the page shows them, but for the addresses."""
+
+import csv
+import json
+import pathlib
+import re
+import textwrap
+
+from clients import Client
+from nodes import Node
+from plant import Plant
+from receiver import Receiver
+from stage import HOST, same, succeed, until
+from targets import PASSWORD, postgres
+
+from cases.bridge import until_subscribed
+from cases.webhooks import is_signed
+
+PAGE = pathlib.Path(__file__).resolve().parents[3] / "docs/outputs.md"
+
+
+def blocks(heading, replacements):
+    """Those of one recipe. Callers unpack them all, so a block that is added must be executed too."""
+    section = PAGE.read_text().split(f"\n### {heading}\n")[1].split("\n##")[0]
+    found = "\0".join(re.findall(r"^```\w*\n(.*?)^```$", section, re.MULTILINE | re.DOTALL))
+    for shown, own in replacements.items():
+        assert shown in found, f"the recipe no longer has {shown}"
+        found = found.replace(shown, own)
+    hosts = set(re.findall(r"://(?:\w+@)?([^/:\s]+)", found))
+    assert hosts == {HOST}, f"the recipe would reach {hosts}"
+    return found.split("\0")
+
+
+def shell(node, commands, *, typed="", **variables):
+    """Without a terminal, so that what is asked for is read from `typed`."""
+    function = 'rookery() { "$PROGRAM" "$@"; }\n'
+    environment = node.variables() | {"PROGRAM": str(node.stage.program)} | variables
+    options = {"env": environment, "cwd": node.stage.folder, "input": typed, "start_new_session": True}
+    return succeed("sh", "-ec", function + commands, **options)
+
+
+def log_in(stage, node, login):
+    """With the password that `apply` has generated."""
+    with (stage.folder / "passwords.csv").open() as table:
+        [row] = [it for it in csv.DictReader(table) if it["login"] == login]
+    return Client(stage, node.ports["mqtt"], login, password=row["password"])
+
+
+def device_to_postgres(stage):
+    database, node = postgres.Database(stage), Node(stage).up()
+    own = {"localhost:5432": f"{HOST}:{database.port}", "-h localhost": f"-h {HOST}", "'PASSWORD'": PASSWORD}
+    own["sudo -u postgres"] = f"PGHOST={database.home} PGUSER=postgres"
+    table, creation, fleet, commands, query = blocks("From a device to PostgreSQL", own)
+    stage.file("readings.sql", table)
+    shell(node, creation, typed=f"{PASSWORD}\n" * 2, PGPORT=str(database.port), PGPASSWORD=PASSWORD)
+    stage.file("fleet.yaml", fleet)
+    assert "history" in shell(node, commands)
+
+    def points():
+        return database.rows(query.rstrip().removesuffix(";"))
+
+    [point] = until(points, "a row")
+    same((list(point), point["metric"], point["celsius"]), (["time", "metric", "celsius"], "pump-1", 21.5))
+    log_in(stage, node, "pump-1").publish({"humidity": 40}, {"temperature": 22})
+    until(lambda: database.sql("SELECT celsius FROM readings ORDER BY at").split() == ["21.5", "22"], points)
+
+
+def webhook_when_offline(stage):
+    receiver, node = Receiver(stage), Node(stage).up()
+    own = {"https://hooks.example.com/iot": receiver.url}
+    fleet, commands, shown = blocks("A webhook when a device goes offline", own)
+    stage.file("fleet.yaml", fleet)
+    shell(node, commands)
+    log_in(stage, node, "pump-1").paho.disconnect()
+    [request] = receiver.until_accepted(1)
+    same((list(request.json()), request.json()["device"]), (list(json.loads(shown)), "pump-1"))
+    assert all(request.json().values()), request
+    assert is_signed(request, (stage.folder / "hook.key").read_text().strip())
+
+
+def edge_to_centre(stage):
+    centre, site = Node(stage, "centre").up(), Node(stage, "site").up()
+    own = {"centre.example.com:8883": f"{HOST}:{centre.ports['mqtts']}", "'PASSWORD'": PASSWORD}
+    centre_fleet, at_the_centre, site_fleet, at_the_site = blocks("An edge site bridged to a centre", own)
+    stage.file("centre.yaml", centre_fleet)
+    shell(centre, at_the_centre)
+    stage.file("centre-ca.pem", (centre.data / "pki/ca.pem").read_text())
+    stage.file("site.yaml", site_fleet)
+    shell(site, at_the_site)
+
+    backend = log_in(stage, centre, "centre").subscribe("sites/+/devices/+/events/#")
+    pump = log_in(stage, site, "pump-1").subscribe("$devices/pump-1/commands")
+    pump.publish(b"21.5")
+    backend.until_heard("sites/site-1/devices/pump-1/events", b"21.5")
+    until_subscribed(backend, pump, "sites/site-1/devices/pump-1/commands")
+    same(pump.heard()[0][0], "$devices/pump-1/commands")
+
+
+def rows_in_clickhouse(stage, clickhouse):
+    own = {"https://clickhouse.example.com:8443": f"http://{HOST}:{clickhouse.port}"}
+    own["X-ClickHouse-User: rookery"] = "X-ClickHouse-User: default"
+    table, output = blocks("ClickHouse", own)
+    clickhouse.query("DROP TABLE readings")
+    clickhouse.query(table)
+    plant = Plant(stage)
+    stage.file("fleet.yaml", "registries:\n  - name: plant\n    outputs:\n" + textwrap.indent(output, " " * 6))
+    shell(plant.node, "rookery apply -f fleet.yaml", CLICKHOUSE_PASSWORD=PASSWORD)
+    plant.client().publish({"temperature": 21}, {"humidity": 40}, {"temperature": 21.5})
+    plant.until_status("clickhouse", waiting=0, sent=2, skipped=1, dead=0)
+    rows = clickhouse.query("SELECT device, celsius FROM readings FINAL ORDER BY celsius")
+    same(rows, [b"pump-1\t21", b"pump-1\t21.5"])

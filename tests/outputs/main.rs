@@ -1,0 +1,76 @@
+//! Outputs as their users run them: real nodes, fleet files and commands, with a web service, PostgreSQL and Mosquitto
+//! as targets. The cases are written in Python; `run.py` says how to run one without cargo.
+
+mod python;
+
+use python::{cases, every_target};
+
+every_target!(web);
+every_target!(postgres);
+every_target!(mosquitto);
+
+cases!(webhooks in webhooks {
+    signatures,
+    format_json,
+    raw_and_lines,
+    format_trigger,
+    stream_export,
+    of_a_broker,
+    expressions,
+    answers,
+    halving,
+    unclear_answers,
+    silent_target,
+    client_certificate,
+    stored_and_unacknowledged_messages,
+});
+
+cases!(operating in operating {
+    create_and_list,
+    preview,
+    mistakes_in_files,
+    pause_and_resume,
+    skip,
+    dead_letters,
+    delete_and_prune,
+    full_queue,
+    export_and_apply,
+});
+
+cases!(exactly_once in exactly_once {
+    lost_answer(postgres),
+    failing_cluster(postgres),
+    restored_backup(postgres),
+    retried_dead_letter(postgres),
+    missing_table(postgres),
+    awkward_payloads(postgres),
+});
+
+cases!(lifecycle in lifecycle {
+    of_one_device,
+    who_hears,
+    node_lost,
+});
+
+cases!(access in access {
+    inner_addresses,
+    allowed_networks,
+    roles,
+    secret_stays_with_its_address,
+    secrets_are_never_shown(postgres),
+});
+
+cases!(bridge in bridge {
+    both_ways(mosquitto),
+    remote_keeps_commands(mosquitto),
+    remote_without_mqtt_5(mosquitto),
+    overlap_is_refused,
+    from_a_cluster(mosquitto),
+    two_rookeries,
+});
+
+cases!(recipes in recipes {
+    device_to_postgres,
+    webhook_when_offline,
+    edge_to_centre,
+});

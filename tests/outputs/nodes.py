@@ -1,0 +1,118 @@
+"""Nodes as their operator sees them: processes, the command line and REST."""
+
+import http.client
+import json
+import ssl
+import subprocess
+
+from stage import HOST, PATIENCE_S, Server, until
+
+LISTENERS = ("mqtts", "mqtt", "api", "ops", "peer")
+TOKEN = "an-administrators-token-of-the-tests"
+
+
+class Node(Server):
+    def __init__(self, stage, name="n1", *, ports=None, arguments=(), settings=None):
+        self.stage, self.data = stage, stage.folder / name
+        self.ports = {listener: stage.port() for listener in LISTENERS} | (ports or {})
+        self.token_file = stage.file("admin.token", TOKEN)
+        listeners = [f"--{listener}={HOST}:{port}" for listener, port in self.ports.items()]
+        own = ["--data-dir", self.data, "--node-name", name, "--admin-token-file", self.token_file]
+        super().__init__(stage, name, [stage.program, "serve", *own, *listeners, *arguments], environment=settings)
+
+    def is_ready(self):
+        connection = http.client.HTTPConnection(HOST, self.ports["ops"], timeout=2)
+        try:
+            connection.request("GET", "/readyz")
+            return connection.getresponse().status == 200
+        except OSError:
+            return False
+        finally:
+            connection.close()
+
+    def up(self):
+        self.start()
+        self.wait_until(self.is_ready)
+        return self
+
+    def metrics(self):
+        connection = http.client.HTTPConnection(HOST, self.ports["ops"], timeout=PATIENCE_S)
+        connection.request("GET", "/metrics")
+        return connection.getresponse().read().decode()
+
+    def variables(self, token=None):
+        """The environment in which the command line talks to this node."""
+        return self.stage.environment | {
+            "ROOKERY_ENDPOINT": f"{HOST}:{self.ports['api']}",
+            "ROOKERY_CA_FILE": str(self.data / "pki/ca.pem"),
+            "ROOKERY_TOKEN_FILE": str(self.stage.secret(token)["file"] if token else self.token_file),
+        }
+
+    def attempt(self, *arguments, token=None):
+        command, options = [self.stage.program, *arguments], {"env": self.variables(token), "cwd": self.stage.folder}
+        return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S, check=False, **options)
+
+    def run(self, *arguments, code=0, token=None):
+        """All that a command prints. It must exit with `code`."""
+        ended = self.attempt(*arguments, token=token)
+        assert ended.returncode == code, f"{arguments} exits with {ended.returncode}:\n{ended.stdout}{ended.stderr}"
+        return ended.stdout + ended.stderr
+
+    def json(self, *arguments, token=None):
+        ended = self.attempt(*arguments, "--format", "json", token=token)
+        assert ended.returncode == 0, f"{arguments} exits with {ended.returncode}:\n{ended.stdout}{ended.stderr}"
+        return json.loads(ended.stdout)
+
+    def rest(self, method, path, body=None, token=TOKEN):
+        """The status and the JSON of the answer."""
+        trust = ssl.create_default_context(cafile=self.data / "pki/ca.pem")
+        connection = http.client.HTTPSConnection(HOST, self.ports["api"], context=trust, timeout=PATIENCE_S)
+        try:
+            headers = {"authorization": f"Bearer {token}", "content-type": "application/json"}
+            connection.request(method, path, None if body is None else json.dumps(body), headers)
+            answer = connection.getresponse()
+            return answer.status, json.load(answer)
+        finally:
+            connection.close()
+
+    def token(self, *rights):
+        return self.json("token", "create", f"token-{next(self.stage.numbers)}", *rights)["secret"]
+
+
+def cluster(stage):
+    """Three nodes that all vote."""
+    peers = [stage.port() for _ in range(3)]
+    joining = ["--join", ",".join(f"{HOST}:{port}" for port in peers), "--expect-voters", "3"]
+    joining += ["--join-secret-file", stage.file("join.secret", "a-join-secret-of-the-tests")]
+    nodes = [Node(stage, f"n{at + 1}", ports={"peer": port}, arguments=joining) for at, port in enumerate(peers)]
+    for node in nodes:
+        node.start()
+    for node in nodes:
+        node.wait_until(node.is_ready)
+    until_whole(nodes)
+    return nodes
+
+
+def until_whole(nodes):
+    """Waits until the cluster can lose a node: all vote, and each partition has its copies."""
+
+    def status():
+        return nodes[0].attempt("cluster", "status", "--format", "json")
+
+    def is_whole():
+        ended = status()
+        roles = [it["role"] for it in json.loads(ended.stdout)["nodes"]] if ended.returncode == 0 else []
+        return roles == ["voter"] * len(nodes)
+
+    until(lambda: all(node.is_ready() for node in nodes) and is_whole(), status)
+
+
+def until_serving(survivors):
+    """Waits until one of them leads. Before that they may refuse a client, or end its connection."""
+
+    def leader():
+        printed = survivors[0].attempt("cluster", "status", "--format", "json", "--retry", "1").stdout
+        return printed and json.loads(printed)["leader"]
+
+    names = [node.name for node in survivors]
+    until(lambda: leader() in names and all(node.is_ready() for node in survivors), f"one of {names} leads")

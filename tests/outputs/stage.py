@@ -1,0 +1,133 @@
+"""What a case stands on: a temporary directory, ports and processes, all of which end with it."""
+
+import contextlib
+import itertools
+import os
+import pathlib
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+
+HOST = "127.0.0.1"
+# Longer than the longest pause between two attempts of an output.
+PATIENCE_S = 120
+# Below the ports that the system hands out, and reserved as tests/harness/src/cluster/proxy.rs does it.
+PORTS = range(10_000, 30_000)
+
+
+def until(condition, what):
+    """Returns the first true value of `condition`. `what` is a text, or a function that says what there is instead."""
+    end = time.monotonic() + PATIENCE_S
+    while not (value := condition()):
+        assert time.monotonic() < end, f"waited in vain: {what() if callable(what) else what}"
+        time.sleep(0.1)
+    return value
+
+
+def same(found, expected):
+    assert found == expected, f"found    {found!r:.2000}\nexpected {expected!r:.2000}"
+
+
+def installed(program, package):
+    path = shutil.which(program, path=f"{os.environ['PATH']}:/usr/sbin")
+    assert path, f"{program} is missing: install the Debian package {package}"
+    return path
+
+
+def succeed(*command, **options):
+    """Runs a command that must succeed, and returns what it has printed."""
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S, check=False, **options)
+    assert ended.returncode == 0, f"{command} fails:\n{ended.stdout}{ended.stderr}"
+    return ended.stdout
+
+
+def listens(port):
+    with socket.socket() as probe:
+        return probe.connect_ex((HOST, port)) == 0
+
+
+class Server:
+    """A process that can be ended and started again."""
+
+    def __init__(self, stage, name, command, *, ending=signal.SIGKILL, through=(), environment=None):
+        # The system ends it even if this script is killed.
+        self.command = ["setpriv", *through, "--pdeathsig", ending.name, *command]
+        self.name, self.log, self.ending = name, stage.folder / f"{name}.log", ending
+        self.environment, self.process = stage.environment | (environment or {}), None
+        stage.callback(self.stop)
+
+    def start(self):
+        with self.log.open("a") as log:
+            streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
+            self.process = subprocess.Popen(self.command, env=self.environment, cwd=self.log.parent, **streams)
+
+    def wait_until(self, is_ready):
+        def check():
+            assert self.process.poll() is None, f"{self.name} has ended"
+            return is_ready()
+
+        until(check, f"{self.name} is ready")
+
+    def stop(self):
+        if self.process:
+            self.process.send_signal(self.ending)
+            try:
+                self.process.wait(PATIENCE_S)
+            finally:
+                self.process.kill()
+
+
+class Stage(contextlib.ExitStack):
+    def __init__(self, program):
+        super().__init__()
+        self.program, self.numbers = program, itertools.count(1)
+        self.folder = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory(prefix="rookery-outputs-")))
+        # PostgreSQL may run as another user.
+        self.folder.chmod(0o711)
+        self.environment = {key: value for key, value in os.environ.items() if not key.startswith(("ROOKERY_", "PG"))}
+        self.untried = (PORTS[(os.getpid() * 101 + step) % len(PORTS)] for step in range(len(PORTS)))
+
+    def port(self):
+        """A port that stays ours while nothing listens on it: the same port of UDP tells other suites so."""
+        for port in self.untried:
+            reservation = socket.socket(type=socket.SOCK_DGRAM)
+            try:
+                reservation.bind((HOST, port))
+                with socket.socket() as probe:
+                    probe.bind((HOST, port))
+            except OSError:
+                reservation.close()
+            else:
+                self.enter_context(reservation)
+                return port
+        raise AssertionError("no port is free")
+
+    def file(self, name, text):
+        path = self.folder / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.touch(0o600)
+        path.write_text(text)
+        return path
+
+    def secret(self, text):
+        """As a fleet file names it."""
+        return {"file": str(self.file(f"secret-{next(self.numbers)}", text))}
+
+    def certificate(self):
+        """The files of a new authority, and of a certificate for this machine that it has signed, with its key."""
+        number = next(self.numbers)
+        ca, ca_key, certificate, key = (self.folder / f"{it}-{number}.pem" for it in ("ca", "ca-key", "cert", "key"))
+        new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
+        succeed(*new, "-subj", f"/CN=authority {number}", "-keyout", ca_key, "-out", ca)
+        extensions = ["-addext", "basicConstraints=CA:FALSE", "-addext", f"subjectAltName=DNS:localhost,IP:{HOST}"]
+        succeed(
+            *new, "-subj", "/CN=target", "-CA", ca, "-CAkey", ca_key, "-keyout", key, "-out", certificate, *extensions
+        )
+        return ca, certificate, key
+
+    def last_words(self):
+        tails = {log.name: log.read_text(errors="replace").splitlines()[-15:] for log in self.folder.glob("*.log")}
+        return "\n".join(f"{name}: {line:.400}" for name, lines in sorted(tails.items()) for line in lines)
