@@ -113,7 +113,7 @@ fn check_topic(topic: &CanonicalTopic, publisher: &Principal, names: &Registry) 
     assert_eq!(resolve::publish(publisher, topic.as_str(), names).as_ref(), Ok(topic));
     match topic.class() {
         TopicClass::Free => assert!(!topic.as_str().starts_with('$')),
-        TopicClass::Monitoring { .. } => panic!("nobody publishes to {topic}"),
+        TopicClass::Monitoring { .. } | TopicClass::Lifecycle => panic!("nobody publishes to {topic}"),
         TopicClass::Device { device, .. } => {
             assert!(names.device_in_registry(&RegistryId::new("r1"), device.as_str()))
         }
@@ -124,7 +124,7 @@ fn check_topic(topic: &CanonicalTopic, publisher: &Principal, names: &Registry) 
 /// A granted filter keeps its text, is never a `$share` or `$SYS` one, and is stored messages only of its names.
 fn check_interest(interest: &Interest, filter: &str, subscriber: &Principal) {
     assert_eq!(interest.filter(), filter);
-    let families = ["$devices/", "$registries/", "$monitoring/", "$me/"];
+    let families = ["$devices/", "$registries/", "$monitoring/", "$lifecycle/", "$me/"];
     assert!(
         !filter.starts_with('$') || families.iter().any(|family| filter.starts_with(family)),
         "{filter:?}"
