@@ -9,8 +9,8 @@
 //!
 //! Handlers use [`convert`], [`credential`], [`update_mask`] and [`packed`] between wire and domain, [`publish`] and
 //! [`follow`] to reach the message path, and [`operators`] to reach the node and its cluster.
-//! [`queue_reports`] asks what waits in queues, [`member_reports`] what the members of groups hold, [`output_reports`] how
-//! outputs are doing, and [`partitions`] says how the partitions are.
+//! [`queue_reports`] asks what waits in queues, [`member_reports`] what the members of groups hold, [`output_reports`]
+//! how outputs are doing, and [`partitions`] says how the partitions are.
 //!
 //! Invariants: this module knows no socket and no TLS; `net` hands it byte streams. Wire types stop here: below this
 //! module only domain types are seen. Without a token a caller learns the node's health and how to get one, and nothing

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
-use super::output::Output;
+use super::output::LogStream;
 use crate::config;
 
 /// Whether standard error leads to the journal. The variable alone does not say so: children inherit it.
@@ -35,11 +35,11 @@ fn with_priority(level: Level, lines: &[u8]) -> Vec<u8> {
 
 /// The output of the log, for lines of one level.
 pub struct LevelledOutput {
-    output: Output,
+    output: LogStream,
     level: Level,
 }
 
-impl MakeWriter<'_> for Output {
+impl MakeWriter<'_> for LogStream {
     type Writer = LevelledOutput;
 
     fn make_writer(&self) -> LevelledOutput {

@@ -17,7 +17,7 @@ use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, reload};
 
-use self::output::Output;
+use self::output::LogStream;
 
 /// The name by which the filters of operators know this module.
 const LOG_TARGET: &str = "rookery::observe::logging";
@@ -38,7 +38,7 @@ static LOG: OnceLock<InstalledLog> = OnceLock::new();
 struct InstalledLog {
     filter: Mutex<String>,
     reload: Reload,
-    lines: Output,
+    lines: LogStream,
 }
 
 /// Why logging cannot start.
@@ -95,7 +95,7 @@ impl Drop for FlushGuard {
 /// [`LoggingError`], which says what is invalid.
 pub fn start(json: bool, filter: &str, has_collector: bool) -> Result<FlushGuard, LoggingError> {
     let (filtering, handle) = reload::Layer::new(EnvFilter::try_new(filter)?);
-    let output = Output::start(std::io::stderr(), |lines| {
+    let output = LogStream::start(std::io::stderr(), |lines| {
         tracing::warn!(
             target: LOG_TARGET,
             lines,

@@ -22,7 +22,7 @@ pub const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Lines queued for a stream; clones write to the same stream.
 #[derive(Clone)]
-pub struct Output(Arc<Shared>);
+pub struct LogStream(Arc<Shared>);
 
 struct Shared {
     state: Mutex<State>,
@@ -38,7 +38,7 @@ struct State {
     lines_lost: u64,
 }
 
-impl Output {
+impl LogStream {
     /// Starts the thread. It calls `report_lost` with a number of lines when they were lost and the stream takes lines
     /// again.
     ///
@@ -64,7 +64,7 @@ impl Output {
     }
 }
 
-impl Write for Output {
+impl Write for LogStream {
     /// Takes one or more whole lines, or loses them.
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
         let mut state = self.0.state.lock();
@@ -168,7 +168,7 @@ mod tests {
         let report_lost = |lines| {
             TOLD.fetch_add(lines, Ordering::Relaxed);
         };
-        let mut output = Output::start(stream, report_lost).unwrap();
+        let mut output = LogStream::start(stream, report_lost).unwrap();
         output.write_all(b"first\n").unwrap();
         assert_eq!(read.recv().unwrap(), b"first\n");
         let line = [&[b'x'; 1023][..], b"\n"].concat();
@@ -193,7 +193,7 @@ mod tests {
         let report_lost = |lines| {
             TOLD.fetch_add(lines, Ordering::Relaxed);
         };
-        let mut output = Output::start(stream, report_lost).unwrap();
+        let mut output = LogStream::start(stream, report_lost).unwrap();
         output.write_all(b"lost\nlost, too\n").unwrap();
         go_on.send(Err(io::ErrorKind::StorageFull.into())).unwrap();
         assert_eq!(read.recv().unwrap(), b"lost\nlost, too\n");

@@ -79,7 +79,7 @@ static FUNCTIONS_CONTEXT: LazyLock<Context<'static, 'static>> = LazyLock::new(||
 /// Why a text is no expression.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column}: {rule}")]
-pub(crate) struct SyntaxError {
+pub(crate) struct ExpressionError {
     line: usize,
     column: usize,
     rule: String,
@@ -112,8 +112,8 @@ struct Rewriter<'a> {
 
 impl Expression {
     /// `has_item` says whether the variable `item` is there.
-    pub fn compile(source: &str, has_item: bool) -> Result<Self, SyntaxError> {
-        let at_start = |rule| SyntaxError { line: 1, column: 1, rule };
+    pub fn compile(source: &str, has_item: bool) -> Result<Self, ExpressionError> {
+        let at_start = |rule| ExpressionError { line: 1, column: 1, rule };
         if source.len() > SOURCE_BYTES_MAX {
             return Err(at_start(format!(
                 "must have at most {SOURCE_BYTES_MAX} bytes (got {})",
@@ -132,7 +132,7 @@ impl Expression {
                         .next()
                         .unwrap_or_default()
                         .replace("'<EOF>'", "at the end");
-                    SyntaxError {
+                    ExpressionError {
                         line: error.pos.0.max(1) as usize,
                         column: error.pos.1.max(1) as usize,
                         rule,
@@ -147,15 +147,15 @@ impl Expression {
 }
 
 impl Rewriter<'_> {
-    fn refuse(&self, id: u64, rule: String) -> SyntaxError {
+    fn refuse(&self, id: u64, rule: String) -> ExpressionError {
         let source = &self.places.source;
         let before =
             &source[..source.floor_char_boundary(self.places.offset_for(id).map_or(0, |it| it.0 as usize))];
         let column = before.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
-        SyntaxError { line: before.matches('\n').count() + 1, column, rule }
+        ExpressionError { line: before.matches('\n').count() + 1, column, rule }
     }
 
-    fn visit(&mut self, node: &mut IdedExpr, depth: u16) -> Result<(), SyntaxError> {
+    fn visit(&mut self, node: &mut IdedExpr, depth: u16) -> Result<(), ExpressionError> {
         let id = node.id;
         let children: Result<Vec<&mut IdedExpr>, String> = match &mut node.expr {
             _ if depth > DEPTH_MAX => Err(format!("must be nested at most {DEPTH_MAX} deep")),
@@ -364,7 +364,7 @@ mod tests {
     ];
 
     /// Compiling needs a deeper stack than a test has.
-    fn compile(source: &str) -> Result<Expression, SyntaxError> {
+    fn compile(source: &str) -> Result<Expression, ExpressionError> {
         let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
         std::thread::scope(|scope| {
             thread.spawn_scoped(scope, || Expression::compile(source, false)).unwrap().join().unwrap()

@@ -55,8 +55,8 @@ impl OutputHost {
         TargetDialer { reach, members: self.store.members(), tls: None }
     }
 
-    /// Has commands applied by a partition after all earlier ones. The result says whether they were, or `epoch` of this
-    /// node has ended first. It need not be awaited.
+    /// Has commands applied by a partition after all earlier ones. The result says whether they were, or `epoch` of
+    /// this node has ended first. It need not be awaited.
     pub fn submit(
         &self,
         partition: u16,

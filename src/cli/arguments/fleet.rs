@@ -26,7 +26,7 @@ pub struct ApplyArguments {
     /// Only say what would change
     #[arg(long)]
     pub dry_run: bool,
-    /// Also remove devices, outputs and credentials that the file does not have, in registries, devices and brokers that it has
+    /// Also remove devices, outputs and credentials that the file lacks, in registries, devices and brokers that it has
     #[arg(long)]
     pub prune: bool,
     /// Most devices, outputs and credentials that --prune may remove; with more, nothing is changed

@@ -39,7 +39,7 @@ pub enum QueuesCommand {
 /// The replicated parts in which queues are kept
 #[derive(Subcommand, Clone, Debug)]
 pub enum PartitionCommand {
-    /// List the partitions with their leaders and replicas; there are none before the first persistent session or output
+    /// List the partitions with their leaders and replicas; they start with the first persistent session or output
     List {
         /// List the nodes instead, with their zones and how many replicas and leaders they have
         #[arg(long)]

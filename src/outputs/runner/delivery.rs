@@ -16,7 +16,7 @@ use crate::dead_letters::{self, PAGE_BYTES};
 use crate::failure::{Blame, SendFailure};
 use crate::health::Trouble;
 use crate::record::OutputRecord;
-use crate::targets::contract::Outgoing;
+use crate::targets::contract::BatchEntry;
 
 /// The pauses between attempts, and the longest that a target may ask for.
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
@@ -128,7 +128,7 @@ impl Delivery {
                 .enumerate()
                 .filter(|(_, it)| !it.records.is_empty() && lanes.has(it.taken.lane))
             {
-                outgoing.push(Outgoing {
+                outgoing.push(BatchEntry {
                     partition: it.taken.lane.partition,
                     message: &it.taken.message,
                     records: &it.records,

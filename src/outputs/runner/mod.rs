@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use rookery_engine::clock;
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::queue::command::{QueueChange, QueueCommand};
 use rookery_engine::domain::queue::copies::each_partition;
@@ -64,6 +65,10 @@ struct Runner {
     pages: mpsc::UnboundedSender<(LaneId, Option<QueuePage>)>,
 }
 
+fn now() -> Instant {
+    clock::monotonic().into()
+}
+
 /// Runs until it is told to stop.
 ///
 /// # Errors
@@ -80,32 +85,32 @@ pub(crate) async fn run(assignment: Assignment) -> Result<(), JoinError> {
     let (mut background, mut acknowledge_at) = (state.target.run(), None);
     let mut partitions = 0;
     loop {
-        let now = *orders.borrow_and_update();
-        if std::mem::replace(&mut partitions, now.partitions) != now.partitions {
+        let wanted = *orders.borrow_and_update();
+        if std::mem::replace(&mut partitions, wanted.partitions) != wanted.partitions {
             // What is done of a partition that moves need not be sent again by its next leader.
             runner.acknowledge();
             state.lanes.lock().set_partitions(partitions);
             runner.requests.retain(|partition, _| partitions >> partition & 1 == 1);
         }
-        runner.read(now.memory_bytes);
+        runner.read(wanted.memory_bytes);
         let batch_at = runner.start_batches();
         if acknowledge_at.is_none() && state.lanes.lock().has_done() {
-            acknowledge_at = Some(Instant::now() + ACKNOWLEDGE_WAIT);
+            acknowledge_at = Some(now() + ACKNOWLEDGE_WAIT);
         }
         let wake_at = batch_at.into_iter().chain(acknowledge_at).min();
         tokio::select! {
             Some(first) = answers.recv() => {
-                let (mut lanes, now) = (state.lanes.lock(), Instant::now());
+                let (mut lanes, now) = (state.lanes.lock(), now());
                 let more = std::iter::from_fn(|| answers.try_recv().ok());
                 [first].into_iter().chain(more).for_each(|(lane, page)| lanes.add_page(lane, page, now));
             }
             Some(ended) = runner.batches.join_next() => ended?,
             () = state.changed.notified() => {}
-            () = sleep_until(wake_at.unwrap_or_else(Instant::now)), if wake_at.is_some() => {}
+            () = sleep_until(wake_at.unwrap_or_else(now)), if wake_at.is_some() => {}
             () = &mut background => {}
             changed = orders.changed() => if changed.is_err() { break },
         }
-        if acknowledge_at.take_if(|at| *at <= Instant::now()).is_some() {
+        if acknowledge_at.take_if(|at| *at <= now()).is_some() {
             runner.acknowledge();
         }
     }
@@ -169,7 +174,7 @@ impl Runner {
         let definition = &self.state.renderer.definition;
         while self.batches.len() < definition.parallel.min(self.state.target.parallel_max()) {
             let gathered =
-                self.state.lanes.lock().gather(definition.batch, definition.is_one_by_one(), Instant::now());
+                self.state.lanes.lock().gather(definition.batch, definition.is_one_by_one(), now());
             match gathered {
                 Gathered::Batch(batch) => drop(self.batches.spawn(deliver(Arc::clone(&self.state), batch))),
                 Gathered::Until(due) => return Some(due),

@@ -7,7 +7,7 @@ use crate::failure::SendFailure;
 use crate::record::OutputRecord;
 
 /// A message with its records, of which it has at least one.
-pub(crate) struct Outgoing<'a> {
+pub(crate) struct BatchEntry<'a> {
     pub partition: u16,
     pub message: &'a QueuedMessage,
     pub records: &'a [OutputRecord],
@@ -17,7 +17,7 @@ pub(crate) struct Outgoing<'a> {
 /// gives up on a call by dropping it.
 pub(crate) trait OutputTarget: Send + Sync {
     /// Succeeds only if the target has all records. The messages of a partition come in their order.
-    fn send<'a>(&'a self, batch: &'a [Outgoing<'a>]) -> BoxFuture<'a, Result<(), SendFailure>>;
+    fn send<'a>(&'a self, batch: &'a [BatchEntry<'a>]) -> BoxFuture<'a, Result<(), SendFailure>>;
 
     /// Connects, logs in, and checks what can be checked without a message.
     fn test(&self) -> BoxFuture<'_, Result<(), SendFailure>>;

@@ -12,7 +12,7 @@ use rookery_engine::clock;
 use rookery_engine::mqtt::properties::{Properties, Property};
 use zeroize::Zeroizing;
 
-use super::contract::{Outgoing, OutputTarget};
+use super::contract::{BatchEntry, OutputTarget};
 use super::web::WebClient;
 use crate::definition::Definition;
 use crate::definition::keys::RecordFormat;
@@ -93,8 +93,8 @@ impl HttpTarget {
         self.client.verdict(&self.client.request(Method::POST, headers, body).await?)
     }
 
-    async fn send_each(&self, batch: &[Outgoing<'_>]) -> Result<(), SendFailure> {
-        for (at, Outgoing { message, records, .. }) in batch.iter().enumerate() {
+    async fn send_each(&self, batch: &[BatchEntry<'_>]) -> Result<(), SendFailure> {
+        for (at, BatchEntry { message, records, .. }) in batch.iter().enumerate() {
             for record in *records {
                 let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, JSON)]);
                 if self.format == RecordFormat::Raw {
@@ -120,7 +120,7 @@ impl HttpTarget {
 
     async fn send_together(
         &self,
-        batch: &[Outgoing<'_>],
+        batch: &[BatchEntry<'_>],
         [before, between, after]: [&str; 3],
         kind: HeaderValue,
     ) -> Result<(), SendFailure> {
@@ -138,7 +138,7 @@ impl HttpTarget {
 }
 
 impl OutputTarget for HttpTarget {
-    fn send<'a>(&'a self, batch: &'a [Outgoing<'a>]) -> BoxFuture<'a, Result<(), SendFailure>> {
+    fn send<'a>(&'a self, batch: &'a [BatchEntry<'a>]) -> BoxFuture<'a, Result<(), SendFailure>> {
         match (self.format, self.body) {
             // U-I5.
             (RecordFormat::Trigger, _) => {

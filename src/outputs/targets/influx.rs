@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use hyper::{Method, StatusCode};
 
-use super::contract::{Outgoing, OutputTarget};
+use super::contract::{BatchEntry, OutputTarget};
 use super::web::{WebAnswer, WebClient};
 use crate::definition::target::InfluxKeys;
 use crate::dial::TargetDialer;
@@ -41,7 +41,7 @@ impl InfluxTarget {
         Ok(Self(WebClient::new(&keys.url, headers(keys, secrets)?, dialer)))
     }
 
-    async fn write(&self, batch: &[Outgoing<'_>]) -> Result<WebAnswer, SendFailure> {
+    async fn write(&self, batch: &[BatchEntry<'_>]) -> Result<WebAnswer, SendFailure> {
         let lines: Vec<&[u8]> =
             batch.iter().flat_map(|it| it.records).map(|record| &record.body[..]).collect();
         self.0.request(Method::POST, HeaderMap::new(), lines.join(&b'\n').into()).await
@@ -66,7 +66,7 @@ impl InfluxTarget {
 }
 
 impl OutputTarget for InfluxTarget {
-    fn send<'a>(&'a self, batch: &'a [Outgoing<'a>]) -> BoxFuture<'a, Result<(), SendFailure>> {
+    fn send<'a>(&'a self, batch: &'a [BatchEntry<'a>]) -> BoxFuture<'a, Result<(), SendFailure>> {
         Box::pin(async move {
             let answer = self.write(batch).await?;
             // A URL without its database gets 400 too, and that is no fault of the messages.

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
+use rookery_engine::clock;
 use rookery_engine::domain::principal::SpaceId;
 use rskafka::BackoffConfig;
 use rskafka::chrono::DateTime;
@@ -15,9 +16,8 @@ use rskafka::client::partition::{Compression, PartitionClient, UnknownTopicHandl
 use rskafka::client::{Client, ClientBuilder, Credentials, SaslConfig};
 use rskafka::record::Record;
 use tokio::sync::OnceCell;
-use tokio::time::Instant;
 
-use super::contract::{Outgoing, OutputTarget};
+use super::contract::{BatchEntry, OutputTarget};
 use crate::definition::Definition;
 use crate::definition::target::{KafkaKeys, SaslKeys, SaslMechanism};
 use crate::definition::url::HostPort;
@@ -160,7 +160,7 @@ impl KafkaTarget {
         Ok(Connected {
             client,
             partitions: topic.partitions.iter().map(|_| OnceCell::new()).collect(),
-            at: Instant::now(),
+            at: clock::monotonic(),
         })
     }
 
@@ -186,9 +186,9 @@ impl KafkaTarget {
         Ok(())
     }
 
-    fn records(&self, batch: &[Outgoing<'_>], partitions: usize) -> BTreeMap<usize, Vec<Record>> {
+    fn records(&self, batch: &[BatchEntry<'_>], partitions: usize) -> BTreeMap<usize, Vec<Record>> {
         let mut sorted = BTreeMap::<_, Vec<_>>::new();
-        for Outgoing { message, records, .. } in batch {
+        for BatchEntry { message, records, .. } in batch {
             let key = Some(device_of(message)).filter(|it| !it.is_empty()).unwrap_or(self.space.as_str());
             let record = |it: &crate::record::OutputRecord| {
                 // Ours come last, so that a device cannot stand in for them.
@@ -212,7 +212,7 @@ impl KafkaTarget {
 }
 
 impl OutputTarget for KafkaTarget {
-    fn send<'a>(&'a self, batch: &'a [Outgoing<'a>]) -> BoxFuture<'a, Result<(), SendFailure>> {
+    fn send<'a>(&'a self, batch: &'a [BatchEntry<'a>]) -> BoxFuture<'a, Result<(), SendFailure>> {
         Box::pin(async move {
             let cell = Arc::clone(&self.connected.lock());
             let mut doubt = Doubt(Some((self, Arc::clone(&cell))));

@@ -18,7 +18,7 @@ use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Config, Error, NoTls};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::contract::{Outgoing, OutputTarget};
+use super::contract::{BatchEntry, OutputTarget};
 use crate::definition::Definition;
 use crate::definition::target::PostgresKeys;
 use crate::definition::url::HostPort;
@@ -64,7 +64,7 @@ fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-fn key_of(it: &Outgoing<'_>) -> ((i32, i64), i64) {
+fn key_of(it: &BatchEntry<'_>) -> ((i32, i64), i64) {
     let place = it.message.envelope.as_ref().map(|envelope| envelope.place).unwrap_or_default();
     ((it.partition.into(), place.term.cast_signed()), place.number.cast_signed())
 }
@@ -209,7 +209,7 @@ impl PostgresTarget {
         rows.iter().map(|row| Ok(((row.try_get(0)?, row.try_get(1)?), row.try_get(2)?))).collect()
     }
 
-    async fn write(&self, client: &Client, batch: &[Outgoing<'_>]) -> Result<(), Error> {
+    async fn write(&self, client: &Client, batch: &[BatchEntry<'_>]) -> Result<(), Error> {
         let reached: Progress = batch.iter().map(key_of).collect();
         client.batch_execute(&self.begin).await?;
         let known = self.note(client, &reached.keys().map(|key| (*key, -1)).collect()).await?;
@@ -223,7 +223,7 @@ impl PostgresTarget {
         client.batch_execute("COMMIT").await
     }
 
-    async fn write_and_keep(&self, connection: Connection, batch: &[Outgoing<'_>]) -> Result<(), Error> {
+    async fn write_and_keep(&self, connection: Connection, batch: &[BatchEntry<'_>]) -> Result<(), Error> {
         let written = self.write(&connection.client, batch).await;
         let is_refused = written.as_ref().is_err_and(|error| self.failure(error).blame == Blame::Content);
         if written.is_ok() || is_refused && connection.client.batch_execute("ROLLBACK").await.is_ok() {
@@ -234,7 +234,7 @@ impl PostgresTarget {
 }
 
 impl OutputTarget for PostgresTarget {
-    fn send<'a>(&'a self, batch: &'a [Outgoing<'a>]) -> BoxFuture<'a, Result<(), SendFailure>> {
+    fn send<'a>(&'a self, batch: &'a [BatchEntry<'a>]) -> BoxFuture<'a, Result<(), SendFailure>> {
         Box::pin(async move {
             let kept = std::iter::from_fn(|| self.idle.lock().pop()).find(|it| !it.client.is_closed());
             if let Some(connection) = kept {

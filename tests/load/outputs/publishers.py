@@ -4,8 +4,7 @@ import socket
 import struct
 from collections.abc import Iterable, Iterator
 
-from clients import PASSWORD
-from plant import DEVICES
+from plant import DEVICES, PASSWORD
 from stage import HOST
 
 COUNT = 50

@@ -36,8 +36,8 @@ pub struct Route {
     pub(crate) remotes: Box<[Remote]>,
     /// The groups of which one member gets a message. The node that accepts it picks that member.
     pub(crate) groups: Box<[GroupTarget]>,
-    /// If persistent sessions subscribe with QoS 1 or 2, or groups with queues, or if outputs take the topic. The rest of
-    /// the route is then that of messages with QoS 0.
+    /// If persistent sessions subscribe with QoS 1 or 2, or groups with queues, or if outputs take the topic. The rest
+    /// of the route is then that of messages with QoS 0.
     pub(crate) queued: Option<Box<QueuedRoute>>,
 }
 

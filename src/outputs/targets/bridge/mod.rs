@@ -21,12 +21,12 @@ use rookery_engine::mqtt::packet::control::DisconnectRef;
 use rookery_engine::mqtt::properties::Properties;
 use rookery_engine::mqtt::qos::PacketIdentifier;
 use tokio::sync::{Mutex, mpsc, oneshot};
-use tokio::time::{Instant, interval_at, sleep};
+use tokio::time::{interval_at, sleep};
 
 use self::link::{BridgeLink, BridgeLogin, RECEIVE_MAXIMUM};
 use self::receiving::LocalSide;
 use self::sending::{BridgeBatch, RemoteMessage};
-use super::contract::{Outgoing, OutputTarget};
+use super::contract::{BatchEntry, OutputTarget};
 use crate::definition::target::MqttKeys;
 use crate::dial::TargetDialer;
 use crate::failure::SendFailure;
@@ -113,7 +113,8 @@ impl BridgeTarget {
         mut is_subscribed: impl FnMut(),
     ) -> Result<std::convert::Infallible, SendFailure> {
         let (mut publishing, mut publishing_bytes, mut is_heard) = (Publishing::new(), 0, true);
-        let mut pings = interval_at(Instant::now() + link.remote.keep_alive / 2, link.remote.keep_alive / 2);
+        let mut pings =
+            interval_at((clock::monotonic() + link.remote.keep_alive / 2).into(), link.remote.keep_alive / 2);
         pings.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             batch.iter_mut().for_each(|batch| batch.write(link));
@@ -165,9 +166,9 @@ async fn given_up(batch: &mut Option<BridgeBatch>) {
 }
 
 impl OutputTarget for BridgeTarget {
-    fn send<'a>(&'a self, batch: &'a [Outgoing<'a>]) -> BoxFuture<'a, Result<(), SendFailure>> {
+    fn send<'a>(&'a self, batch: &'a [BatchEntry<'a>]) -> BoxFuture<'a, Result<(), SendFailure>> {
         let now = clock::now();
-        let messages = batch.iter().enumerate().flat_map(|(at, Outgoing { message, records, .. })| {
+        let messages = batch.iter().enumerate().flat_map(|(at, BatchEntry { message, records, .. })| {
             let name = String::from_utf8_lossy(&message.topic);
             let topic = format!("{}{}", self.login.keys.prefix, name.strip_prefix('$').unwrap_or(&name));
             let properties: Bytes =
