@@ -13,6 +13,8 @@ import { devices } from './pages/devices.js';
 import { groupPage } from './pages/group.js';
 import { groups } from './pages/groups.js';
 import { messages } from './pages/messages.js';
+import { outputPage } from './pages/output.js';
+import { outputs } from './pages/outputs.js';
 import { overview } from './pages/overview.js';
 import { refused } from './pages/refused.js';
 import { sessions } from './pages/sessions.js';
@@ -30,6 +32,7 @@ const PAGES = {
   messages,
   sessions,
   groups: (page) => (page.id ? groupPage(page) : groups(page)),
+  outputs: (page) => (page.name ? outputPage(page) : outputs(page)),
   refused,
   cluster,
   access,

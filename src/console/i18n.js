@@ -4,7 +4,10 @@ const CHOICE = 'rookery.language';
 export const LANGUAGES = { en: 'English', ru: 'Русский' };
 
 export const language = chosen();
-const words = await (await fetch(`/console/i18n/${language}.json`)).json();
+// The texts of a language are in several files, so that none grows too long.
+const FILES = [language, `outputs.${language}`];
+const read = async (name) => (await fetch(`/console/i18n/${name}.json`)).json();
+const words = Object.assign({}, ...(await Promise.all(FILES.map(read))));
 const plurals = new Intl.PluralRules(language);
 const numbers = new Intl.NumberFormat(language);
 document.documentElement.lang = language;

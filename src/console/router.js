@@ -54,7 +54,7 @@ export async function show() {
   main.setAttribute('aria-busy', 'true');
   let content;
   try {
-    content = page ? await page({ id: segments[1], query, signal }) : lost();
+    content = page ? await page({ id: segments[1], name: segments[2], query, signal }) : lost();
   } catch (error) {
     if (signal.aborted) return;
     content = make(

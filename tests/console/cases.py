@@ -1,8 +1,9 @@
 """Uses the console in a browser. Called with the name of a case, and with its plan on standard input, as JSON:
-`url` of the API, the administrator's `token`, `ca` and the port `mqtts` for devices."""
+`url` of the API, the administrator's `token`, `ca`, the `program` and the port `mqtts` for devices."""
 
 import base64
 import contextlib
+import http.server
 import json
 import pathlib
 import signal
@@ -10,6 +11,7 @@ import ssl
 import subprocess
 import sys
 import tempfile
+import threading
 import urllib.error
 import urllib.request
 
@@ -22,7 +24,7 @@ PLAN = json.load(sys.stdin)
 # A name that would run if it ever became a part of the page.
 HOSTILE = '<img src=x onerror="window.ran=1">'
 
-PAGES = ["", "devices", "registries", "brokers", "messages", "sessions", "groups", "refused", "cluster", "access"]
+PAGES = ["", *"devices registries brokers messages sessions groups outputs refused cluster access".split()]
 
 
 def call(verb, path, body=None, token=None):
@@ -523,6 +525,157 @@ def group_of_workers():
         browser.says("This group has ended")
 
 
+class Hook(http.server.BaseHTTPRequestHandler):
+    """A web service that answers with the `status` of its server, and notes in `taken` what it has accepted."""
+
+    def do_HEAD(self):
+        self.send_response(self.server.status)
+        self.end_headers()
+
+    def do_POST(self):
+        record, status = json.loads(self.rfile.read(int(self.headers["content-length"]))), self.server.status
+        if status == 200:
+            self.server.taken.append(record["Level"])
+        self.send_response(status)
+        self.send_header("content-length", str(len(HOSTILE)))
+        self.end_headers()
+        self.wfile.write(HOSTILE.encode())
+
+    def log_message(self, *_):
+        pass
+
+
+def output_to_a_hook():
+    """An output is found, tried, paused, relieved of its dead letters and deleted. What its target says stays text."""
+    contrast = pathlib.Path(__file__).with_name("contrast.js").read_text(encoding="utf-8")
+    registry, device = fleet("sending")
+    hook = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Hook)
+    hook.status, hook.taken = 400, []
+    threading.Thread(target=hook.serve_forever, daemon=True).start()
+    path, page = f"/rookery/v1/spaces/{registry['id']}/outputs/hook", f"outputs/{registry['id']}/hook"
+    headers = {"X-Note": HOSTILE, "Authorization": {"value": "Bearer hush"}}
+    keys = {
+        "topics": ["$devices/+/events/#"],
+        "when": "json.level > 0",
+        "fields": {"Level": "json.level", "note": "json.note"},
+        "http": {"url": f"http://127.0.0.1:{hook.server_port}/iot", "headers": headers},
+    }
+    status = lambda: call("GET", path)["status"]
+
+    def publish(level):
+        payload = base64.b64encode(json.dumps({"level": level, "note": HOSTILE}).encode()).decode()
+        message = {"topic": f"$devices/{device['id']}/events", "qos": 1, "payload": payload}
+        call("POST", "/rookery/v1/messages:publish", {"entityId": device["id"], "message": message})
+
+    with Browser(PLAN["url"]) as browser:
+        closed = lambda: browser.wait(lambda: not browser.visible("dialog"), "end of the dialog")
+        letters = lambda count: browser.wait(lambda: len(browser.visible(".letters > li")) == count, f"{count} letters")
+
+        def confirm(question, action):
+            browser.says(question)
+            browser.named("dialog button", action, lambda button: button.click())
+
+        browser.sign_in(PLAN["token"])
+        browser.open(f"registries/{registry['id']}")
+        browser.press("Its outputs")
+        browser.says("This registry or broker has no outputs")
+        browser.says("rookery output create")
+
+        call("PUT", path, keys)
+        for level in range(1, 23):
+            publish(level)
+        export = ["--registry-id", registry["id"], "--database", "db", "--stream", "meters"]
+        command = [PLAN["program"], "registry", "yds-export", "add", *export, "--stream-service-account-id", "writer"]
+        access = ["--endpoint", PLAN["url"].removeprefix("https://"), "--data-dir", pathlib.Path(PLAN["ca"]).parents[1]]
+        subprocess.run([*command, *access], check=True)
+        browser.wait(lambda: status()["dead"] == 22, "dead letters")
+        browser.press("Overview")
+        browser.says("The data stream export of sending goes nowhere")
+        browser.press("The output hook of sending has 22 dead letters.")
+        browser.heading("hook")
+        for text in ("fields.Level", "http.headers.X-Note", HOSTILE, "set, never shown"):
+            browser.says(text)
+        assert "hush" not in browser.driver.page_source
+
+        browser.press("Preview")
+        browser.write("Topic", "$devices/sending-pump/events")
+        for payload, answer in (('{"level": 7}', '"Level":7'), ("{}", "It would be skipped"), ("x", "a dead letter:")):
+            browser.write("Content", payload)
+            browser.press("Show the records")
+            browser.says(answer)
+        browser.press("Close")
+
+        browser.press("Show")
+        letters(20)
+        assert HOSTILE in browser.visible(".letters p.soft")[0].text
+        browser.press("Next")
+        letters(2)
+        browser.click(".letters summary")
+        browser.says('"level": 21')
+
+        with Browser(PLAN["url"], "ru", 400) as narrow:
+            narrow.driver.get(narrow.url)
+            for token, is_editor in ((new_token("VIEWER")[1], False), (PLAN["token"], True)):
+                narrow.script("sessionStorage.setItem('rookery.token', arguments[0])", token)
+                for place in ("outputs", page):
+                    narrow.driver.get("about:blank")
+                    narrow.open(place)
+                    narrow.says("не доставил 22 сообщения")
+                    if place == page and is_editor:
+                        narrow.press("Показать")
+                        narrow.says("Страница 1")
+                    assert narrow.script("return document.documentElement.scrollWidth <= innerWidth"), place
+                    assert not (found := narrow.script(contrast) or narrow.complaints()), f"{place}: {found}"
+                assert bool(narrow.visible(".head button")) == is_editor
+
+        hook.status = 200
+        browser.press("Retry")
+        browser.wait(lambda: hook.taken == [22], "retried message")
+        letters(1)
+        browser.press("Delete")
+        confirm("Delete this dead letter?", "Delete")
+        # Its page is gone with it.
+        letters(20)
+        closed()
+        browser.press("Retry all")
+        confirm("Retry all dead letters?", "Retry all")
+        browser.says("Put back into the queue: 20.")
+        browser.wait(lambda: sorted(hook.taken) == [*range(1, 21), 22], "retried messages")
+        closed()
+
+        browser.press("Test")
+        browser.says("reaches the target")
+        browser.press("Close")
+        hook.status = 401
+        browser.press("Test")
+        browser.says("fails at the step")
+        browser.press("Close")
+        publish(23)
+        browser.press("Skip what fails")
+        confirm("Skip the messages that are failing?", "Skip what fails")
+        browser.says("Set aside as dead letters: 1.")
+        closed()
+        browser.press("Delete all")
+        confirm("Delete all dead letters?", "Delete all")
+        browser.says("Deleted: 1.")
+        closed()
+
+        browser.press("Pause")
+        browser.press("Resume")
+        browser.press("Pause")
+        browser.says("paused")
+        assert browser.driver.switch_to.active_element.text == "Resume"
+        assert browser.script("return window.ran") is None and not browser.complaints()
+
+        # A message that comes while the question is open is not lost without another one.
+        browser.press("Delete")
+        publish(24)
+        confirm("Delete hook?", "Delete")
+        confirm("Waiting messages: 1. Dead letters: 0.", "Discard and delete")
+        browser.says("No outputs")
+    assert not call("GET", "/rookery/v1/outputs")["outputs"]
+
+
 CASES = [
     first_message,
     hostile_names,
@@ -539,5 +692,6 @@ CASES = [
     mqttjs,
     sleeping_device,
     group_of_workers,
+    output_to_a_hook,
 ]
 {case.__name__: case for case in CASES}[sys.argv[1]]()

@@ -51,9 +51,17 @@ fn texts_never_become_markup_or_programs() {
     }
 }
 
+/// The texts of a language, from all its files.
 fn dictionary(language: &str) -> BTreeMap<String, Value> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("src/console/i18n/{language}.json"));
-    serde_json::from_str(&fs::read_to_string(path).expect("it is there")).expect("it is an object")
+    let (mut all, ending) = (BTreeMap::new(), format!("{language}.json"));
+    for (name, text) in files().iter().filter(|(name, _)| name.ends_with(&ending)) {
+        let texts: BTreeMap<String, Value> = serde_json::from_str(text).expect("it is an object");
+        for (key, text) in texts {
+            assert!(all.insert(key.clone(), text).is_none(), "{key} is in {name} and in another file");
+        }
+    }
+    assert!(!all.is_empty(), "there are no texts in {language}");
+    all
 }
 
 /// The forms of a text: one, or one for each kind of number.

@@ -23,6 +23,7 @@ fn run(case: &str, node: &Node) {
         "url": format!("https://localhost:{}", node.address("api").port()),
         "token": node.admin_token(),
         "ca": node.ca_path(),
+        "program": BINARY,
         "mqtts": node.address("mqtts").port(),
     });
     script::run_python(root, &root.join("tests/console/cases.py"), &[case], &plan);
@@ -92,6 +93,11 @@ fn what_waits_for_a_sleeping_device() {
 #[test]
 fn a_group_with_its_members_and_what_waits() {
     run("group_of_workers", &Node::start(BINARY));
+}
+
+#[test]
+fn an_output_with_its_troubles_and_dead_letters() {
+    run("output_to_a_hook", &Node::start(BINARY));
 }
 
 #[test]

@@ -10,6 +10,7 @@ import { pageOf } from '../kinds.js';
 import { sparkline } from '../parts/chart.js';
 import { firstSteps } from '../parts/first_steps.js';
 import { section } from '../parts/notice.js';
+import { watchOutputTroubles } from '../parts/outputs.js';
 import { keepingFocus, live, pause, poll } from '../parts/poll.js';
 import { link, show } from '../router.js';
 
@@ -27,14 +28,15 @@ export async function overview({ signal }) {
   if (!devices.total && !brokers.total && mayEdit() && !staleSince) return firstSteps(signal, show);
   const [heading, lead] = [make('h1'), make('p.lead')];
   const [figures, attention] = [make('div.figures'), make('div')];
+  const watching = watchOutputTroubles(signal);
   let before;
   const look = async () => {
-    const now = await state(signal);
+    const [now, outputTroubles] = await Promise.all([state(signal), watching]);
     if (before?.status && now.status) {
       history = [...history, flow(before.status, now.status, (now.at - before.at) / 1000)].slice(-HISTORY);
     }
     before = now;
-    const found = now.status ? troubles(now.status) : [];
+    const found = [...(now.status ? troubles(now.status) : []), ...outputTroubles()];
     keepingFocus(() => {
       say(heading, summary(now, found.length));
       say(lead, now.fleet.staleSince ? t('overview.unknown') : presence(now.fleet.devices));
@@ -136,8 +138,8 @@ function nodesFigure({ nodes }) {
 const list = (title, rows, more) =>
   rows.length > 0 && make('section.card', make('h2', title), make('ul.rows', rows), more);
 
-const trouble = ({ text, isBad }) =>
-  make('li', make('div', make(`span.dot.${isBad ? 'bad' : 'warn'}`), make('a', { href: '#/cluster' }, text)));
+const trouble = ({ text, isBad, href = '#/cluster' }) =>
+  make('li', make('div', make(`span.dot.${isBad ? 'bad' : 'warn'}`), make('a', { href }, text)));
 
 /** Devices that were online today and are not now, the last one first. */
 async function recentlyLost(signal) {

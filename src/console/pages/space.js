@@ -58,6 +58,7 @@ function about(kind, entity) {
   const links = [
     kind === 'registry' && make('a', { href: link('devices', { registryId: entity.id }) }, t('registry.devices')),
     mayEdit() && make('a', { href: link('messages', { space: entity.id }) }, t('space.messages')),
+    make('a', { href: link('outputs', { space: entity.id }) }, t('outputs.of_space')),
   ];
   return make(
     'section.card',

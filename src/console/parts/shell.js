@@ -36,6 +36,7 @@ function pages() {
     ['messages', 'messages', mayEdit()],
     ['sessions', 'sessions', true],
     ['groups', 'groups', true],
+    ['outputs', 'outputs', true],
     ['refused', 'refused', maySeeCluster()],
     ['cluster', 'cluster', maySeeCluster()],
     ['access', 'access', mayAdminister()],

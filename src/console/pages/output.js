@@ -1,0 +1,189 @@
+// One output: how it is doing, its keys, its dead letters, and what an editor can do about them.
+
+import { change, get, staleSince } from '../api.js';
+import { mayEdit } from '../caller.js';
+import { fill, make } from '../dom.js';
+import { bytes, exact, number, when } from '../format.js';
+import { pieces, t } from '../i18n.js';
+import { pageOfAny } from '../kinds.js';
+import { idText } from '../parts/copy.js';
+import { deadLetters } from '../parts/dead_letters.js';
+import { ask } from '../parts/dialog.js';
+import { failure } from '../parts/notice.js';
+import { outputKeys } from '../parts/output_keys.js';
+import { previewOutput, testOutput } from '../parts/output_trials.js';
+import { complaintText, oldestOf, outputPath, spaceOf, stateOf, unanswered } from '../parts/outputs.js';
+import { keepingFocus, poll } from '../parts/poll.js';
+import { empty, facts } from '../parts/table.js';
+import { go } from '../router.js';
+
+/** @typedef {import('../parts/outputs.js').Output} Output */
+/** @typedef {import('../parts/outputs.js').Status} Status */
+/** @typedef {import('../parts/queues.js').Refresh} Refresh */
+
+const EVERY_S = 5;
+const FAILED_PRECONDITION = 9;
+
+/** @param {{id: string, name: string, signal: AbortSignal}} page */
+export async function outputPage({ id, name, signal }) {
+  const path = outputPath({ spaceId: id, name });
+  /** @type {Output} */
+  let output = await get(path, {}, signal);
+  const [head, body] = [make('div.head', make('h1', output.name)), make('div.stack.output')];
+  const [warnings, status, keys] = [make('div.stack'), make('div'), make('div')];
+  const outcome = make('div', { role: 'status' });
+  const refresh = async () => {
+    try {
+      output = await get(path, {}, signal);
+      draw();
+    } catch (error) {
+      if (error.status !== 404) throw error;
+      fill(body, empty(t('output.gone'), ''));
+      buttons?.node.remove();
+    }
+  };
+  const buttons = mayEdit() ? actions(() => output, refresh, outcome) : undefined;
+  const dead = mayEdit() ? deadLetters(path, refresh, signal) : undefined;
+  const parts = [warnings, outcome, make('div.columns', status, keys), dead?.node];
+  const [showWarnings, showStatus, showKeys] = [warnings, status, keys].map(whenChanged);
+  const draw = () => {
+    const { status: now, ...rest } = output;
+    showWarnings([now.complaints, now.silentNodes, now.silentPartitions, staleSince], () => [
+      staleSince && make('p.warning', t('outputs.stale')),
+      now.complaints.map(complaintText).map((complaint) => make('p.warning', t('output.own_complaint', { complaint }))),
+      unanswered([now]),
+    ]);
+    showStatus(now, () => statusCard(now));
+    showKeys(rest, () => [outputKeys(output), about(output)]);
+    buttons?.update(now);
+    dead?.update(now.dead);
+    // At first, and if the output was deleted and is there again.
+    if (body.contains(status)) return;
+    fill(body, parts);
+    if (buttons) head.append(buttons.node);
+  };
+  draw();
+  poll(EVERY_S, signal, refresh);
+  return make('section', head, body);
+}
+
+/**
+ * Draws a part only when what it shows has changed: the figures move all the time, and would take away the selection of
+ * somebody who copies a key.
+ * @param {HTMLElement} place
+ * @returns {(shows: unknown, content: () => unknown) => void}
+ */
+function whenChanged(place) {
+  let shown = '';
+  return (shows, content) => {
+    const text = JSON.stringify(shows);
+    if (text !== shown) keepingFocus(() => fill(place, content()));
+    shown = text;
+  };
+}
+
+/** @param {Status} status */
+function statusCard(status) {
+  const { waiting, waitingBytes, dropped, lastDroppedAt, problem } = status;
+  const last = lastDroppedAt && make('span.soft', ' · ', pieces('output.last_dropped', { time: when(lastDroppedAt) }));
+  return make(
+    'section.card',
+    make('h2', t('status')),
+    facts([
+      [t('partitions.condition'), stateOf(status)],
+      [t('output.problem'), problem],
+      [t('output.waiting'), [number(waiting), waiting > 0 && make('span.soft', ' · ', bytes(waitingBytes))]],
+      [t('queue.oldest'), oldestOf(status)],
+      [t('output.sent'), number(status.sent)],
+      [t('output.skipped'), number(status.skipped)],
+      [t('dead'), number(status.dead)],
+      [t('queue.dropped'), [number(dropped), last]],
+    ]),
+    make('p.hint', t('output.counted')),
+  );
+}
+
+/** @param {Output} output */
+function about(output) {
+  // An output does not say whether its owner is a registry or a broker.
+  const open = async () => {
+    location.href = await pageOfAny(output.spaceId);
+  };
+  return make(
+    'section.card',
+    make('h2', t('about')),
+    facts([
+      [t('messages.space'), [spaceOf(output), ' ', make('button.button.small', { onclick: open }, t('open'))]],
+      [t('created'), exact(output.createdAt)],
+      ['ID', idText(output.id)],
+    ]),
+  );
+}
+
+/**
+ * The buttons are made once, so that Pause still has the focus when it has become Resume.
+ * @param {() => Output} latest
+ * @param {Refresh} refresh
+ * @param {HTMLElement} outcome where it is said what came of an action
+ */
+function actions(latest, refresh, outcome) {
+  const path = outputPath(latest());
+  /** @type {(text: string, onclick: () => void) => HTMLElement} */
+  const button = (text, onclick) => make('button.button', { onclick }, text);
+  const toggle = button('', () => {
+    outcome.replaceChildren();
+    change('POST', `${path}:${latest().status.state === 'paused' ? 'resume' : 'pause'}`, {}, {})
+      .then(refresh)
+      .catch((error) => error.name !== 'AbortError' && fill(outcome, failure(error)));
+  });
+  const act = async () => {
+    const { messages } = await change('POST', `${path}:skip`, {}, {});
+    fill(outcome, make('p.answer.good', t('output.skip_done', { n: messages })));
+    await refresh();
+  };
+  const question = { title: t('output.skip_title'), text: t('output.skip_text'), action: t('output.skip'), act };
+  const skip = button(t('output.skip'), () => ask(question));
+  const node = make(
+    'div.actions',
+    skip,
+    button(t('output.test'), () => testOutput(latest())),
+    button(t('output.preview'), () => previewOutput(latest())),
+    toggle,
+    button(t('delete'), () => remove(latest, refresh)),
+  );
+  /** @param {Status} status */
+  const update = ({ state }) => {
+    const text = t(state === 'paused' ? 'output.resume' : 'output.pause');
+    if (toggle.textContent !== text) toggle.textContent = text;
+    skip.hidden = state !== 'retrying';
+  };
+  return { node, update };
+}
+
+/**
+ * Messages are discarded only after a question that has named them, also those that came after the page had looked.
+ * @param {() => Output} latest
+ * @param {Refresh} refresh
+ */
+function remove(latest, refresh) {
+  const { name, status } = latest();
+  /** @param {boolean} discard */
+  const erase = async (discard) => {
+    await change('DELETE', outputPath(latest()), undefined, { discard });
+    go('outputs', {});
+  };
+  const askToDiscard = () => {
+    const { waiting, dead, silentPartitions } = latest().status;
+    const unknown = silentPartitions.length > 0 ? ` ${t('output.discard_unknown')}` : '';
+    const text = t('output.discard_text', { waiting, dead }) + unknown;
+    ask({ title: t('output.discard_title', { name }), text, action: t('output.discard'), act: () => erase(true) });
+  };
+  const act = () =>
+    erase(false).catch(async (error) => {
+      if (error.code !== FAILED_PRECONDITION) throw error;
+      await refresh();
+      askToDiscard();
+    });
+  if (status.waiting > 0 || status.dead > 0 || status.silentPartitions.length > 0) askToDiscard();
+  else ask({ title: t('delete.title', { name }), text: t('output.delete_text'), action: t('delete'), act });
+}

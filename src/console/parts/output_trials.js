@@ -1,0 +1,83 @@
+// Two ways to try an output without sending anything: whether its target is ready, and what it makes of a message.
+
+import { change } from '../api.js';
+import { encodedText } from '../bytes.js';
+import { fill, make } from '../dom.js';
+import { t } from '../i18n.js';
+import { openDialog } from './dialog.js';
+import { field, form } from './form.js';
+import { failure } from './notice.js';
+import { outputPath } from './outputs.js';
+
+/** @typedef {import('./outputs.js').Output} Output */
+/** @typedef {{node: string, ok: boolean, step: string, problem: string}} NodeTest */
+/** @typedef {{records: string[], skipped: string, error: string, missingKeys: string[]}} Preview */
+
+const RECORDS_SHOWN = 20;
+
+/** @param {Output} output */
+export function testOutput(output) {
+  const place = make('div', { role: 'status' }, make('p.waiting', make('span.pulse'), t('output.testing')));
+  const content = make('div.stack.output', make('p.soft', t('output.test_text')), place);
+  openDialog(t('output.test_title', { name: output.name }), () => content, { wide: true });
+  change('POST', `${outputPath(output)}:test`, {}, {})
+    .then(({ nodes }) => fill(place, make('ul.rows', nodes.map(nodeRow))))
+    .catch((error) => fill(place, failure(error)));
+}
+
+/** @param {NodeTest} test */
+function nodeRow({ node, ok, step, problem }) {
+  const verdict = ok ? t('output.test_ok') : t('output.test_failed', { step });
+  const line = [make(`span.dot.${ok ? 'good' : 'bad'}`), make('span.strong', node), ' ', verdict];
+  return make('li', make('div', line, problem && make('p.soft', problem)));
+}
+
+/**
+ * A topic that a filter takes.
+ * @param {string} filter
+ */
+const exampleOf = (filter) => filter.replace(/\/#$/, '').replace(/[+#]/g, 'example');
+
+/** @param {Output} output */
+export function previewOutput(output) {
+  const place = make('div.stack', { role: 'status' });
+  /** @param {{topic: string, payload: string}} values */
+  const act = async ({ topic, payload }) => {
+    place.replaceChildren();
+    const message = { topic, payload: encodedText(payload) };
+    fill(place, made(await change('POST', `${outputPath(output)}:preview`, message, {})));
+  };
+  const topic = make('input', {
+    type: 'text',
+    value: exampleOf(output.topics[0] ?? ''),
+    placeholder: '$devices/pump-1/events',
+    autocomplete: 'off',
+    spellcheck: 'false',
+  });
+  const payload = make('textarea', { rows: '4', spellcheck: 'false', placeholder: '{"temperature": 21.5}' });
+  const question = form(
+    { action: t('output.preview_show'), act, cancel: undefined },
+    field({ label: t('topic'), name: 'topic', hint: t('output.preview_topic'), control: topic }),
+    field({ label: t('payload'), name: 'payload', hint: undefined, control: payload }),
+  );
+  const content = make('div.stack.output', make('p.soft', t('output.preview_text')), question, place);
+  openDialog(t('output.preview_title', { name: output.name }), () => content, { wide: true });
+}
+
+/**
+ * Records are shown as they are: laying JSON out anew would round its large integers.
+ * @param {Preview} preview
+ */
+const made = ({ records, skipped, error, missingKeys }) => [
+  error && make('p.failure', t('output.preview_dead', { error })),
+  skipped && make('p.warning', t('output.preview_skipped', { reason: skipped })),
+  records.length > 0 && make('p.strong', t('output.records', { n: records.length })),
+  records.slice(0, RECORDS_SHOWN).map((record) => make('pre.payload', { tabindex: '0' }, record)),
+  records.length > RECORDS_SHOWN && make('p.hint', t('sessions.more', { n: RECORDS_SHOWN })),
+  missingKeys.length > 0 &&
+    make(
+      'div.warning',
+      make('p', t('output.missing_keys')),
+      missingKeys.map((key) => make('p', make('code', key))),
+    ),
+];

@@ -1,0 +1,147 @@
+// What the pages of outputs and the overview share: addresses, the state in a word, and what needs attention.
+
+import { get, staleSince } from '../api.js';
+import { make } from '../dom.js';
+import { duration } from '../format.js';
+import { knows, t } from '../i18n.js';
+import { link } from '../router.js';
+import { pause, poll } from './poll.js';
+import { silence } from './queues.js';
+
+/**
+ * @typedef {object} Status
+ * @property {string} state
+ * @property {number} waiting
+ * @property {number} waitingBytes
+ * @property {number} oldestAgeS
+ * @property {number} sent
+ * @property {number} skipped
+ * @property {number} dead
+ * @property {number} dropped
+ * @property {string} [lastDroppedAt]
+ * @property {string} problem
+ * @property {string[]} complaints
+ * @property {number[]} silentPartitions
+ * @property {string[]} silentNodes
+ */
+
+/**
+ * @typedef {object} Output beside these it has the keys of a fleet file
+ * @property {string} id
+ * @property {string} name
+ * @property {string} spaceId
+ * @property {string} spaceName
+ * @property {string} createdAt
+ * @property {string[]} topics
+ * @property {Status} status
+ * @property {{url: string}} [http]
+ * @property {{url: string, table: string}} [postgres]
+ * @property {{url: string}} [influx]
+ * @property {{brokers: string[], topic: string}} [kafka]
+ * @property {{url: string}} [mqtt]
+ */
+
+/** @typedef {{registryId: string, registryName: string, stream: string}} UnservedExport */
+/** @typedef {{outputs: Output[], unservedExports: UnservedExport[]}} Listed */
+/** @typedef {{text: string, href: string}} Trouble */
+
+export const OUTPUTS_PATH = '/rookery/v1/outputs';
+
+const TROUBLES_EVERY_S = 5;
+const FIRST_WAIT_S = 1;
+
+/** @type {Record<string, string>} */
+const COLOURS = { ok: 'good', retrying: 'bad', paused: 'off' };
+
+/** The complaints as `src/api/output_reports.rs` words them, by their texts here. */
+const COMPLAINTS = {
+  'complaint.behind': /^is (\d+) minutes behind$/,
+  'complaint.dead': /^has (\d+) dead letters?$/,
+  'complaint.dropped': /^has dropped messages in the last hour$/,
+};
+
+/** @param {{spaceId: string, name: string}} output */
+export const outputPath = ({ spaceId, name }) =>
+  `/rookery/v1/spaces/${encodeURIComponent(spaceId)}/outputs/${encodeURIComponent(name)}`;
+
+/** @param {Output} output */
+export const outputLink = ({ spaceId, name }) => link(`outputs/${spaceId}/${name}`);
+
+/** @param {Output} output */
+export const spaceOf = ({ spaceId, spaceName }) => spaceName || spaceId;
+
+/**
+ * An output that sends may still need a look, so complaints take its green away.
+ * @param {Status} status
+ */
+export function stateOf({ state, complaints }) {
+  const colour = state === 'ok' && complaints.length > 0 ? 'warn' : (COLOURS[state] ?? 'off');
+  const key = `output.state.${state}`;
+  return make('span', make(`span.dot.${colour}`), knows(key) ? t(key) : state);
+}
+
+/** @param {Status} status */
+export const oldestOf = ({ waiting, oldestAgeS }) => (waiting > 0 ? duration(oldestAgeS) : '–');
+
+/**
+ * Says who did not answer, and so is missing from the figures.
+ * @param {Status[]} statuses
+ */
+export function unanswered(statuses) {
+  const nodes = [...new Set(statuses.flatMap(({ silentNodes }) => silentNodes))];
+  return [
+    silence([...new Set(statuses.flatMap(({ silentPartitions }) => silentPartitions))]),
+    nodes.length > 0 && make('p.warning', t('silent_nodes', { n: nodes.length, nodes: nodes.join(', ') })),
+  ];
+}
+
+/**
+ * A complaint in the language of the page. One that this page does not know stays as the server has said it.
+ * @param {string} complaint
+ */
+export function complaintText(complaint) {
+  const known = Object.entries(COMPLAINTS).find(([, pattern]) => pattern.test(complaint));
+  return known ? t(known[0], { n: Number(known[1].exec(complaint)[1]) }) : complaint;
+}
+
+/**
+ * What `rookery status` says of outputs.
+ * @param {Listed} listed
+ * @returns {Trouble[]}
+ */
+export function outputTroubles({ outputs, unservedExports }) {
+  const complaints = outputs.flatMap((output) =>
+    output.status.complaints.map(complaintText).map((complaint) => ({
+      text: t('output.complaint', { name: output.name, space: spaceOf(output), complaint }),
+      href: outputLink(output),
+    })),
+  );
+  const unserved = unservedExports.map(({ registryId, registryName, stream }) => ({
+    text: t('outputs.unserved', { registry: registryName || registryId, stream }),
+    href: link('outputs', { space: registryId }),
+  }));
+  return [...complaints, ...unserved];
+}
+
+/**
+ * Answers with a function that tells the latest troubles. The list waits for every node and partition, so it is read
+ * on its own: the overview must not be held up by the very node that it has to report.
+ * @param {AbortSignal} signal
+ */
+export async function watchOutputTroubles(signal) {
+  /** @type {Trouble[]} */
+  let found = [];
+  const read = async () => {
+    try {
+      found = outputTroubles(await get(OUTPUTS_PATH, {}, signal));
+    } catch (error) {
+      // Of a node that does not answer or serve, the page says so already.
+      if (signal.aborted || staleSince || error.status === 0) return;
+      found = [{ text: t('outputs.unknown', { error: error.message }), href: link('outputs') }];
+    }
+  };
+  const first = read();
+  first.then(() => poll(TROUBLES_EVERY_S, signal, read));
+  await Promise.race([first, pause(FIRST_WAIT_S, signal)]);
+  return () => found;
+}
