@@ -95,7 +95,7 @@ struct PutAttempt {
 
 /// What has become of an object when it is read.
 enum ReadObject {
-    Tried(PutAttempt),
+    Tried(Box<PutAttempt>),
     /// It waits for its registry or broker.
     Output(ListedOutput),
 }
@@ -248,12 +248,16 @@ impl Apply {
                 _ => {}
             }
             let command = read(&mut context, request).map(|parts| Command::Put(put(parts, &subject)));
-            shared.clone().attempt(number, command).map(|it| Ok(ReadObject::Tried(it))).right_future()
+            shared
+                .clone()
+                .attempt(number, command)
+                .map(|it| Ok(ReadObject::Tried(Box::new(it))))
+                .right_future()
         });
         let mut objects = std::pin::pin!(objects.buffer_unordered(UNDER_WAY_MAX));
         while let Some(object) = objects.next().await {
             match object? {
-                ReadObject::Tried(attempt) => self.take(attempt).await?,
+                ReadObject::Tried(attempt) => self.take(*attempt).await?,
                 ReadObject::Output(listed) => {
                     if let Err((number, error)) = self.outputs.add(listed) {
                         self.refuse(number, error).await?;

@@ -166,13 +166,10 @@ impl LiveSession {
         shard.begin_sample(1);
         let missing = match tag {
             None => fan_out::deliver(shard, &route, &message, pending),
-            Some(_) => fan_out::deliver_once(
-                shard,
-                (&environment.spaces, &environment.catalog),
-                &route,
-                &message,
-                pending,
-            ),
+            Some(_) => {
+                let known = (&*environment.spaces, &environment.catalog);
+                fan_out::deliver_once(shard, known, &route, &message, pending)
+            }
         };
         shard.end_sample();
         let Some(packet_identifier) = packet.packet_identifier else { return Flow::Continue };

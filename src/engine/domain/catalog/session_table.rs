@@ -181,8 +181,9 @@ impl Sessions {
 
     /// Replaces a session with a new version that differs at most in its subscriptions.
     pub(super) fn update(&mut self, session: Arc<Session>) {
-        let before = self.table.insert(session.id, Arc::clone(&session));
+        let before = self.table.get(&session.id).cloned();
         self.count_reader(before.as_deref(), Some(&session));
+        self.table.insert(session.id, session);
     }
 
     pub(super) fn remove(&mut self, id: SessionId) -> Option<Arc<Session>> {

@@ -92,13 +92,12 @@ impl BridgeLink {
     ) -> Result<Result<Self, SendFailure>, SendFailure> {
         let BridgeLogin { dialer, keys, password } = login;
         let (reader, writer) = tokio::io::split(dialer.connect(&keys.url.address).await?);
-        let keep_alive = Duration::from_secs(KEEP_ALIVE_S.into());
         let remote = RemoteLimits {
             version,
             receive_maximum: usize::from(u16::MAX),
             packet_bytes_max: usize::MAX,
             has_retain: true,
-            keep_alive,
+            keep_alive: Duration::from_secs(KEEP_ALIVE_S.into()),
         };
         let name = keys.url.address.to_string();
         let mut link = Self {
@@ -149,18 +148,15 @@ impl BridgeLink {
         } else if properties.qos_maximum == Some(0) {
             return Err(link.failure("login", "takes no message with QoS 1"));
         }
+        // Version 3.1.1 has no way to say, and its servers drop what is beyond their own limit.
+        let usual_maximum = if version.has_properties() { 1000 } else { 20 };
+        let keep_alive_s = properties.server_keep_alive_s.filter(|it| *it > 0).unwrap_or(KEEP_ALIVE_S);
         link.remote = RemoteLimits {
             version,
-            // Version 3.1.1 has no way to say, and its servers drop what is beyond their own limit.
-            receive_maximum: properties
-                .receive_maximum
-                .map_or(if version.has_properties() { 1000 } else { 20 }, usize::from),
+            receive_maximum: properties.receive_maximum.map_or(usual_maximum, usize::from),
             packet_bytes_max: properties.packet_bytes_max.map_or(usize::MAX, |it| it as usize),
             has_retain: properties.retain_available,
-            keep_alive: properties
-                .server_keep_alive_s
-                .filter(|it| *it > 0)
-                .map_or(keep_alive, |it| Duration::from_secs(it.into())),
+            keep_alive: Duration::from_secs(keep_alive_s.into()),
         };
         Ok(Ok(link))
     }

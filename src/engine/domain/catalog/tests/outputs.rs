@@ -19,7 +19,7 @@ pub(super) fn output(registry: &str, topics: &[&str]) -> Output {
         name: "history".into(),
         created_at: Timestamp::from_nanoseconds(3),
         revision: 1,
-        intake: Intake::Topics(topics.iter().map(Into::into).collect()),
+        intake: Intake::Topics(topics.iter().copied().map(Into::into).collect()),
         limits: QueueLimits { messages_max: None, bytes_max: 4096, age_max_s: 60 },
         is_paused: false,
         is_trusted: true,
