@@ -94,17 +94,21 @@ def cluster(stage):
 
 
 def until_whole(nodes):
-    """Waits until the cluster can lose a node: all vote, and each partition has its copies."""
+    """Waits until the cluster can lose a node: all vote, and each partition has its copies. Returns its status."""
 
     def status():
         return nodes[0].attempt("cluster", "status", "--format", "json")
 
-    def is_whole():
+    def whole():
         ended = status()
-        roles = [it["role"] for it in json.loads(ended.stdout)["nodes"]] if ended.returncode == 0 else []
-        return roles == ["voter"] * len(nodes)
+        if ended.returncode != 0:
+            return None
+        found = json.loads(ended.stdout)
+        # There are no partitions before the first output.
+        has_copies = "queues" not in found or found["queues"]["survives_node_losses"] > 0
+        return has_copies and [it["role"] for it in found["nodes"]] == ["voter"] * len(nodes) and found
 
-    until(lambda: all(node.is_ready() for node in nodes) and is_whole(), status)
+    return until(lambda: all(node.is_ready() for node in nodes) and whole(), status)
 
 
 def until_serving(survivors):

@@ -18,11 +18,11 @@ def numbered(numbers):
     return [{"n": number} for number in numbers]
 
 
-def by_device(arrivals):
-    """Pairs of device and number, as a list of numbers for each device."""
+def grouped(pairs):
+    """Pairs, such as of device and number, as a list of the second for each of the first."""
     found = {}
-    for device, number in arrivals:
-        found.setdefault(device, []).append(number)
+    for key, value in pairs:
+        found.setdefault(key, []).append(value)
     return found
 
 
@@ -69,7 +69,7 @@ class Plant:
     def publish_from_all(self, numbers):
         """The devices take turns, so that batches have messages of several."""
         packets = [(it, it.send(payload)) for payload in numbered(numbers) for it in map(self.client, DEVICES)]
-        for device, sent in by_device(packets).items():
+        for device, sent in grouped(packets).items():
             device.confirm(sent)
 
     def status(self, name="out"):
@@ -100,4 +100,4 @@ def check_arrivals(target, expected):
     count = sum(map(len, expected.values()))
     until(lambda: len(set(target.arrivals())) >= count, lambda: f"{count} messages, not {len(set(target.arrivals()))}")
     arrivals = target.arrivals()
-    same(by_device(arrivals if target.is_exactly_once else without_repeats(arrivals)), expected)
+    same(grouped(arrivals if target.is_exactly_once else without_repeats(arrivals)), expected)

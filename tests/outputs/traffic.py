@@ -2,7 +2,7 @@
 
 import threading
 
-from plant import DEVICES, by_device
+from plant import DEVICES, grouped
 from stage import same, until
 
 PAUSE_S = 0.02
@@ -39,7 +39,7 @@ class Traffic:
         before = self.acknowledged()
 
         def are_enough():
-            new = by_device(self.acknowledged() - before)
+            new = grouped(self.acknowledged() - before)
             return all(len(new.get(device, [])) >= count for device in DEVICES)
 
         until(are_enough, "the devices have further messages acknowledged")
@@ -55,5 +55,5 @@ class Traffic:
         assert len(arrivals) == len(set(arrivals)), f"{len(arrivals) - len(set(arrivals))} are there twice"
         # What a paused node still had unread may come after what the device has since sent to another.
         senders = {(client.login, number): client for client, number, _ in self.sent}
-        for numbers in by_device((senders[it], it[1]) for it in arrivals).values():
+        for numbers in grouped((senders[it], it[1]) for it in arrivals).values():
             same(numbers, sorted(numbers))

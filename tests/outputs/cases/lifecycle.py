@@ -3,7 +3,7 @@
 import json
 
 from nodes import cluster, until_serving, until_whole
-from plant import DEVICES, REGISTRY, Plant, by_device
+from plant import DEVICES, REGISTRY, Plant, grouped
 from receiver import Receiver
 from stage import HOST, same, until
 
@@ -66,8 +66,7 @@ def node_lost(stage):
     nodes, receiver = cluster(stage), Receiver(stage)
     plant = Plant(stage, nodes[0])
     plant.apply(out=receiver.output(topics=EVERY_EVENT))
-    until_whole(nodes)
-    leader = plant.node.json("cluster", "status")["leader"]
+    leader = until_whole(nodes)["leader"]
     others = [it for it in nodes if it.name != leader]
     [dying] = [it for it in nodes if it.name == leader]
     plant.node = others[0]
@@ -85,7 +84,7 @@ def node_lost(stage):
     }
 
     def histories():
-        return by_device((it["device_id"], it) for it in events(receiver))
+        return grouped((it["device_id"], it) for it in events(receiver))
 
     def types():
         return {device: [it["type"] for it in history] for device, history in histories().items()}

@@ -10,7 +10,7 @@ import urllib.parse
 
 import standardwebhooks
 from clients import PASSWORD, Client, properties
-from plant import REGISTRY, Plant, numbered, payload_of
+from plant import REGISTRY, Plant, grouped, numbered, payload_of
 from receiver import Receiver
 from stage import same, until
 
@@ -293,4 +293,5 @@ def stored_and_unacknowledged_messages(stage):
     plant.node.stop()
     plant.node.up()
     plant.connect("d1").publish(21, topic="$devices/d1/state")
-    same([(it["payload"], it["qos"]) for it in receiver.records(22)], [(n, int(n != 20)) for n in range(22)])
+    # Stored messages are ordered only among themselves.
+    same(grouped((it["qos"], it["payload"]) for it in receiver.records(22)), {1: [*range(20), 21], 0: [20]})
