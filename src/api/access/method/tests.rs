@@ -103,6 +103,9 @@ rookery.fleet.v1.StatusService
 rookery.messages.v1.MessageService
   EA: DeleteStored Follow ReadStored
   dEA: Publish
+rookery.outputs.v1.OutputService
+  EA: Delete DeleteDeadLetters ListDeadLetters Pause Preview Put Resume RetryDeadLetters Skip Test
+  vEA: Get List
 yandex.cloud.endpoint.ApiEndpointService
   avdrEA: Get List
 yandex.cloud.iam.v1.IamTokenService
