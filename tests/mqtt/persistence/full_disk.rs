@@ -174,3 +174,37 @@ fn exchanges_of_qos_2_end_on_a_full_disk_and_a_refused_message_arrives_once_afte
         assert_eq!(texts, ["held", "last"]);
     });
 }
+
+#[test]
+fn a_message_with_qos_2_that_is_repeated_on_a_full_disk_arrives_once() {
+    let Some(disk) = SmallDisk::mount(256) else { return };
+    let node = Node::start_in(BINARY, &disk.path().join("data"), &[]);
+    run(async {
+        let fixture = Fixture::create(&node).await;
+        let (of_consumer, of_meter) = (persistent(false), persistent(true));
+        subscribe_and_leave(&fixture, Role::B, &of_consumer, "news").await;
+        let reading = Message { packet_identifier: 1, ..Message::new("news", b"reading", 2) };
+        let mut meter = fixture.connect_with(Role::B, &of_meter).await;
+        meter.begin_exchange(&reading).await;
+        meter.disconnect().await;
+
+        let mut newer = fixture.connect_with(Role::B, &Connect::new("newer").version_5(true)).await;
+        let mut probes = fill(&disk, &mut newer, "news").await;
+        // As if the PUBREC had been lost.
+        let repeated = Message { duplicate: true, ..reading };
+        let mut meter = resume(&fixture, Role::B, &of_meter).await;
+        meter.send(&meter.encode(&repeated)).await;
+        meter.expect_nothing().await;
+
+        disk.free();
+        meter.expect_closed().await;
+        probes += publish_until(&mut newer, "news", Outcome::Acknowledged).await;
+        let mut meter = resume(&fixture, Role::B, &of_meter).await;
+        meter.begin_exchange(&repeated).await;
+        meter.release(1).await;
+        let mut consumer = resume(&fixture, Role::B, &of_consumer).await;
+        expect_texts(&mut consumer, ["reading"]).await;
+        expect_texts(&mut consumer, vec!["probe"; probes]).await;
+        consumer.expect_nothing().await;
+    });
+}

@@ -182,7 +182,10 @@ impl LiveSession {
         partition: u16,
     ) -> Flow {
         let refusal = MessageRefusal::QueuesFull;
-        if version(shard, slot).has_properties() {
+        // An earlier attempt may have reached some queues. A refusal would end its serial, and a client that misses the
+        // refusal would repeat the message as a new one.
+        let may_be_known = packet.qos == QoS::ExactlyOnce && self.is_repeating(packet);
+        if version(shard, slot).has_properties() && !may_be_known && !shard.is_withheld(slot) {
             return self.refuse(environment, shard, slot, packet, refusal);
         }
         shard.handle().counters.messages_received.add(1);

@@ -40,7 +40,7 @@ pub(super) fn is_bridge_state(topic: &str) -> bool {
 impl LiveSession {
     /// Whether a persistent client sends a message again. It does so first on each new connection, so ending that for
     /// the same reason would lock it out for good.
-    fn is_repeating(&self, packet: &PublishRef<'_>) -> bool {
+    pub(super) fn is_repeating(&self, packet: &PublishRef<'_>) -> bool {
         packet.dup && self.persistent.is_some()
     }
 
