@@ -495,8 +495,9 @@ def group_of_workers():
         browser.says("1 of 2 connected, 1 slow")
         browser.press(HOSTILE)
         browser.heading(HOSTILE)
-        cells = lambda row: [cell.text for cell in row.find_elements(By.TAG_NAME, "td")[:3]]
-        rows = browser.wait(lambda: [cells(row) for row in browser.visible("tbody tr")], "members")
+        # In one step: the table is drawn anew more often than a busy machine can ask for each cell.
+        cells = "return [...document.querySelectorAll('tbody tr')].map(r => [...r.cells].map(c => c.innerText.trim()))"
+        rows = [row[:3] for row in browser.wait(lambda: browser.script(cells), "members")]
         assert rows == [["stuck", "slow", "1"], [HOSTILE + "away", "offline", "–"]], rows
 
         with Browser(PLAN["url"], "ru", 400) as narrow:

@@ -7,7 +7,7 @@ use rookery_harness::{
     client::{Client, new_source},
     fixture::{Fixture, PASSWORD, Role, unique_client_id},
     packet::Connect,
-    runtime::run,
+    runtime::{eventually, run},
     tls::TlsOptions,
 };
 use tonic::Code;
@@ -256,8 +256,11 @@ fn failures_never_lock_the_owner_out() {
         let began = Instant::now();
         for attempt in 0..6 {
             let wrong = new_connect().login(device.id(), &format!("Wr0ngPassword-{attempt}"));
-            let mut client = Client::tcp_from(guesser, tcp).await;
-            assert_eq!(client.connect(&wrong).await, 4, "a delayed answer is still an answer");
+            // A starved node cannot always make sure in time that no other node knows the password, and says so with 3.
+            let answer = async || {
+                Some(Client::tcp_from(guesser, tcp).await.connect(&wrong).await).filter(|it| *it != 3)
+            };
+            assert_eq!(eventually("a verdict", answer).await, 4, "a delayed answer is still an answer");
         }
         // Three are free, then 0.5 s, 1 s and 2 s. Slowness elsewhere only adds to it.
         assert!(began.elapsed() >= Duration::from_millis(3500), "U-A10: {:?}", began.elapsed());

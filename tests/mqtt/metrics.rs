@@ -1,11 +1,27 @@
 //! A metric is declared once, in the code; the manual repeats what a node says of it.
 
 use std::collections::BTreeSet;
+use std::process::Command;
 
+use rookery_harness::fixture::Role;
 use rookery_harness::ops;
+use rookery_harness::runtime::{eventually, run};
+
+/// Outputs have metrics only while there is one. Nothing is published to this one.
+async fn add_output() {
+    let (fixture, node) = (crate::fixture().await, crate::node());
+    let mut create = Command::new(crate::BINARY);
+    create.args(["output", "create", "idle", "--http=http://localhost/", "--broker-id", fixture.id(Role::B)]);
+    create.arg("--data-dir").arg(node.data_directory()).arg(format!("--endpoint={}", node.address("api")));
+    let created = create.output().expect("the binary starts");
+    assert!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
+    let is_counted = async || ops::get(node, "/metrics").1.contains("rookery_output_messages").then_some(());
+    eventually("the counters of the output", is_counted).await;
+}
 
 #[test]
 fn the_manual_lists_every_metric_with_its_own_help() {
+    run(add_output());
     let (_, scraped) = ops::get(crate::node(), "/metrics");
     let row = |line: &str| {
         let (name, help) = line.strip_prefix("# HELP rookery_")?.split_once(' ')?;
