@@ -119,6 +119,11 @@ class List {
     [tokens[page - 1], tokens[page]] = [after, answer.nextPageToken];
     seen.set(key, tokens);
     keepingFocus(() => this.draw(answer, tokens));
+    // Here and not at the button: a refresh may have taken the place of the button's request.
+    if (!this.isTurning) return;
+    this.isTurning = false;
+    this.place.querySelector('a')?.focus({ preventScroll: true });
+    scrollTo(0, 0);
   }
 
   draw({ devices: found, total, nextPageToken }, tokens) {
@@ -137,10 +142,9 @@ class List {
       );
       return;
     }
-    const turn = async (to) => {
-      await this.change({ page: to, after: tokens[to - 1] ?? '' });
-      this.place.querySelector('a')?.focus({ preventScroll: true });
-      scrollTo(0, 0);
+    const turn = (to) => {
+      this.isTurning = true;
+      return this.change({ page: to, after: tokens[to - 1] ?? '' });
     };
     const pages = Math.ceil(total / PAGE_SIZE);
     fill(
