@@ -85,7 +85,7 @@ def postgres(stage: Stage) -> Iterator[tuple[str, str]]:
     publishers = list(connected(plant.node.ports["mqtt"]))
     own = rate(MESSAGES, lambda: fill(publishers, MESSAGES), lambda: plant.until_status(sent=MESSAGES))
 
-    port, few = mosquitto(stage, "peer"), MESSAGES // 20
+    port, few = mosquitto(stage, "peer"), MESSAGES // 40
     statements = subscriber(stage, port, few, "-q", "1", "-F", INSERT, stdout=subprocess.PIPE).stdout
     inserter = subprocess.Popen(["psql", "-Xq", *database.address, "-d", "iot"], stdin=statements)
     stage.callback(inserter.kill)
@@ -115,7 +115,7 @@ def http(stage: Stage) -> Iterator[tuple[str, str]]:
 
 
 def kafka(stage: Stage) -> Iterator[tuple[str, str]]:
-    server, plant = kafka_target.Target(stage), Plant(stage)
+    server, plant = kafka_target.Target(stage, size_max=1024 * 1024), Plant(stage)
     plant.apply(out=server.output() | {"format": "raw"})
     lines = stage.file("lines", f"{payload()}\n" * MESSAGES)
     settings = f"security.protocol=SASL_SSL\nsasl.mechanisms=SCRAM-SHA-512\nssl.ca.location={server.ca}\n"

@@ -60,7 +60,7 @@ def libraries():
 class Target:
     is_exactly_once = False
 
-    def __init__(self, stage, count=1):
+    def __init__(self, stage, count=1, size_max=SIZE_MAX):
         self.stage, self.brokers = stage, {}
         self.java = [
             installed("java", "default-jdk-headless"),
@@ -99,7 +99,7 @@ class Target:
             "client.properties", CLIENT.format(brokers=addresses, scram=SCRAM, password=PASSWORD, ca=self.ca)
         )
         self.start()
-        self.topic("create", str(count), str(SIZE_MAX))
+        self.topic("create", str(count), str(size_max))
 
     def start(self):
         for broker in self.brokers.values():
