@@ -55,7 +55,7 @@ const DEAD_COLUMNS: &[Column] = &[
 #[derive(Debug, Default)]
 pub(super) struct OutputFindings {
     pub problems: Vec<String>,
-    pub warnings: Vec<String>,
+    pub unserved_exports: Vec<String>,
 }
 
 impl CommandContext {
@@ -290,7 +290,7 @@ impl CommandContext {
                 status.problem
             ))
         });
-        Ok(OutputFindings { problems: problems.collect(), warnings: unserved(&list).collect() })
+        Ok(OutputFindings { problems: problems.collect(), unserved_exports: unserved(&list).collect() })
     }
 }
 

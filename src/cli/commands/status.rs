@@ -146,7 +146,7 @@ impl Summary<'_> {
             let day = time.get(..10).filter(|_| *time < soon)?;
             Some(format!("{}: the server's certificate {verb} on {day}", node.text("name")))
         };
-        nodes(self.status).iter().filter_map(ends).chain(self.outputs.warnings.iter().cloned()).collect()
+        nodes(self.status).iter().filter_map(ends).collect()
     }
 
     fn serving(&self) -> usize {
@@ -211,6 +211,11 @@ impl Summary<'_> {
         if let Some(queues) = health::queues(self.status) {
             say("queues", &queues);
         }
+        // No warning: before there were outputs, an export that sends nothing was as it should be.
+        if let [first, more @ ..] = &self.outputs.unserved_exports[..] {
+            let more = if more.is_empty() { "" } else { "; more: rookery output list" };
+            say("exports", &format!("{first}{more}"));
+        }
         let is_partial = nodes(self.status).iter().any(|node| node.text("state") == "unreachable");
         let of_whom = if is_partial { " on the nodes that answer" } else { "" };
         say("connections", &format!("{}{of_whom}", self.connections()));
@@ -239,6 +244,9 @@ impl Summary<'_> {
                     .filter(|it| **it != Value::Null)
                     .map(|it| ("stale_since", it.clone())),
             );
+        }
+        if !self.outputs.unserved_exports.is_empty() {
+            fields.push(("unserved_exports", texts(self.outputs.unserved_exports.clone())));
         }
         fields.extend(health::next_step(self.status).map(|step| ("next", Value::Text(step))));
         let flow = self.fleet.iter().flat_map(|(_, flow)| flow.fields(spelling));
