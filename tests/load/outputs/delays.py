@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from nodes import Node, cluster, until_whole
 from plant import Plant
 from publishers import COUNT, connected, fill, publish
-from stage import HOST, Stage
+from stage import HOST, Stage, until
 
 BACKLOG = 1_000_000
 
@@ -82,6 +82,7 @@ def paced(stage: Stage) -> Iterator[tuple[str, str]]:
     plant.apply(
         out=output(port), down={"topics": ["$devices/+/events"], "http": {"url": f"http://{HOST}:{stage.port()}/"}}
     )
+    yield f"just after the partitions have started: {p99(plant, port)}", "none"
     yield f"5,000 a second: {p99(plant, port)}", "below 50 ms"
     idle = resident_mib(plant.node)
     fill(connected(plant.node.ports["mqtt"]), BACKLOG)
@@ -94,7 +95,12 @@ def node_lost(stage: Stage) -> Iterator[tuple[str, str]]:
     nodes, port = cluster(stage), stage.port()
     Plant(stage, nodes[0]).apply(out=output(port))
     until_whole(nodes)
+
+    def led_by_last() -> int:
+        return sum(it["leader"] == nodes[2].name for it in nodes[0].json("partition", "list"))
+
+    led = until(led_by_last, "the last node leads partitions")
     _, arrived = asyncio.run(exchange(nodes[0], port, 1000, 12, nodes[2].process.kill))
     of_publishers = ([arrived[it] for it in range(first, len(arrived), COUNT)] for first in range(COUNT))
     pause = max(after - before for times in of_publishers for before, after in itertools.pairwise(times))
-    yield f"longest pause of a publisher's messages: {pause:.1f} s", "at most 5 s"
+    yield f"longest pause of a publisher's messages: {pause:.1f} s; the node led {led} partitions", "at most 5 s"

@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterator
 from plant import OUTPUTS, Plant
 from publishers import connected, fill, payload
 from stage import HOST, Server, Stage, installed, listens, succeed, until
-from targets import PASSWORD
 from targets import kafka as kafka_target
 from targets import postgres as postgres_target
 
@@ -116,11 +115,11 @@ def http(stage: Stage) -> Iterator[tuple[str, str]]:
 
 def kafka(stage: Stage) -> Iterator[tuple[str, str]]:
     server, plant = kafka_target.Target(stage, size_max=1024 * 1024), Plant(stage)
-    plant.apply(out=server.output() | {"format": "raw"})
+    # Both without TLS and login: Debian's kcat cannot log in at this Kafka with SCRAM.
+    broker = f"{HOST}:{server.plain}"
+    plant.apply(out={"format": "raw", "kafka": {"brokers": [broker], "topic": "readings", "tls": False}})
     lines = stage.file("lines", f"{payload()}\n" * MESSAGES)
-    settings = f"security.protocol=SASL_SSL\nsasl.mechanisms=SCRAM-SHA-512\nssl.ca.location={server.ca}\n"
-    settings = stage.file("kcat.conf", f"{settings}sasl.username=rookery\nsasl.password={PASSWORD}\nacks=all\n")
-    command = [installed("kcat", "kcat"), "-F", settings, "-P", "-b", f"{HOST}:{server.ports[0]}", "-t", "readings"]
+    command = [installed("kcat", "kcat"), "-X", "acks=all", "-P", "-b", broker, "-t", "readings"]
     # The first turn warms up the server's compiler.
     for _ in range(2):
         paused_with_backlog(plant)

@@ -83,6 +83,7 @@ class Target:
             number: {it: stage.port() for it in ("client", "peer", "controller")} for number in range(1, count + 1)
         }
         self.ports = [it["client"] for it in ports.values()]
+        self.plain = ports[1]["peer"]
         shared = {"host": HOST, "scram": SCRAM, "majority": count // 2 + 1}
         shared["keys"] = stage.file("kafka.pem", key.read_text() + certificate.read_text())
         shared["voters"] = ",".join(f"{number}@{HOST}:{it['controller']}" for number, it in ports.items())
