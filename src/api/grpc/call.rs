@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use prost::Name;
 use rookery_engine::domain::catalog::{Catalog, Change, IdempotencyKey, Rejection, Resource};
-use rookery_engine::domain::principal::Principal;
+use rookery_engine::domain::principal::{Principal, SpaceId};
 use rookery_engine::store::queues::Queues;
 use rookery_engine::store::{CatalogHandle, MutationContext};
 use rookery_engine::verify::password::PasswordVerifier;
@@ -117,6 +117,15 @@ pub fn limit(asked: i64) -> usize {
 /// There is no resource of this kind with this id or name.
 pub fn not_found(resource: Resource, id: &str) -> ApiError {
     Rejection::NotFound { resource, id: SmolStr::new(id) }.into()
+}
+
+/// The registry or broker that the field `space_id` names.
+///
+/// # Errors
+/// NOT_FOUND.
+pub fn space_of(catalog: &Catalog, id: &str) -> Result<SpaceId, Status> {
+    let space = catalog.principal(id).map(|it| it.space()).filter(|space| space.as_str() == id);
+    space.ok_or_else(|| Status::not_found(format!("space_id: there is no registry or broker {id:?}")))
 }
 
 impl Backend {

@@ -17,7 +17,7 @@ use rookery_proto::rookery::outputs::v1::list_outputs_response::UnservedExport;
 use rookery_proto::rookery::outputs::v1::{self as pb, output_service_server::OutputService};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, Call, accept, limit};
+use super::call::{Backend, Call, accept, limit, space_of};
 use crate::api::convert::output::{dead_letter, keys_of, keys_to_pb};
 use crate::api::convert::timestamp;
 use crate::api::error::ApiError;
@@ -31,11 +31,6 @@ const SOME_REGISTRY: &str = "REGISTRY";
 /// The service.
 pub struct OutputApi {
     backend: Backend,
-}
-
-fn space_of(catalog: &Catalog, id: &str) -> Result<SpaceId, Status> {
-    let space = catalog.principal(id).map(|it| it.space()).filter(|space| space.as_str() == id);
-    space.ok_or_else(|| Status::not_found(format!("space_id: there is no registry or broker {id:?}")))
 }
 
 fn allows(token: &ApiToken, action: ApiAction, space: &SpaceId, catalog: &Catalog) -> bool {

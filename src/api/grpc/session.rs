@@ -8,7 +8,7 @@ use rookery_proto::rookery::node::v1::{answer, question};
 use smol_str::SmolStr;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, Call, accept};
+use super::call::{Backend, Call, accept, space_of};
 use crate::api::convert::session::SessionParts;
 use crate::api::error::ApiError;
 use crate::api::operators::{ask, find_member};
@@ -62,14 +62,7 @@ pub(super) fn filter(
     space_id: &str,
     entity_id: &str,
 ) -> Result<SessionFilter, Status> {
-    let space = match space_id {
-        "" => None,
-        id => {
-            Some(catalog.principal(id).map(|it| it.space()).filter(|space| space.as_str() == id).ok_or_else(
-                || Status::not_found(format!("space_id: there is no registry or broker {id:?}")),
-            )?)
-        }
-    };
+    let space = (!space_id.is_empty()).then(|| space_of(catalog, space_id)).transpose()?;
     let entity = (!entity_id.is_empty()).then(|| SmolStr::new(entity_id));
     Ok(SessionFilter { space, entity, reader: Some(call.caller.token), ..SessionFilter::default() })
 }
