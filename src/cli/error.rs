@@ -245,6 +245,7 @@ fn hint_for(code: Code) -> Option<&'static str> {
         Code::PermissionDenied => Some(
             "use a token with a higher role; an administrator makes one: rookery token create --role editor",
         ),
+        Code::Unimplemented => Some("the server may be of an older release than this program"),
         Code::Unavailable => {
             Some("the server cannot serve now; try again, or raise --retry; --stale reads what it knows")
         }

@@ -8,8 +8,8 @@
 //!
 //! [`fleet`] and [`import`] are the commands for fleet files, which they read through [`tree`] and [`table`];
 //! [`source`] marks what an import has made; [`recover`] works on a data directory. The rest are small tools:
-//! [`entity`], [`pairs`], [`certificate`], [`secret`] and [`session_settings`] read arguments, [`confirm`] asks,
-//! [`next`] suggests commands, [`sealed`] encrypts backups, [`kubernetes`] speaks to its API, [`output_keys`] are
+//! [`entity`], [`pairs`], [`period`], [`certificate`], [`secret`] and [`session_settings`] read arguments, [`confirm`]
+//! asks, [`next`] suggests commands, [`sealed`] encrypts backups, [`kubernetes`] speaks to its API, [`output_keys`] are
 //! those of an output.
 //!
 //! Exit codes: 0 done; 1 refused by the server, or not possible; 2 wrong usage; 3 `apply --dry-run` found something
@@ -30,6 +30,7 @@ pub mod next;
 pub mod output;
 mod output_keys;
 mod pairs;
+mod period;
 mod recover;
 mod resource;
 mod sealed;
@@ -52,7 +53,9 @@ use self::arguments::audit::AuditArguments;
 use self::arguments::backup::BackupCommand;
 use self::arguments::broker::BrokerCommand;
 use self::arguments::cluster::{ClusterCommand, NodeCommand, SessionCommand, SpaceCommand, TopArguments};
+use self::arguments::credential::AllCertificatesCommand;
 use self::arguments::device::DeviceCommand;
+use self::arguments::device_command::MailboxCommand;
 use self::arguments::fleet::{ApplyArguments, ExportArguments};
 use self::arguments::group::GroupCommand;
 use self::arguments::import::ImportCommand;
@@ -63,6 +66,7 @@ use self::arguments::presence::RefusedArguments;
 use self::arguments::queue::{PartitionCommand, QueuesCommand};
 use self::arguments::registry::RegistryCommand;
 use self::arguments::server::{DemoArguments, ServeArguments};
+use self::arguments::twin::TwinCommand;
 use self::client::Client;
 use self::commands::{CommandContext, backup};
 use self::error::{CliError, Failure};
@@ -104,6 +108,12 @@ pub enum CliCommand {
     Device(DeviceCommand),
     #[command(subcommand, visible_alias = "brokers")]
     Broker(BrokerCommand),
+    #[command(subcommand, visible_alias = "twins")]
+    Twin(TwinCommand),
+    #[command(subcommand, visible_alias = "commands")]
+    Command(MailboxCommand),
+    #[command(subcommand, visible_alias = "certificates")]
+    Certificate(AllCertificatesCommand),
     Apply(ApplyArguments),
     Export(ExportArguments),
     #[command(subcommand, visible_alias = "outputs")]
@@ -242,6 +252,9 @@ async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
         CliCommand::Registry(command) => session(cli, formats)?.registry(command).await,
         CliCommand::Device(command) => session(cli, formats)?.device(command).await,
         CliCommand::Broker(command) => session(cli, formats)?.broker(command).await,
+        CliCommand::Twin(command) => session(cli, formats)?.twin(command).await,
+        CliCommand::Command(command) => session(cli, formats)?.device_command(command).await,
+        CliCommand::Certificate(command) => session(cli, formats)?.all_certificates(command).await,
         CliCommand::Message(command) => session(cli, formats)?.message(command).await,
         CliCommand::Operation(command) => session(cli, formats)?.operation(command).await,
         CliCommand::Token(command) => session(cli, formats)?.token(command).await,

@@ -188,6 +188,7 @@ pub struct Pages {
     /// The next page; `None` after the last one.
     token: Option<String>,
     inspect: Inspector,
+    inspect_first: Inspector,
 }
 
 /// Looks at a whole page, for what it says beside its entries.
@@ -206,13 +207,27 @@ impl Pages {
         field: &'static str,
         request: Json,
     ) -> Self {
-        Self { service, method, field, request, token: Some(String::new()), inspect: |_| Ok(()) }
+        Self {
+            service,
+            method,
+            field,
+            request,
+            token: Some(String::new()),
+            inspect: |_| Ok(()),
+            inspect_first: |_| Ok(()),
+        }
     }
 
     /// Shows each page to `inspect` as it comes.
     #[must_use]
     pub fn inspecting(self, inspect: Inspector) -> Self {
         Self { inspect, ..self }
+    }
+
+    /// Shows only the first page to it, for what every page repeats.
+    #[must_use]
+    pub fn inspecting_first(self, inspect_first: Inspector) -> Self {
+        Self { inspect_first, ..self }
     }
 
     /// The next page of at most `size` entries, or `None` after the last.
@@ -227,6 +242,9 @@ impl Pages {
         request["page_token"] = json!(token);
         let answer = client.call(self.service, self.method, request).await?;
         (self.inspect)(&answer)?;
+        if token.is_empty() {
+            (self.inspect_first)(&answer)?;
+        }
         let next = text_of(&answer, "next_page_token")?;
         self.token = (!next.is_empty()).then_some(next);
         Ok(Some(entries(&answer, self.field)))

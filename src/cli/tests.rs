@@ -45,6 +45,13 @@ fn the_words_of_yc_iot_are_understood() {
         "cluster remove n4 --yes",
         "node leave -y",
         "completion zsh",
+        "twin set d {} --part firmware --replace --if-version 0",
+        "twin set d -f config.json",
+        "command send d -m reboot --subtopic a/b --expires 24h --key k --reply --wait 30s",
+        "device find --count-by online",
+        "registry create r --mailbox 24h --session-expiry 1h",
+        "registry authority add factory --registry-name r --certificate-file ca.pem --admit any",
+        "certificate list --ends-within 30d --registry-name r",
     ];
     for line in lines {
         let words = std::iter::once("rookery").chain(line.split(' '));
@@ -96,6 +103,13 @@ fn contradictions_and_gaps_are_wrong_usage() {
         "mqtt subscribe --cert c -t t",
         "token create",
         "serve --tls-cert a",
+        "twin set d",
+        "command send d",
+        "command send d -m a --expires 31d",
+        "device find --where=",
+        "broker update b --mailbox 1h",
+        "registry create r --mailbox 1h --async",
+        "token create --role viewer --expires 0",
     ];
     for line in lines {
         let words = std::iter::once("rookery").chain(line.split(' '));

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::LimitArgument;
+use crate::period;
 
 /// Operations: records of changes
 #[derive(Subcommand, Clone, Debug)]
@@ -24,10 +25,13 @@ pub enum TokenCommand {
     /// Create a token and print its secret, only this once
     #[command(after_help = "Example:\n  \
         rookery token create grafana --role viewer --format json | jq -r .secret > grafana.token\n  \
-        rookery token create contractor --grant plant-a=editor")]
+        rookery token create contractor --grant plant-a=editor --expires 90d")]
     Create {
         /// Name, to recognise the token by
         name: Option<String>,
+        /// It ends after this time, such as 90d; by default never
+        #[arg(long, value_name = "TIME", value_parser = period::lifetime)]
+        expires: Option<u32>,
         /// What the token may do
         #[command(flatten)]
         roles: RolesArguments,
@@ -40,11 +44,14 @@ pub enum TokenCommand {
         /// JSON file with `id`, `service_account_id` and `public_key`
         #[arg(long, value_name = "FILE")]
         file: PathBuf,
+        /// It ends after this time, such as 90d; by default never
+        #[arg(long, value_name = "TIME", value_parser = period::lifetime)]
+        expires: Option<u32>,
         /// What the service account may do
         #[command(flatten)]
         roles: RolesArguments,
     },
-    /// List tokens, without their secrets
+    /// List tokens with their end and last use, without their secrets
     List(LimitArgument),
     /// Revoke tokens and keys
     Revoke {

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::AsyncArgument;
-use super::target::OwnerArguments;
+use super::target::{MaybeRegistry, OwnerArguments};
+use super::{AsyncArgument, LimitArgument};
+use crate::period;
 
 /// Where the text of a password comes from.
 #[derive(Args, Clone)]
@@ -56,7 +57,7 @@ pub enum CertificateCommand<O: OwnerArguments> {
         #[command(flatten)]
         wait: AsyncArgument,
     },
-    /// List the certificates
+    /// List the certificates with subject, issuer, end and last use
     List {
         #[command(flatten)]
         owner: O,
@@ -70,6 +71,22 @@ pub enum CertificateCommand<O: OwnerArguments> {
         fingerprint: String,
         #[command(flatten)]
         wait: AsyncArgument,
+    },
+}
+
+/// Client certificates of all registries, devices and brokers
+#[derive(Subcommand, Clone, Debug)]
+pub enum AllCertificatesCommand {
+    /// List certificates with owner, subject, issuer, end and last use; the one that ends first is at the top
+    #[command(after_help = "Example:\n  rookery certificate list --ends-within 30d")]
+    List {
+        /// Only those that end within this time, such as 30d, or have ended
+        #[arg(long, value_name = "TIME", value_parser = period::any)]
+        ends_within: Option<u32>,
+        #[command(flatten)]
+        registry: MaybeRegistry,
+        #[command(flatten)]
+        limit: LimitArgument,
     },
 }
 

@@ -34,16 +34,22 @@ pub enum DeviceCommand {
     /// Say why a device is online or offline, what to do about it, and the evidence
     #[command(after_help = "Example:\n  rookery device why pump-1")]
     Why(WhyArguments),
-    /// Find devices of all registries by name, id or label, and see who is online
+    /// Find devices of all registries by name, id, label or expression, or count them; see who is online
     #[command(after_help = "Examples:\n  \
         rookery device find pump\n  \
-        rookery device find site=riga --offline")]
+        rookery device find site=riga --offline\n  \
+        rookery device find --where '!in_sync && offline_s > 3600'\n  \
+        rookery device find --where 'device.labels.site == \"riga\"' --count-by state.firmware")]
     Find(FindDevices),
     /// Show what happened to the connections of a device
     #[command(visible_alias = "log")]
     Logs(LogsArguments),
     /// Delete devices
     Delete(DeleteResources),
+    /// Refuse connections of devices, and end the present ones; credentials, sessions and commands stay
+    Disable(Targets),
+    /// Admit connections of devices again
+    Enable(Targets),
     /// Add labels, or change the values of existing ones
     AddLabels(ChangeLabels),
     /// Remove labels by key

@@ -32,8 +32,10 @@ pub enum MessageCommand {
         #[command(flatten)]
         confirmed: Confirmed,
     },
-    /// Print the messages of a registry or broker as they come, from all nodes, until interrupted
-    #[command(after_help = "Example:\n  rookery message follow plant-7 -t '$devices/+/events/#'\n\n\
+    /// Print the messages of a registry or broker, or those sent to a device, as they come, from all nodes, until interrupted
+    #[command(after_help = "Examples:\n  rookery message follow plant-7 -t '$devices/+/events/#'\n  \
+        rookery message follow pump-1 --details\n\n\
+        The view of a device reads as that device, but the device does not count as online, and no command as received.\n\
         At most 500 messages a second are shown, and the others counted. Nobody waits for the view.")]
     Follow(FollowMessages),
 }
@@ -62,7 +64,7 @@ pub struct PublishMessages {
 /// Which stored messages.
 #[derive(Args, Clone, Debug)]
 pub struct StoredMessages {
-    /// The registry or broker that they are in
+    /// The registry or broker that they are in, or the device that they count for
     #[arg(value_name = "NAME|ID")]
     pub space: String,
     /// Only those of these topics, by their full names
@@ -76,12 +78,12 @@ pub struct StoredMessages {
 /// What to follow.
 #[derive(Args, Clone, Debug)]
 pub struct FollowMessages {
-    /// The registry or broker
+    /// The registry, broker or device
     #[arg(value_name = "NAME|ID")]
     pub space: String,
-    /// Topic or topic filter
+    /// Topic or topic filter; required, but for a device, whose commands and config are shown without it
     #[arg(short, long, value_name = "FILTER")]
-    pub topic: String,
+    pub topic: Option<String>,
     /// Print topic, QoS and properties with each message
     #[arg(long)]
     pub details: bool,

@@ -4,17 +4,19 @@
 //! Doc comments of fields are help texts.
 //!
 //! Reading order: [`server`] has `serve` and `demo`. [`target`] and [`credential`] are what [`registry`], [`device`]
-//! and [`broker`] share; [`rule`], [`logs`] and [`presence`] add commands to those, and [`text`] says how files are
-//! read. Then one file per group: [`fleet`], [`import`], [`message`], [`mqtt`], [`cluster`], [`group`], [`queue`],
-//! [`output`], [`backup`], [`admin`] (operations and tokens), [`audit`].
+//! and [`broker`] share; [`rule`], [`authority`], [`logs`] and [`presence`] add commands to those, and [`text`] says
+//! how files are read. Then one file per group: [`twin`], [`device_command`], [`fleet`], [`import`], [`message`],
+//! [`mqtt`], [`cluster`], [`group`], [`queue`], [`output`], [`backup`], [`admin`] (operations and tokens), [`audit`].
 
 pub mod admin;
 pub mod audit;
+pub mod authority;
 pub mod backup;
 pub mod broker;
 pub mod cluster;
 pub mod credential;
 pub mod device;
+pub mod device_command;
 pub mod fleet;
 pub mod group;
 pub mod import;
@@ -29,6 +31,7 @@ pub mod rule;
 pub mod server;
 pub mod target;
 pub mod text;
+pub mod twin;
 
 use std::path::PathBuf;
 

@@ -1,5 +1,6 @@
 //! `rookery device why`, `rookery device find` and `rookery refused`.
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
 
 use super::LimitArgument;
@@ -38,7 +39,7 @@ impl SentenceLanguage {
 #[derive(Args, Clone, Debug)]
 pub struct FindDevices {
     /// Part of the name, the id, or a label as KEY=VALUE; case is ignored
-    #[arg(value_name = "TEXT", required_unless_present_any = ["online", "offline"])]
+    #[arg(value_name = "TEXT", required_unless_present_any = ["online", "offline", "condition", "count_by"])]
     pub text: Option<String>,
     /// Only those that are online
     #[arg(long, conflicts_with = "offline")]
@@ -46,6 +47,13 @@ pub struct FindDevices {
     /// Only those that are not
     #[arg(long)]
     pub offline: bool,
+    /// Only those for which this is true: CEL over device.id, device.name, device.labels, online and offline_s and,
+    /// for editors, config, state, in_sync and part("NAME"), which has these three
+    #[arg(long = "where", value_name = "EXPRESSION", value_parser = NonEmptyStringValueParser::new())]
+    pub condition: Option<String>,
+    /// Count the devices by the value of this expression instead of listing them
+    #[arg(long, value_name = "EXPRESSION", value_parser = NonEmptyStringValueParser::new())]
+    pub count_by: Option<String>,
     #[command(flatten)]
     pub registry: MaybeRegistry,
     #[command(flatten)]

@@ -2,12 +2,14 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 
+use super::authority::AuthorityCommand;
 use super::cluster::Confirmed;
 use super::credential::{CertificateCommand, CredentialArguments, PasswordCommand};
 use super::logs::LogsArguments;
 use super::rule::RuleCommand;
 use super::target::{RegistryOwner, Target, Targets};
 use super::{AsyncArgument, LimitArgument};
+use crate::period;
 use crate::session_settings::GivenSessionSettings;
 
 /// Registries: sets of devices that exchange messages with one back end
@@ -17,9 +19,9 @@ pub enum RegistryCommand {
     #[command(
         after_help = "Example:\n  rookery registry create plant-7 --labels site=north --generate-password"
     )]
-    Create(CreateResource),
-    /// Change name, description, labels, logging, persistent sessions, or what becomes of refused messages
-    Update(UpdateResource),
+    Create(CreateRegistryArguments),
+    /// Change name, description, labels, logging, persistent sessions, the mailbox, or what becomes of refused messages
+    Update(UpdateRegistryArguments),
     /// Show registries
     #[command(visible_aliases = ["describe", "show"])]
     Get(Targets),
@@ -53,9 +55,40 @@ pub enum RegistryCommand {
     Password(PasswordCommand<RegistryOwner>),
     #[command(subcommand, visible_alias = "rules")]
     Rule(RuleCommand),
+    #[command(subcommand, visible_alias = "authorities")]
+    Authority(AuthorityCommand),
+    /// Let an authority onboard the name of a deleted device again, with another certificate
+    Unblock {
+        /// Name of the deleted device
+        name: String,
+        #[command(flatten)]
+        owner: RegistryOwner,
+    },
     /// Exports of messages to a data stream
     #[command(subcommand)]
     YdsExport(ExportCommand),
+}
+
+/// A new registry.
+#[derive(Args, Clone, Debug)]
+pub struct CreateRegistryArguments {
+    #[command(flatten)]
+    pub resource: CreateResource,
+    /// Make every publish with QoS 1 to the commands topic of a device a command that waits this long for it, such as
+    /// 24h; at most 30d. 0, as new registries have, turns that off
+    #[arg(long, value_name = "TIME", value_parser = period::mailbox, conflicts_with = "no_wait")]
+    pub mailbox: Option<u32>,
+}
+
+/// Changes of a registry.
+#[derive(Args, Clone, Debug)]
+pub struct UpdateRegistryArguments {
+    #[command(flatten)]
+    pub resource: UpdateResource,
+    /// Make every publish with QoS 1 to the commands topic of a device a command that waits this long for it, such as
+    /// 24h; at most 30d. 0, as new registries have, turns that off
+    #[arg(long, value_name = "TIME", value_parser = period::mailbox)]
+    pub mailbox: Option<u32>,
 }
 
 /// A new registry or broker.

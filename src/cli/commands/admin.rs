@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use prost_reflect::DynamicMessage;
 use rookery_engine::input::{file, pem};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
@@ -11,7 +12,7 @@ use super::list::note_more;
 use crate::arguments::Format;
 use crate::arguments::admin::{GrantArgument, OperationCommand, RolesArguments, TokenCommand, TokenRole};
 use crate::error::CliError;
-use crate::output::table::{self, CREATED_AT, Column, ID, NAME};
+use crate::output::table::{self, CREATED_AT, Column, EXPIRES_AT, ID, LAST_USED_AT, NAME};
 use crate::output::value::{Spelling, Value};
 use crate::output::{print_message, print_object, remark, write};
 use crate::resource::Pages;
@@ -21,8 +22,15 @@ const TOKEN_SERVICE: &str = "rookery.admin.v1.TokenService";
 /// Largest page of the token list.
 const TOKEN_PAGE_MAX: u32 = 1000;
 
-const TOKEN_COLUMNS: &[Column] =
-    &[ID, NAME, Column::new("ROLE", "role"), CREATED_AT, Column::new("GRANTS", "grants")];
+const TOKEN_COLUMNS: &[Column] = &[
+    ID,
+    NAME,
+    Column::new("ROLE", "role"),
+    CREATED_AT,
+    Column::new("GRANTS", "grants"),
+    EXPIRES_AT.place(0),
+    LAST_USED_AT,
+];
 
 impl CommandContext {
     /// Runs one command.
@@ -38,12 +46,12 @@ impl CommandContext {
     /// Runs one command.
     pub async fn token(&mut self, command: &TokenCommand) -> Result<(), CliError> {
         match command {
-            TokenCommand::Create { name, roles } => {
+            TokenCommand::Create { name, expires, roles } => {
                 let request = with_roles(json!({ "name": name.as_deref().unwrap_or_default() }), roles);
-                let answer = self.client.call(TOKEN_SERVICE, "Create", request).await?;
+                let answer = self.add_token("Create", request, *expires).await?;
                 self.print_token(&Value::from_message(&answer, self.format.spelling())?)
             }
-            TokenCommand::AddKey { name, file, roles } => {
+            TokenCommand::AddKey { name, file, expires, roles } => {
                 let key = ServiceAccountKey::read(file)?;
                 let name = name.as_deref().unwrap_or(&key.service_account_id);
                 let request = json!({
@@ -51,7 +59,7 @@ impl CommandContext {
                     "service_account_id": key.service_account_id,
                 });
                 let request = with_roles(request, roles);
-                let answer = self.client.call(TOKEN_SERVICE, "AddKey", request).await?;
+                let answer = self.add_token("AddKey", request, *expires).await?;
                 let added = Value::from_message(&answer, Spelling::Snake)?;
                 if added
                     .get("token")
@@ -89,6 +97,20 @@ impl CommandContext {
                 print_object(self.format, &Value::Object(Vec::new()))
             }
         }
+    }
+
+    /// Makes a token or key. A server of an older release would make one that never ends.
+    async fn add_token(
+        &mut self,
+        method: &str,
+        mut request: Json,
+        expires_in_s: Option<u32>,
+    ) -> Result<DynamicMessage, CliError> {
+        if let Some(seconds) = expires_in_s {
+            self.refuse_older_server("--expires").await?;
+            request["expires_in_s"] = json!(seconds);
+        }
+        self.client.call(TOKEN_SERVICE, method, request).await
     }
 
     /// The id of the token that has this id or name. If there is none, the server gets the text and refuses it.

@@ -12,9 +12,9 @@ impl CommandContext {
     /// Runs one command.
     pub async fn broker(&mut self, command: &BrokerCommand) -> Result<(), CliError> {
         match command {
-            BrokerCommand::Create(arguments) => self.create_space(&BROKER, arguments).await,
+            BrokerCommand::Create(arguments) => self.create_space(&BROKER, arguments, None).await,
             BrokerCommand::Update(arguments) => {
-                self.update_space(&BROKER, &arguments.resource, arguments.retained).await
+                self.update_space(&BROKER, &arguments.resource, arguments.retained, None).await
             }
             BrokerCommand::Get(targets) => self.get_spaces(&BROKER, &targets.references()).await,
             BrokerCommand::List(limit) => {

@@ -11,10 +11,10 @@ use crate::arguments::credential::CredentialArguments;
 use crate::arguments::registry::{
     ChangeLabels, CreateResource, DeleteResources, LogArguments, TargetsAndWait, UpdateResource,
 };
-use crate::arguments::target::{Reference, Targets};
+use crate::arguments::target::Reference;
 use crate::error::CliError;
 use crate::output::value::{Spelling, Value};
-use crate::output::{print_message, print_object, print_objects};
+use crate::output::{print_message, print_object};
 use crate::resource::{ResourceKind, id_in};
 use crate::secret::{self, RequestPassword};
 use crate::{certificate, next, pairs};
@@ -103,19 +103,6 @@ pub(super) fn folder_changes(arguments: &UpdateResource) -> Result<Changes, CliE
 }
 
 impl CommandContext {
-    /// `get`
-    pub(super) async fn get(
-        &mut self,
-        kind: &'static ResourceKind,
-        targets: &Targets,
-    ) -> Result<(), CliError> {
-        let mut found = Vec::new();
-        for reference in targets.references() {
-            found.push(kind.find(&mut self.client, &reference).await?);
-        }
-        print_objects(self.format, &found)
-    }
-
     /// `delete`: at a terminal, asks for confirmation first.
     pub(super) async fn delete_each(
         &mut self,
@@ -142,7 +129,7 @@ impl CommandContext {
     }
 
     /// All are looked up before any is changed, so a misspelled name changes nothing.
-    async fn ids_of(
+    pub(super) async fn ids_of(
         &mut self,
         kind: &'static ResourceKind,
         references: &[Reference],
@@ -242,7 +229,7 @@ impl CommandContext {
         arguments: &UpdateResource,
     ) -> Result<(), CliError> {
         const FLAGS: &str = "--new-name, --description, --labels, --refused-publish, --session-expiry, --device-queue, \
-                             --backend-queue, --no-logging, --log-group-id, --log-folder-id, --min-log-level";
+                             --backend-queue, --mailbox, --no-logging, --log-group-id, --log-folder-id, --min-log-level";
         const BROKER_FLAGS: &str = "--new-name, --description, --labels, --retained, --refused-publish, --session-expiry, \
                                     --device-queue, --no-logging, --log-group-id, --log-folder-id, --min-log-level";
         let flags = if kind.id_field == "broker_id" { BROKER_FLAGS } else { FLAGS };

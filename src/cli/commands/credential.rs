@@ -1,5 +1,6 @@
 //! Certificates and passwords of a registry, device or broker.
 
+use rookery_engine::verify::certificate::{is_authority, parse_pem};
 use serde_json::json;
 
 use super::CommandContext;
@@ -8,13 +9,15 @@ use crate::arguments::credential::{CertificateCommand, PasswordCommand};
 use crate::arguments::target::OwnerArguments;
 use crate::certificate;
 use crate::error::CliError;
-use crate::output::table::{CREATED_AT, Column, ID};
+use crate::output::table::{CREATED_AT, ID};
 use crate::output::value::Value;
-use crate::output::{print_message, print_object, terminal};
-use crate::resource::ResourceKind;
+use crate::output::{note, print_message, print_object, terminal};
+use crate::resource::{BROKER, ResourceKind};
 use crate::secret;
 
-const FINGERPRINT: Column = Column::new("FINGERPRINT", "fingerprint").whole();
+/// Whoever adds a factory's CA here expects its devices to get in.
+const ONLY_A_LOGIN: &str = "note: this is the certificate of a CA. Here it is one login, for whoever has its key; to \
+                            onboard the devices whose certificates it has signed: rookery registry authority add";
 
 impl CommandContext {
     /// `certificate add`, `list`, `delete`
@@ -30,6 +33,11 @@ impl CommandContext {
                 let request = json!({ kind.id_field: id, "certificate_data": text });
                 let result =
                     self.client.change(kind.service, "AddCertificate", request, wait.no_wait).await?;
+                if kind.word != BROKER.word
+                    && parse_pem(&text).is_ok_and(|(parsed, _)| is_authority(&parsed.der))
+                {
+                    note(ONLY_A_LOGIN);
+                }
                 let mut added = Value::from_message(&result, self.format.spelling())?;
                 if let (Value::Object(fields), Format::Text, true) =
                     (&mut added, self.format, terminal::is_watched())
@@ -41,8 +49,7 @@ impl CommandContext {
             }
             CertificateCommand::List { owner } => {
                 let id = kind.id_of(&mut self.client, &owner.reference()).await?;
-                let columns = &[FINGERPRINT, CREATED_AT];
-                self.list_all(kind, "ListCertificates", "certificates", kind.by_id(&id), columns).await
+                self.certificates_of(kind, &id).await
             }
             CertificateCommand::Delete { owner, fingerprint, wait } => {
                 let id = kind.id_of(&mut self.client, &owner.reference()).await?;

@@ -3,11 +3,14 @@
 use serde_json::{Map, json};
 
 use super::CommandContext;
+use super::certificates::CREDENTIALS;
 use super::change::{Changes, insert};
 use crate::arguments::device::{CreateDeviceArguments, DeviceCommand, UpdateDeviceArguments};
-use crate::arguments::target::{MaybeRegistry, OwnerArguments as _};
+use crate::arguments::target::{MaybeRegistry, OwnerArguments as _, Targets};
 use crate::error::CliError;
+use crate::output::print_object;
 use crate::output::table::ID_AND_NAME;
+use crate::output::value::Value;
 use crate::pairs;
 use crate::resource::{DEVICE, REGISTRY};
 
@@ -20,7 +23,9 @@ impl CommandContext {
         match command {
             DeviceCommand::Create(arguments) => self.create_device(arguments).await,
             DeviceCommand::Update(arguments) => self.update_device(arguments).await,
-            DeviceCommand::Get(targets) => self.get(&DEVICE, targets).await,
+            DeviceCommand::Get(targets) => self.get_devices(targets).await,
+            DeviceCommand::Disable(targets) => self.set_access("DisableDevice", targets).await,
+            DeviceCommand::Enable(targets) => self.set_access("EnableDevice", targets).await,
             DeviceCommand::List { registry, limit } => self.list_devices(registry, limit.limit).await,
             DeviceCommand::Why(arguments) => self.why(arguments).await,
             DeviceCommand::Find(arguments) => self.find_devices(arguments).await,
@@ -40,6 +45,37 @@ impl CommandContext {
             DeviceCommand::Rights(arguments) => self.rights(arguments).await,
             DeviceCommand::Certificate(command) => self.certificate(&DEVICE, command).await,
             DeviceCommand::Password(command) => self.password(&DEVICE, command).await,
+        }
+    }
+
+    /// The published fields, and `disabled` if it is.
+    async fn get_devices(&mut self, targets: &Targets) -> Result<(), CliError> {
+        let mut devices = Vec::new();
+        for reference in targets.references() {
+            let found = DEVICE.find(&mut self.client, &reference).await?;
+            let mut device = Value::from_message(&found, self.format.spelling())?;
+            if self.summary_of(&found).await.is_some_and(|summary| summary.disabled) {
+                device.push("disabled", Value::Bool(true));
+            }
+            devices.push(device);
+        }
+        self.print_one_or_all(devices)
+    }
+
+    async fn set_access(&mut self, method: &str, targets: &Targets) -> Result<(), CliError> {
+        let mut answers = Vec::new();
+        for id in self.ids_of(&DEVICE, &targets.references()).await? {
+            let answer = self.client.call(CREDENTIALS, method, DEVICE.by_id(&id)).await?;
+            answers.push(Value::facts(&answer, self.format.spelling())?);
+        }
+        self.print_one_or_all(answers)
+    }
+
+    /// Objects that were asked for by name: an array, or the object itself if there is one.
+    pub(super) fn print_one_or_all(&self, mut objects: Vec<Value>) -> Result<(), CliError> {
+        match objects.len() {
+            1 => print_object(self.format, &objects.remove(0)),
+            _ => print_object(self.format, &Value::List(objects)),
         }
     }
 

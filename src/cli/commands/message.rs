@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use clap::error::ErrorKind;
 use prost_reflect::{DynamicMessage, Value as Field};
 use rookery_engine::mqtt::packet::publish::PublishRef;
 use rookery_proto::rookery::messages::v1::Message;
@@ -10,15 +11,18 @@ use serde_json::json;
 use super::CommandContext;
 use crate::arguments::Format;
 use crate::arguments::message::{FollowMessages, MessageCommand, PublishMessages, StoredMessages};
+use crate::arguments::target::Reference;
 use crate::entity::{self, ENTITIES, SPACES};
 use crate::error::CliError;
 use crate::mqtt::print::Print;
 use crate::mqtt::properties::{dynamic, object, payload};
-use crate::mqtt::publish::{NOT_RECEIVED, NOT_RETAINED, lines_of_stdin};
+use crate::mqtt::publish::{
+    COMMANDS_CAN_WAIT, NOT_RECEIVED, NOT_RETAINED, is_device_command, lines_of_stdin,
+};
 use crate::output::table::{Column, STORED_AT};
 use crate::output::value::{Spelling, Value};
 use crate::output::{counted, json, note, print_object, write_bytes};
-use crate::resource::Pages;
+use crate::resource::{DEVICE, Pages};
 
 const MESSAGES: &str = "rookery.messages.v1.MessageService";
 
@@ -89,6 +93,9 @@ impl CommandContext {
         let mut say = |missed: Option<&'static str>| {
             if let Some(text) = missed.filter(|text| !said.contains(text)) {
                 note(text);
+                if text != NOT_RETAINED && is_device_command(&arguments.topic) {
+                    note(COMMANDS_CAN_WAIT);
+                }
                 said.push(text);
             }
         };
@@ -136,23 +143,53 @@ impl CommandContext {
         })
     }
 
+    /// The id of the registry or broker of this name or id; if there is none, those of such a device's registry and of
+    /// the device.
+    async fn space_and_device(&mut self, text: &str) -> Result<(String, Option<String>), CliError> {
+        match entity::id_of(&mut self.client, SPACES, text).await {
+            Err(CliError::NotFound { .. }) => {}
+            space => return Ok((space?, None)),
+        }
+        let id = entity::id_of(&mut self.client, &[&DEVICE], text).await?;
+        let device = DEVICE.find(&mut self.client, &Reference::Id(id.clone())).await?;
+        Ok((Value::from_message(&device, Spelling::Snake)?.text("registry_id").to_owned(), Some(id)))
+    }
+
     /// The request that selects stored messages.
     async fn stored(&mut self, stored: &StoredMessages) -> Result<serde_json::Value, CliError> {
-        let space = entity::id_of(&mut self.client, SPACES, &stored.space).await?;
-        let publisher = match &stored.stored_by {
-            Some(text) => entity::id_of(&mut self.client, ENTITIES, text).await?,
-            None => String::new(),
+        let (space, device) = self.space_and_device(&stored.space).await?;
+        let publisher = match (&stored.stored_by, device) {
+            (Some(text), None) => entity::id_of(&mut self.client, ENTITIES, text).await?,
+            (Some(text), Some(_)) => {
+                let rule = "goes with a registry or broker, not with a device".to_owned();
+                return Err(CliError::Argument { flag: "--stored-by", rule, value: text.clone() });
+            }
+            (None, device) => device.unwrap_or_default(),
         };
         let filter = stored.topic.clone().unwrap_or_default();
         Ok(json!({ "space_id": space, "filter": filter, "publisher_id": publisher }))
     }
 
     async fn follow(&mut self, arguments: &FollowMessages) -> Result<(), CliError> {
-        let id = entity::id_of(&mut self.client, SPACES, &arguments.space).await?;
-        let request = json!({ "space_id": id, "filter": arguments.topic });
+        let (space, device) = self.space_and_device(&arguments.space).await?;
+        let filters = match (&arguments.topic, &device) {
+            (Some(topic), _) => vec![topic.clone()],
+            (None, Some(id)) => vec![format!("$devices/{id}/commands/#"), format!("$devices/{id}/config/#")],
+            (None, None) => {
+                // Wrong usage, with its exit code, though only the server could tell.
+                let rule = "a registry or broker needs --topic <FILTER>\n";
+                clap::Error::raw(ErrorKind::MissingRequiredArgument, rule).exit()
+            }
+        };
+        if device.is_some() {
+            self.refuse_older_server("the device to follow").await?;
+        }
+        let request = json!({
+            "space_id": space, "device_id": device.unwrap_or_default(), "filter": filters[0], "more_filters": filters[1..],
+        });
         let mut answers = self.client.watch(MESSAGES, "Follow", request).await?;
         note("following");
-        let print = Print::new(self.format, arguments.details, std::slice::from_ref(&arguments.topic));
+        let print = Print::new(self.format, arguments.details, &filters);
         let mut messages = 0;
         while arguments.count.is_none_or(|count| messages < count) {
             let answer = tokio::select! {

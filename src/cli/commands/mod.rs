@@ -2,7 +2,8 @@
 //!
 //! Reading order: [`list`] and [`change`] are the two shapes of most commands. Then, by subject:
 //! * the fleet: [`registry`] and [`broker`], which share [`space`], [`device`], their [`credential`]s, [`rule`],
-//!   [`export`] (data streams), [`message`], [`output`];
+//!   [`export`] (data streams), [`message`], [`output`], [`authority`], lists of [`certificates`];
+//! * running it: [`twin`], [`device_command`], [`search`];
 //! * its clients: [`presence`] (who is online, and why not), [`logs`], [`session`], [`group`], [`queue`];
 //! * the cluster: [`health`] judges it for [`status`], [`top`] and [`cluster`]; [`members`], [`leave`] and
 //!   [`rebalance`] change it;
@@ -10,12 +11,15 @@
 
 pub mod admin;
 mod audit;
+mod authority;
 pub mod backup;
 pub mod broker;
+mod certificates;
 pub mod change;
 pub mod cluster;
 pub mod credential;
 pub mod device;
+mod device_command;
 pub mod export;
 mod group;
 mod health;
@@ -31,11 +35,13 @@ mod queue;
 mod rebalance;
 pub mod registry;
 pub mod rule;
+mod search;
 mod series;
 pub mod session;
 mod space;
 mod status;
 mod top;
+mod twin;
 
 use rookery_engine::store::Formats;
 

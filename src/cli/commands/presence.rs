@@ -1,5 +1,4 @@
-//! Who is online, and why not: `rookery device why`, `rookery device find`, `rookery refused` and `rookery session list
-//! --by-backlog`.
+//! Who is online, and why not: `rookery device why`, `rookery refused` and `rookery session list --by-backlog`.
 
 use rookery_engine::domain::credential::Fingerprint;
 use rookery_engine::domain::plain_text;
@@ -7,21 +6,18 @@ use serde_json::json;
 
 use super::CommandContext;
 use crate::arguments::Format;
-use crate::arguments::presence::{FindDevices, RefusedArguments, WhyArguments};
+use crate::arguments::presence::{RefusedArguments, WhyArguments};
 use crate::error::CliError;
 use crate::next::quoted;
-use crate::output::table::{Column, ID, NAME, SINCE, seconds};
+use crate::output::table::{Column, ID, seconds};
 use crate::output::value::Value;
 use crate::output::{note, print_facts, remark, terminal, write};
-use crate::resource::{DEVICE, Pages, REGISTRY, entries};
+use crate::resource::{DEVICE, entries};
 
-const STATUS: &str = "rookery.fleet.v1.StatusService";
+pub(super) const STATUS: &str = "rookery.fleet.v1.StatusService";
 
 /// Largest page or list of the service.
 const ENTRIES_MAX: u32 = 1000;
-
-const DEVICE_COLUMNS: &[Column] =
-    &[ID, NAME, Column::new("ONLINE", "online"), SINCE, Column::new("REGISTRY", "registry_name").place(2)];
 
 const REFUSED_COLUMNS: &[Column] = &[
     Column::new("LAST TRY", "at").place(2),
@@ -32,7 +28,11 @@ const REFUSED_COLUMNS: &[Column] = &[
     Column::new("PROBLEM", "problem"),
     Column::new("CERTIFICATE", "fingerprint").whole().place(4),
     Column::new("NODE", "node").place(6),
+    Column::new("CODE", "code").whole().place(4),
+    Column::new("COMMON NAME", "common_name").place(1),
 ];
+
+const REMEDY: Column = Column::new("REMEDY", "remedy");
 
 const BACKLOG_COLUMNS: &[Column] = &[
     ID,
@@ -59,23 +59,6 @@ impl CommandContext {
         write(&explained(&status))
     }
 
-    /// Finds devices of all registries.
-    pub(super) async fn find_devices(&mut self, arguments: &FindDevices) -> Result<(), CliError> {
-        let presence = match (arguments.online, arguments.offline) {
-            (true, _) => "ONLINE",
-            (_, true) => "OFFLINE",
-            _ => "PRESENCE_UNSPECIFIED",
-        };
-        let registry_id = match arguments.registry.reference() {
-            Some(reference) => REGISTRY.id_as_known(&mut self.client, &reference).await?,
-            None => String::new(),
-        };
-        let search = arguments.text.as_deref().unwrap_or_default();
-        let request = json!({ "search": search, "presence": presence, "registry_id": registry_id });
-        let pages = Pages::of_service(STATUS, "ListDevices", "devices", request);
-        self.print_pages(pages, arguments.limit.limit, DEVICE_COLUMNS).await
-    }
-
     /// Lists refused clients, or prints the certificate of one.
     pub async fn refused(&mut self, arguments: &RefusedArguments) -> Result<(), CliError> {
         let limit = if arguments.fingerprint.is_some() { ENTRIES_MAX } else { arguments.limit };
@@ -87,7 +70,13 @@ impl CommandContext {
         if let Some(text) = &arguments.fingerprint {
             return print_certificate(&clients, text);
         }
-        self.print_rows(REFUSED_COLUMNS, clients.clone())?;
+        if self.format == Format::Text && terminal::width().is_some() {
+            // A terminal has no room for one more column of sentences.
+            self.print_rows(REFUSED_COLUMNS, clients.clone())?;
+            write(&terminal::fitted(&remedies(&clients)))?;
+        } else {
+            self.print_rows(&[REFUSED_COLUMNS, &[REMEDY]].concat(), clients.clone())?;
+        }
         if clients.iter().any(|client| !client.text("fingerprint").is_empty()) {
             remark(
                 "make a device of a client whose certificate is unknown:\n  rookery refused CERTIFICATE | \
@@ -126,6 +115,19 @@ impl CommandContext {
             }
         }
     }
+}
+
+/// Each remedy once, after its code.
+fn remedies(clients: &[Value]) -> String {
+    let mut lines = Vec::new();
+    for client in clients.iter().filter(|client| !client.text("remedy").is_empty()) {
+        let code = Some(client.text("code")).filter(|code| !code.is_empty()).unwrap_or("remedy");
+        let line = format!("{code}: {}\n", plain_text::one_line(client.text("remedy")));
+        if !lines.contains(&line) {
+            lines.push(line);
+        }
+    }
+    lines.concat()
 }
 
 fn print_certificate(clients: &[Value], text: &str) -> Result<(), CliError> {

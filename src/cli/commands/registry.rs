@@ -20,8 +20,12 @@ impl CommandContext {
     /// Runs one command.
     pub async fn registry(&mut self, command: &RegistryCommand) -> Result<(), CliError> {
         match command {
-            RegistryCommand::Create(arguments) => self.create_space(&REGISTRY, arguments).await,
-            RegistryCommand::Update(arguments) => self.update_space(&REGISTRY, arguments, None).await,
+            RegistryCommand::Create(arguments) => {
+                self.create_space(&REGISTRY, &arguments.resource, arguments.mailbox).await
+            }
+            RegistryCommand::Update(arguments) => {
+                self.update_space(&REGISTRY, &arguments.resource, None, arguments.mailbox).await
+            }
             RegistryCommand::Get(targets) => self.get_spaces(&REGISTRY, &targets.references()).await,
             RegistryCommand::List(limit) => {
                 let request = json!({ "folder_id": self.client.folder_id() });
@@ -41,6 +45,8 @@ impl CommandContext {
             RegistryCommand::Certificate(command) => self.certificate(&REGISTRY, command).await,
             RegistryCommand::Password(command) => self.password(&REGISTRY, command).await,
             RegistryCommand::Rule(command) => self.rule(command).await,
+            RegistryCommand::Authority(command) => self.authority(command).await,
+            RegistryCommand::Unblock { name, owner } => self.unblock(owner, name).await,
             RegistryCommand::YdsExport(command) => self.export(command).await,
         }
     }

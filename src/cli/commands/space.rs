@@ -10,8 +10,7 @@ use super::change::folder_changes;
 use crate::arguments::registry::{CreateResource, RefusedPublishArgument, UpdateResource};
 use crate::arguments::target::Reference;
 use crate::error::CliError;
-use crate::output::print_object;
-use crate::output::settings::session_fields;
+use crate::output::settings::{mailbox_field, session_fields};
 use crate::output::value::{Spelling, Value};
 use crate::resource::{BROKER, ResourceKind, id_in, typed};
 use crate::session_settings::GivenSessionSettings;
@@ -25,10 +24,14 @@ impl CommandContext {
         &mut self,
         kind: &'static ResourceKind,
         arguments: &CreateResource,
+        mailbox_s: Option<u32>,
     ) -> Result<(), CliError> {
+        if mailbox_s.is_some_and(|seconds| seconds > 0) {
+            self.refuse_older_server("--mailbox").await?;
+        }
         let created = self.create_in_folder(kind, arguments).await?;
         let refused_publish = arguments.refused_publish.filter(|it| *it == RefusedPublishArgument::Drop);
-        match settings_request(refused_publish, arguments.sessions) {
+        match settings_request(refused_publish, arguments.sessions, mailbox_s) {
             Some(request) => self.update_settings(&id_in(&created)?, request).await,
             None => Ok(()),
         }
@@ -45,20 +48,21 @@ impl CommandContext {
             let found = kind.find(&mut self.client, reference).await?;
             spaces.push(self.with_settings(kind, &found).await?);
         }
-        match spaces.len() {
-            1 => print_object(self.format, &spaces.remove(0)),
-            _ => print_object(self.format, &Value::List(spaces)),
-        }
+        self.print_one_or_all(spaces)
     }
 
-    /// `update`. Only brokers have `retained`.
+    /// `update`. Only brokers have `retained`, only registries a mailbox.
     pub(super) async fn update_space(
         &mut self,
         kind: &'static ResourceKind,
         arguments: &UpdateResource,
         retained: Option<bool>,
+        mailbox_s: Option<u32>,
     ) -> Result<(), CliError> {
-        let settings = settings_request(arguments.refused_publish, arguments.sessions);
+        if mailbox_s.is_some_and(|seconds| seconds > 0) {
+            self.refuse_older_server("--mailbox").await?;
+        }
+        let settings = settings_request(arguments.refused_publish, arguments.sessions, mailbox_s);
         if retained.is_none() && settings.is_none() {
             return self.update_in_folder(kind, arguments).await;
         }
@@ -106,9 +110,11 @@ impl CommandContext {
             let name = if matches!(spelling, Spelling::Snake) { "refused_publish" } else { "refusedPublish" };
             space.push_text(name, "drop");
         }
-        let pb::Settings { session_expiry_s: expiry_s, device_queue, backend_queue, .. } = settings;
+        let pb::Settings { session_expiry_s: expiry_s, device_queue, backend_queue, mailbox_s, .. } =
+            settings;
         let sessions = GivenSessionSettings { expiry_s, device_queue, backend_queue };
         session_fields(sessions.without_defaults(), spelling)
+            .chain(mailbox_field(mailbox_s))
             .for_each(|(name, value)| space.push(&name, value));
         Ok(space)
     }
@@ -132,6 +138,7 @@ impl CommandContext {
 fn settings_request(
     refused_publish: Option<RefusedPublishArgument>,
     sessions: GivenSessionSettings,
+    mailbox_s: Option<u32>,
 ) -> Option<Json> {
     let limits = |limits: Option<pb::QueueLimits>| {
         limits.map(|it| json!({ "messages": it.messages, "bytes": it.bytes, "age_s": it.age_s }))
@@ -144,6 +151,8 @@ fn settings_request(
         "session_expiry_s": sessions.expiry_s,
         "device_queue": limits(sessions.device_queue),
         "backend_queue": limits(sessions.backend_queue),
+        "mailbox_s": mailbox_s,
     });
-    (refused_publish.is_some() || sessions != GivenSessionSettings::default()).then_some(request)
+    (refused_publish.is_some() || mailbox_s.is_some() || sessions != GivenSessionSettings::default())
+        .then_some(request)
 }

@@ -31,6 +31,9 @@ impl CommandContext {
         if fleet.mistakes.count() > 0 {
             fleet.sources.clear();
         }
+        if fleet.mistakes.count() == 0 && fleet.objects.iter().any(Object::needs_newer_server) {
+            self.refuse_older_server("mailbox, authorities, and disabled of a device").await?;
+        }
         let replaced = imported::compare(&mut self.client, &mut fleet, arguments.prune).await?;
         let objects = Arc::new(std::mem::take(&mut fleet.objects));
         let options = pb::ApplyOptions {

@@ -16,7 +16,7 @@ use crate::arguments::Format;
 use crate::arguments::fleet::ExportArguments;
 use crate::commands::CommandContext;
 use crate::error::CliError;
-use crate::output::settings::session_fields;
+use crate::output::settings::{mailbox_field, session_fields};
 use crate::output::value::{Spelling, Value};
 use crate::output::{json, write_bytes, yaml};
 use crate::output_keys;
@@ -214,12 +214,14 @@ fn registry_value(registry: pb::Registry) -> Value {
         text("description", registry.description.unwrap_or_default()),
         pairs("labels", registry.labels),
         time(registry.created_at),
-        registry.disabled.filter(|disabled| *disabled).map(|_| ("disabled".to_owned(), Value::Bool(true))),
+        disabled(registry.disabled),
         registry.log.map(log),
         refused_publish(registry.refused_publish),
     ];
     fields.extend(sessions(registry.session_expiry_s, registry.device_queue, registry.backend_queue));
+    fields.push(mailbox_field(registry.mailbox_s));
     fields.push(registry.rules.map(rules));
+    fields.push(registry.authorities.and_then(authorities));
     fields.extend(credentials(registry.certificates, registry.passwords));
     Value::Object(fields.into_iter().flatten().collect())
 }
@@ -232,6 +234,7 @@ fn device_value(device: pb::Device) -> Value {
         pairs("labels", device.labels),
         pairs("topic_aliases", device.topic_aliases),
         time(device.created_at),
+        disabled(device.disabled),
     ];
     fields.extend(credentials(device.certificates, device.passwords));
     Value::Object(fields.into_iter().flatten().collect())
@@ -289,6 +292,27 @@ fn pairs(name: &str, pairs: Option<pb::Pairs>) -> Field {
     let mut pairs: Vec<_> = pairs?.pairs.into_iter().map(|(key, value)| (key, Value::Text(value))).collect();
     pairs.sort_by(|(one, _), (other, _)| one.cmp(other));
     (!pairs.is_empty()).then(|| (name.to_owned(), Value::Object(pairs)))
+}
+
+fn disabled(disabled: Option<bool>) -> Field {
+    (disabled == Some(true)).then(|| ("disabled".to_owned(), Value::Bool(true)))
+}
+
+/// Not written if there are none, so that older releases read the file.
+fn authorities(list: pb::AuthorityList) -> Field {
+    let authorities = list.authorities.into_iter().map(|authority| {
+        let per_minute = Some(authority.per_minute).filter(|number| *number > 0);
+        let fields = [
+            text("name", authority.name),
+            text("admit", authority.admit),
+            pairs("labels", Some(pb::Pairs { pairs: authority.labels })),
+            per_minute.map(|number| ("per_minute".to_owned(), Value::Number(number.into()))),
+            text("certificate", authority.certificate),
+        ];
+        Value::Object(fields.into_iter().flatten().collect())
+    });
+    let authorities: Vec<_> = authorities.collect();
+    (!authorities.is_empty()).then(|| ("authorities".to_owned(), Value::List(authorities)))
 }
 
 /// The default is not written.

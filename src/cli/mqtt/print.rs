@@ -76,7 +76,7 @@ fn put_lines(out: &mut String, name: &str, value: &Value) {
     let shown = match value {
         Value::List(values) => return values.iter().for_each(|value| put_lines(out, name, value)),
         Value::Object(_) => format!("{}={}", value.text("name"), value.text("value")),
-        Value::Text(text) => text.clone(),
+        Value::Text(text) | Value::Verbatim(text) => text.clone(),
         Value::Number(number) => number.to_string(),
         Value::Bool(value) => value.to_string(),
         Value::Null => String::new(),

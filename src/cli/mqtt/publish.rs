@@ -29,6 +29,9 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Said when a message went to nobody.
 pub const NOT_RECEIVED: &str = "note: nobody received the message: no client is subscribed to its topic";
+/// Said after that, if the message was a command.
+pub const COMMANDS_CAN_WAIT: &str =
+    "hint: a command that waits for its device: rookery command send DEVICE -m PAYLOAD";
 /// Said when RETAIN had no effect.
 pub const NOT_RETAINED: &str =
     "note: the message was not retained: this topic keeps nothing for later subscribers";
@@ -67,8 +70,16 @@ pub async fn run(client: &ClientArguments, arguments: &PublishArguments) -> Resu
     // Only of a command is it sure that somebody was meant to get it now.
     if publisher.has_missed && kind == Some(Kind::Commands) {
         note(NOT_RECEIVED);
+        if is_device_command(&arguments.topic) {
+            note(COMMANDS_CAN_WAIT);
+        }
     }
     publisher.session.close().await
+}
+
+/// Whether the topic is one for the commands of one device.
+pub fn is_device_command(topic: &str) -> bool {
+    topic.starts_with("$devices/") && built_in_kind(topic) == Some(Kind::Commands)
 }
 
 /// The kind of a topic such as `$devices/ID/commands` or `$me/device/events`.

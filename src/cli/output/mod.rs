@@ -6,8 +6,9 @@
 //! elsewhere.
 //!
 //! Reading order: [`value`] is an answer as a tree; [`table`], [`yaml`] and [`json`] print it; [`terminal`] knows how
-//! wide. [`settings`] gives times and sizes their units.
+//! wide. [`settings`] gives times and sizes their units, [`document`] keeps the digits of a twin.
 
+pub mod document;
 pub mod json;
 pub mod settings;
 pub mod table;
@@ -65,15 +66,6 @@ pub fn print_list(format: Format, columns: &[Column], messages: &[DynamicMessage
         Format::Text => write(&table::shown(columns, &values)),
         Format::Yaml | Format::Json | Format::JsonRest => write(&render(format, &Value::List(values))),
     }
-}
-
-/// Prints several objects that were asked for by name: an array, or the object itself if there is one.
-pub fn print_objects(format: Format, messages: &[DynamicMessage]) -> Result<(), CliError> {
-    if let [message] = messages {
-        return print_message(format, message);
-    }
-    let values = messages.iter().map(|message| Value::from_message(message, format.spelling()));
-    write(&render(format, &Value::List(values.collect::<Result<Vec<_>, _>>()?)))
 }
 
 fn render(format: Format, value: &Value) -> String {

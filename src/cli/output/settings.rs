@@ -1,4 +1,4 @@
-//! The settings of persistent sessions, in the form in which they are read back.
+//! The settings of persistent sessions and the mailbox, in the form in which they are read back.
 
 use rookery_engine::domain::amount::{self, BYTE_UNITS, UNLIMITED, time_text};
 use rookery_proto::rookery::fleet::v1 as pb;
@@ -20,6 +20,12 @@ pub fn session_fields(
         _ => Value::Text(time_text(seconds)),
     });
     given(names, [expiry, settings.device_queue.map(limits_value), settings.backend_queue.map(limits_value)])
+}
+
+/// The key `mailbox`, unless it is off.
+pub fn mailbox_field(mailbox_s: Option<u32>) -> Option<(String, Value)> {
+    let seconds = mailbox_s.filter(|seconds| *seconds > 0)?;
+    Some(("mailbox".to_owned(), Value::Text(time_text(seconds))))
 }
 
 fn limits_value(limits: pb::QueueLimits) -> Value {

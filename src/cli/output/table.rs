@@ -38,7 +38,17 @@ impl Column {
     }
 
     fn is_time(&self) -> bool {
-        [CREATED_AT, CONNECTED_AT, STORED_AT, SINCE, OFFLINE_SINCE, OLDEST_AT, EXPIRES_AT]
+        self.field.ends_with("_time")
+            || [
+                CREATED_AT,
+                CONNECTED_AT,
+                STORED_AT,
+                SINCE,
+                OFFLINE_SINCE,
+                OLDEST_AT,
+                EXPIRES_AT,
+                LAST_USED_AT,
+            ]
             .iter()
             .any(|time| time.field == self.field)
     }
@@ -73,6 +83,9 @@ pub const OLDEST_AT: Column = Column::new("OLDEST", "oldest_at").place(4);
 
 /// `EXPIRES AT`, the same.
 pub const EXPIRES_AT: Column = Column::new("EXPIRES AT", "expires_at").place(5);
+
+/// `LAST USED`, the same.
+pub const LAST_USED_AT: Column = Column::new("LAST USED", "last_used_at").place(5);
 
 /// Text is not broken into shorter lines than this as long as another column can be left out.
 const LINE_WANTED: usize = 24;

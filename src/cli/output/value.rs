@@ -4,7 +4,8 @@ use std::fmt;
 
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage as _, SerializeOptions};
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde::ser::{Serialize, SerializeMap as _, Serializer};
+use serde::ser::{Error as _, Serialize, SerializeMap as _, Serializer};
+use serde_json::value::RawValue;
 
 use crate::error::CliError;
 
@@ -17,6 +18,8 @@ pub enum Value {
     Bool(bool),
     /// A number, as it is written.
     Number(serde_json::Number),
+    /// Valid JSON that is printed as it is, such as a number with more digits than any type holds.
+    Verbatim(String),
     /// A text.
     Text(String),
     /// Values in order.
@@ -63,6 +66,16 @@ impl Value {
             .map_err(|error| CliError::Answer(error.to_string()))?;
         value.sort_maps(&message.descriptor());
         Ok(value)
+    }
+
+    /// As [`Self::facts`], with `null` for what is absent, such as a time.
+    pub fn facts_with_nulls(message: &DynamicMessage, spelling: Spelling) -> Result<Self, CliError> {
+        let (facts, descriptor) = (Self::facts(message, spelling)?, message.descriptor());
+        let fields = descriptor.fields().map(|field| {
+            let name = if spelling == Spelling::Snake { field.name() } else { field.json_name() };
+            (name.to_owned(), facts.get(name).cloned().unwrap_or(Self::Null))
+        });
+        Ok(Self::Object(fields.collect()))
     }
 
     /// The number in a field.
@@ -142,6 +155,9 @@ impl Serialize for Value {
             Self::Null => serializer.serialize_unit(),
             Self::Bool(value) => serializer.serialize_bool(*value),
             Self::Number(number) => number.serialize(serializer),
+            Self::Verbatim(json) => {
+                serde_json::from_str::<&RawValue>(json).map_err(S::Error::custom)?.serialize(serializer)
+            }
             Self::Text(text) => serializer.serialize_str(text),
             Self::List(values) => serializer.collect_seq(values),
             Self::Object(fields) => {

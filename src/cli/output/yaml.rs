@@ -81,6 +81,7 @@ fn write_scalar(out: &mut String, value: &Value, indent: usize) {
         Value::Null => out.push_str("null"),
         Value::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
         Value::Number(number) => out.push_str(&number.to_string()),
+        Value::Verbatim(json) => out.push_str(json),
         Value::Text(content) if is_block(content) => write_block(out, content, indent),
         Value::Text(content) => out.push_str(&text(content)),
         Value::List(_) => out.push_str("[]"),

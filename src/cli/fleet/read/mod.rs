@@ -5,8 +5,9 @@
 //! that the server's dry run finds the other mistakes in the same run.
 //!
 //! [`credentials`] reads certificates and passwords, [`source`] what an import has left, [`rules`] topic rules,
-//! [`sessions`] the settings of persistent sessions, [`outputs`] outputs.
+//! [`sessions`] the settings of persistent sessions, [`outputs`] outputs, [`authorities`] those of a registry.
 
+mod authorities;
 mod credentials;
 mod files;
 mod outputs;
@@ -31,11 +32,12 @@ use rookery_proto::rookery::fleet::v1 as pb;
 
 pub use self::credentials::{PasswordLocation, PasswordReference};
 pub use self::files::{read, read_without_secrets};
+use crate::period;
 use crate::source::ImportSource;
 pub use crate::tree::location::{Location, Mistakes, Path};
 use crate::tree::node::{self, Fields, Node};
 
-const REGISTRY_KEYS: [&str; 19] = [
+const REGISTRY_KEYS: [&str; 21] = [
     "id",
     "name",
     "folder",
@@ -53,11 +55,22 @@ const REGISTRY_KEYS: [&str; 19] = [
     "session_expiry",
     "device_queue",
     "backend_queue",
+    "mailbox",
+    "authorities",
     "source",
     "outputs",
 ];
-const DEVICE_KEYS: [&str; 8] =
-    ["id", "name", "description", "labels", "topic_aliases", "certificates", "passwords", "created_at"];
+const DEVICE_KEYS: [&str; 9] = [
+    "id",
+    "name",
+    "description",
+    "labels",
+    "topic_aliases",
+    "certificates",
+    "passwords",
+    "created_at",
+    "disabled",
+];
 const BROKER_KEYS: [&str; 15] = [
     "id",
     "name",
@@ -79,7 +92,7 @@ const LOG_KEYS: [&str; 4] = ["level", "off", "group", "folder"];
 const LOG_LEVELS: [&str; 6] = ["trace", "debug", "info", "warn", "error", "fatal"];
 
 /// Fields that are blamed after they were taken, whose positions are therefore kept.
-const BLAMED: [&str; 11] = [
+const BLAMED: [&str; 14] = [
     "id",
     "name",
     "folder",
@@ -91,6 +104,9 @@ const BLAMED: [&str; 11] = [
     "passwords",
     "log",
     "rules",
+    "mailbox",
+    "authorities",
+    "disabled",
 ];
 
 /// A registry, device, broker or output of a file.
@@ -117,9 +133,26 @@ impl Object {
         Self { location, title, message, fields: Vec::new(), keys: Vec::new(), passwords: Vec::new() }
     }
 
+    /// Whether it asks for something that a server of an older release would ignore without a word.
+    pub fn needs_newer_server(&self) -> bool {
+        match &self.message.object {
+            Some(Message::Registry(registry)) => {
+                registry.mailbox_s.is_some_and(|seconds| seconds > 0)
+                    || registry.authorities.as_ref().is_some_and(|list| !list.authorities.is_empty())
+            }
+            Some(Message::Device(device)) => device.disabled == Some(true),
+            _ => false,
+        }
+    }
+
     /// The position of a field, or of the object.
     pub fn location_of(&self, field: &str) -> Location {
-        let field = if field == "folder_id" { "folder" } else { field };
+        let field = match field {
+            "folder_id" => "folder",
+            "mailbox_s" => "mailbox",
+            _ if field.starts_with("authorities") => "authorities",
+            _ => field,
+        };
         let own = self.fields.iter().find(|(known, _)| *known == field).map(|(_, location)| *location);
         own.or_else(|| outputs::nearest(&self.keys, field)).unwrap_or(self.location)
     }
@@ -184,9 +217,9 @@ impl FleetFile {
         let log = self.log(&mut fields, path);
         let refused_publish = self.refused_publish(&mut fields, path).unwrap_or_default().into();
         let sessions = sessions::settings(&mut fields, path, &mut self.mistakes);
-        let disabled = fields.take("disabled");
-        let disabled =
-            disabled.and_then(|node| node.into_flag(&Path::Key(path, "disabled"), &mut self.mistakes));
+        let mailbox_s = sessions::value(&mut fields, "mailbox", path, &mut self.mistakes, period::mailbox);
+        let authorities = self.authorities(&mut fields, directory, path);
+        let disabled = self.flag(&mut fields, "disabled", path);
         let rules = rules::rules(&mut fields, path, &mut self.mistakes);
         if let Some(node) = fields.take("source") {
             let source = source::source(node, &Path::Key(path, "source"), &mut self.mistakes);
@@ -210,7 +243,9 @@ impl FleetFile {
             session_expiry_s: sessions.expiry_s,
             device_queue: sessions.device_queue,
             backend_queue: sessions.backend_queue,
+            mailbox_s,
             rules: rules.map(|rules| pb::RuleList { rules }),
+            authorities,
         });
         if is_identified {
             self.push(location, format!("registry {word}"), locations, message, sources);
@@ -271,6 +306,7 @@ impl FleetFile {
             let path = Path::Key(path, "topic_aliases");
             self.aliases(node, &common.id, &path)
         });
+        let disabled = self.flag(&mut fields, "disabled", path);
         self.check_unique(&mut common, parent.scope.clone(), path);
         let title = format!("device {}/{}", parent.word, common.word());
         let EntityFields { location, fields: locations, sources, is_identified, .. } = common;
@@ -284,6 +320,7 @@ impl FleetFile {
             certificates: common.certificates,
             passwords: common.passwords,
             created_at: common.created_at,
+            disabled,
         });
         if is_identified && parent.is_identified {
             self.push(location, title, locations, message, sources);
@@ -398,6 +435,10 @@ impl FleetFile {
 
     fn text(&mut self, fields: &mut Fields, key: &str, path: &Path<'_>) -> Option<String> {
         fields.take(key)?.into_text(&Path::Key(path, key), &mut self.mistakes)
+    }
+
+    fn flag(&mut self, fields: &mut Fields, key: &str, path: &Path<'_>) -> Option<bool> {
+        fields.take(key)?.into_flag(&Path::Key(path, key), &mut self.mistakes)
     }
 
     fn pairs(&mut self, node: Node, path: &Path<'_>) -> Vec<(Location, String, String)> {

@@ -1,8 +1,10 @@
 //! The keys `session_expiry`, `device_queue` and `backend_queue` of a registry or broker.
 
+use std::fmt::Display;
+
 use rookery_proto::rookery::fleet::v1 as pb;
 
-use crate::session_settings::{GivenSessionSettings, LIMIT_KEYS, SettingError, seconds, set_limit};
+use crate::session_settings::{GivenSessionSettings, LIMIT_KEYS, seconds, set_limit};
 use crate::tree::location::{Mistakes, Path};
 use crate::tree::node::Fields;
 
@@ -30,12 +32,13 @@ fn limits(
     Some(limits)
 }
 
-fn value<T>(
+/// What `read` makes of the text of a key, if it is there and has no mistake.
+pub(super) fn value<T, E: Display>(
     fields: &mut Fields,
     key: &str,
     path: &Path<'_>,
     mistakes: &mut Mistakes,
-    read: impl FnOnce(&str) -> Result<T, SettingError>,
+    read: impl FnOnce(&str) -> Result<T, E>,
 ) -> Option<T> {
     let (node, path) = (fields.take(key)?, Path::Key(path, key));
     let location = node.location;

@@ -1,0 +1,97 @@
+//! `rookery registry authority` and `rookery registry unblock`.
+
+use prost_reflect::DynamicMessage;
+use serde_json::json;
+
+use super::CommandContext;
+use super::certificates::{ENDS, SUBJECT, with_flat_details};
+use crate::arguments::Format;
+use crate::arguments::authority::{AuthorityCommand, NewAuthority};
+use crate::arguments::target::{OwnerArguments as _, RegistryOwner};
+use crate::error::CliError;
+use crate::output::table::{Column, NAME};
+use crate::output::value::Value;
+use crate::output::{print_message, print_object, remark};
+use crate::resource::{REGISTRY, entries};
+use crate::{certificate, pairs};
+
+const AUTHORITIES: &str = "rookery.devices.v1.AuthorityService";
+
+const COLUMNS: &[Column] = &[
+    NAME,
+    Column::new("ADMIT", "admit"),
+    SUBJECT,
+    ENDS,
+    Column::new("LABELS", "labels").place(2),
+    Column::new("PER MINUTE", "per_minute").place(3),
+];
+
+impl CommandContext {
+    /// Runs one command.
+    pub(super) async fn authority(&mut self, command: &AuthorityCommand) -> Result<(), CliError> {
+        match command {
+            AuthorityCommand::Add(arguments) => self.add_authority(arguments).await,
+            AuthorityCommand::List { owner } => {
+                let id = REGISTRY.id_of(&mut self.client, &owner.reference()).await?;
+                let answer = self.client.call(AUTHORITIES, "List", REGISTRY.by_id(&id)).await?;
+                let authorities = entries(&answer, "authorities");
+                let rows = authorities.iter().map(|authority| self.authority_row(authority));
+                self.print_rows(COLUMNS, rows.collect::<Result<_, _>>()?)
+            }
+            AuthorityCommand::Remove { name, owner } => self.change_by_name("Remove", owner, name).await,
+        }
+    }
+
+    /// Lets the name of a deleted device be onboarded again.
+    pub(super) async fn unblock(&mut self, owner: &RegistryOwner, name: &str) -> Result<(), CliError> {
+        self.change_by_name("Unblock", owner, name).await
+    }
+
+    async fn change_by_name(
+        &mut self,
+        method: &str,
+        owner: &RegistryOwner,
+        name: &str,
+    ) -> Result<(), CliError> {
+        let id = REGISTRY.id_of(&mut self.client, &owner.reference()).await?;
+        let answer =
+            self.client.call(AUTHORITIES, method, json!({ "registry_id": id, "name": name })).await?;
+        print_message(self.format, &answer)
+    }
+
+    async fn add_authority(&mut self, arguments: &NewAuthority) -> Result<(), CliError> {
+        let request = json!({
+            "name": arguments.name,
+            "certificate": certificate::read(&arguments.certificate_file)?,
+            "admit": arguments.admit,
+            "labels": pairs::parse("--labels", &arguments.labels)?,
+            "per_minute": arguments.per_minute.unwrap_or(0),
+            "registry_id": REGISTRY.id_of(&mut self.client, &arguments.owner.reference()).await?,
+        });
+        let answer = self.client.call(AUTHORITIES, "Add", request).await?;
+        let mut added = Value::facts(&answer, self.format.spelling())?;
+        if let (Value::Object(fields), Format::Text) = (&mut added, self.format) {
+            // Its many lines would bury what it says.
+            fields.retain(|(name, _)| name != "certificate");
+        }
+        print_object(self.format, &added)?;
+        if arguments.admit == "listed" {
+            remark(
+                "only devices that exist and never had a credential are onboarded; --admit any creates others",
+            );
+        }
+        Ok(())
+    }
+
+    fn authority_row(&self, authority: &DynamicMessage) -> Result<Value, CliError> {
+        let mut row = Value::facts(authority, self.format.spelling())?;
+        if self.format != Format::Text {
+            return Ok(row);
+        }
+        if let Some(labels @ Value::Object(pairs)) = row.get("labels") {
+            let pairs: Vec<_> = pairs.iter().map(|(key, _)| format!("{key}={}", labels.text(key))).collect();
+            row.replace("labels", Value::Text(pairs.join(", ")));
+        }
+        Ok(with_flat_details(row))
+    }
+}

@@ -1,0 +1,97 @@
+//! Lists of certificates with what they say and when they were last used: of all owners, and of one.
+
+use serde_json::json;
+use tonic::Code;
+
+use super::CommandContext;
+use super::list::note_more;
+use crate::arguments::Format;
+use crate::arguments::credential::AllCertificatesCommand;
+use crate::error::CliError;
+use crate::output::table::{CREATED_AT, Column};
+use crate::output::value::Value;
+use crate::resource::{Pages, REGISTRY, ResourceKind, entries};
+
+pub(super) const CREDENTIALS: &str = "rookery.devices.v1.CredentialService";
+
+const PAGE_MAX: u32 = 1000;
+
+pub(super) const SUBJECT: Column = Column::new("SUBJECT", "subject").place(1);
+pub(super) const ENDS: Column = Column::new("ENDS", "ends_time");
+const FINGERPRINT: Column = Column::new("FINGERPRINT", "fingerprint").whole();
+const ISSUER: Column = Column::new("ISSUER", "issuer").place(4);
+const LAST_USED: Column = Column::new("LAST USED", "last_used_time").place(2);
+
+const COLUMNS_OF_ALL: &[Column] =
+    &[Column::new("OWNER", "owner"), SUBJECT.place(3), ISSUER, ENDS, LAST_USED, FINGERPRINT.place(5)];
+
+const COLUMNS_OF_ONE: &[Column] = &[FINGERPRINT, CREATED_AT.place(5), SUBJECT, ISSUER, ENDS, LAST_USED];
+
+impl CommandContext {
+    /// `rookery certificate list`
+    pub async fn all_certificates(&mut self, command: &AllCertificatesCommand) -> Result<(), CliError> {
+        let AllCertificatesCommand::List { ends_within, registry, limit } = command;
+        let space_id = match registry.reference() {
+            Some(reference) => REGISTRY.id_of(&mut self.client, &reference).await?,
+            None => String::new(),
+        };
+        let request = json!({ "space_id": space_id, "ends_within_s": ends_within });
+        let pages = Pages::of_service(CREDENTIALS, "ListCertificates", "certificates", request);
+        let (certificates, more) = pages.take(&mut self.client, limit.limit, PAGE_MAX).await?;
+        let mut rows = Vec::new();
+        for certificate in &certificates {
+            let mut row = Value::facts(certificate, self.format.spelling())?;
+            if self.format == Format::Text {
+                let name = Some(row.text("entity_name")).filter(|name| !name.is_empty());
+                let owner = format!("{} {}", row.text("entity_type"), name.unwrap_or(row.text("entity_id")));
+                row.push_text("owner", &owner);
+                row = with_flat_details(row);
+            }
+            rows.push(row);
+        }
+        self.print_rows(COLUMNS_OF_ALL, rows)?;
+        if more {
+            note_more(limit.limit);
+        }
+        Ok(())
+    }
+
+    /// `certificate list` of a registry, device or broker: the published fields, then ours.
+    pub(super) async fn certificates_of(&mut self, kind: &ResourceKind, id: &str) -> Result<(), CliError> {
+        let spelling = self.format.spelling();
+        let answer = self.client.call(kind.service, "ListCertificates", kind.by_id(id)).await?;
+        let pages =
+            Pages::of_service(CREDENTIALS, "ListCertificates", "certificates", json!({ "entity_id": id }));
+        let summaries = match pages.take(&mut self.client, u32::MAX, PAGE_MAX).await {
+            Ok((summaries, _)) => summaries,
+            // A server of an older release, a cluster that writes an older format, or a token that may not ask.
+            Err(CliError::Refused {
+                code: Code::Unimplemented | Code::FailedPrecondition | Code::PermissionDenied,
+                ..
+            }) => Vec::new(),
+            Err(error) => return Err(error),
+        };
+        let summaries = summaries.iter().map(|summary| Value::facts(summary, spelling));
+        let summaries = summaries.collect::<Result<Vec<_>, _>>()?;
+        let mut rows = Vec::new();
+        for certificate in entries(&answer, "certificates") {
+            let mut row = Value::from_message(&certificate, spelling)?;
+            let summary = summaries.iter().find(|it| it.text("fingerprint") == row.text("fingerprint"));
+            for name in ["details", "last_used_time", "lastUsedTime"] {
+                if let Some(value) = summary.and_then(|summary| summary.get(name)) {
+                    row.push(name, value.clone());
+                }
+            }
+            rows.push(if self.format == Format::Text { with_flat_details(row) } else { row });
+        }
+        self.print_rows(COLUMNS_OF_ONE, rows)
+    }
+}
+
+/// With the fields of its `details` beside the others, where columns find them.
+pub(super) fn with_flat_details(mut row: Value) -> Value {
+    if let Some(Value::Object(details)) = row.get("details").cloned() {
+        details.into_iter().for_each(|(name, value)| row.push(&name, value));
+    }
+    row
+}

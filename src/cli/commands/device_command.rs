@@ -1,0 +1,220 @@
+//! `rookery command`.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use prost_reflect::DynamicMessage;
+use rookery_engine::clock;
+use rookery_engine::input::file;
+use rookery_proto::rookery::devices::v1 as pb;
+use serde_json::json;
+
+use super::CommandContext;
+use crate::arguments::Format;
+use crate::arguments::device_command::{CommandToSend, MailboxCommand, NamedCommand};
+use crate::arguments::target::Reference;
+use crate::error::CliError;
+use crate::output::print_object;
+use crate::output::table::{Column, ID};
+use crate::output::value::{Spelling, Value};
+use crate::resource::{DEVICE, entries, typed};
+
+const COMMANDS: &str = "rookery.devices.v1.CommandService";
+
+/// Longest wait of one call; the client's timeout is longer.
+const WAIT_MAX_S: u64 = 25;
+
+const PAYLOAD_BYTES_MAX: u64 = 64 * 1024;
+
+/// Characters of a payload or reply that a table shows.
+const CELL_CHARACTERS_MAX: usize = 60;
+
+const COLUMNS: &[Column] = &[
+    ID,
+    Column::new("STATUS", "status"),
+    Column::new("ATTEMPTS", "attempts").place(3),
+    Column::new("CREATED AT", "created_time").place(2),
+    Column::new("EXPIRES AT", "expires_time").place(5),
+    Column::new("SUBTOPIC", "subtopic").place(4),
+    Column::new("PAYLOAD", "payload"),
+    Column::new("REPLY", "reply").place(1),
+];
+
+impl CommandContext {
+    /// Runs one command.
+    pub async fn device_command(&mut self, command: &MailboxCommand) -> Result<(), CliError> {
+        match command {
+            MailboxCommand::Send(arguments) => {
+                let sent = self.send_command(arguments).await?;
+                self.report_command(sent, arguments.wait.wait_s).await
+            }
+            MailboxCommand::Get { command, wait } => {
+                let found = self.call_for_command("Get", command).await?;
+                self.report_command(found, wait.wait_s).await
+            }
+            MailboxCommand::List { device } => {
+                let id = self.device_id(device).await?;
+                let answer = self.client.call(COMMANDS, "List", DEVICE.by_id(&id)).await?;
+                let commands = entries(&answer, "commands");
+                let rows = commands.iter().map(|command| match self.format {
+                    Format::Text => row(command),
+                    _ => Value::facts_with_nulls(command, self.format.spelling()),
+                });
+                self.print_rows(COLUMNS, rows.collect::<Result<_, _>>()?)
+            }
+            MailboxCommand::Cancel(command) => {
+                let canceled = self.call_for_command("Cancel", command).await?;
+                self.print_command(&canceled)
+            }
+        }
+    }
+
+    async fn device_id(&mut self, name_or_id: &str) -> Result<String, CliError> {
+        DEVICE.id_of(&mut self.client, &Reference::Either(name_or_id.to_owned())).await
+    }
+
+    async fn send_command(&mut self, arguments: &CommandToSend) -> Result<DynamicMessage, CliError> {
+        let payload = match arguments.file.as_deref() {
+            Some(path) if path == Path::new("-") => read_payload(io::stdin())
+                .map_err(|error| CliError::Stream { stream: "standard input", error })?,
+            Some(path) => File::open(path).and_then(read_payload).map_err(CliError::reading(path))?,
+            None => arguments.message.clone().unwrap_or_default().into_bytes(),
+        };
+        let request = json!({
+            "device_id": self.device_id(&arguments.device).await?,
+            "payload": STANDARD.encode(payload),
+            "subtopic": arguments.subtopic.as_deref().unwrap_or_default(),
+            "expires_in_s": arguments.expires,
+            "key": arguments.key.as_deref().unwrap_or_default(),
+            "expect_reply": arguments.reply,
+        });
+        self.client.call(COMMANDS, "Send", request).await
+    }
+
+    async fn call_for_command(
+        &mut self,
+        method: &str,
+        named: &NamedCommand,
+    ) -> Result<DynamicMessage, CliError> {
+        let request = json!({ "device_id": self.device_id(&named.device).await?, "command_id": named.id });
+        self.client.call(COMMANDS, method, request).await
+    }
+
+    /// Prints a command, after waiting for it if that is asked for.
+    async fn report_command(
+        &mut self,
+        mut answer: DynamicMessage,
+        wait_s: Option<u32>,
+    ) -> Result<(), CliError> {
+        let Some(wait_s) = wait_s else { return self.print_command(&answer) };
+        let waited = self.wait_until_done(&mut answer, wait_s).await;
+        // Also if the server is gone: the command is stored, and its id is needed to ask again.
+        self.print_command(&answer)?;
+        waited?;
+        let pb::Command { id, device_id, status, done, .. } = typed(&answer)?;
+        let failure = match status.as_str() {
+            _ if !done => format!(
+                "command {id} is not done yet ({status}), and stays in force: rookery command get {device_id} {id}"
+            ),
+            "sent" | "delivered" | "succeeded" => return Ok(()),
+            _ => format!("command {id} has ended as {status}"),
+        };
+        Err(CliError::NotDone(failure))
+    }
+
+    async fn wait_until_done(&mut self, answer: &mut DynamicMessage, wait_s: u32) -> Result<(), CliError> {
+        let begun = clock::monotonic();
+        loop {
+            let command: pb::Command = typed(answer)?;
+            let left_s = u64::from(wait_s).saturating_sub((clock::monotonic() - begun).as_secs());
+            if command.done || left_s == 0 {
+                return Ok(());
+            }
+            let request = json!({
+                "device_id": command.device_id, "command_id": command.id, "wait_s": left_s.min(WAIT_MAX_S),
+            });
+            *answer = self.client.call(COMMANDS, "Get", request).await?;
+        }
+    }
+
+    fn print_command(&self, answer: &DynamicMessage) -> Result<(), CliError> {
+        let shown = match self.format {
+            Format::Text => for_people(answer)?,
+            _ => Value::facts_with_nulls(answer, self.format.spelling())?,
+        };
+        print_object(self.format, &shown)
+    }
+}
+
+fn read_payload(source: impl Read) -> io::Result<Vec<u8>> {
+    let mut payload = Vec::new();
+    match source.take(PAYLOAD_BYTES_MAX + 1).read_to_end(&mut payload)? as u64 {
+        ..=PAYLOAD_BYTES_MAX => Ok(payload),
+        _ => Err(file::invalid("the payload of a command must have at most 64 KiB")),
+    }
+}
+
+/// The status first, nothing that is unset, and payload and reply as text where they are text.
+fn for_people(answer: &DynamicMessage) -> Result<Value, CliError> {
+    let command: pb::Command = typed(answer)?;
+    let all = Value::from_message(answer, Spelling::Snake)?;
+    let mut shown = Value::Object(Vec::new());
+    shown.push_text("status", &command.status);
+    shown.push_text("id", &command.id);
+    shown.push("done", Value::Bool(command.done));
+    shown.push("attempts", Value::Number(command.attempts.into()));
+    for name in ["created_time", "delivered_time", "expires_time", "subtopic", "key", "replaced_by"] {
+        if let Some(value) = all.get(name) {
+            shown.push(name, value.clone());
+        }
+    }
+    for (name, bytes) in [("payload", &command.payload), ("reply", &command.reply)] {
+        match as_text(bytes) {
+            Some("") => {}
+            Some(text) => shown.push_text(name, text),
+            None => shown.push_text(&format!("{name}_base64"), &STANDARD.encode(bytes)),
+        }
+    }
+    Ok(shown)
+}
+
+fn row(answer: &DynamicMessage) -> Result<Value, CliError> {
+    let command: pb::Command = typed(answer)?;
+    let mut row = Value::facts(answer, Spelling::Snake)?;
+    for (name, bytes) in [("payload", &command.payload), ("reply", &command.reply)] {
+        let cell = match as_text(bytes) {
+            Some(text) => match text.char_indices().nth(CELL_CHARACTERS_MAX) {
+                Some((end, _)) => format!("{}...", &text[..end]),
+                None => text.to_owned(),
+            },
+            None => "(not text)".to_owned(),
+        };
+        row.replace(name, Value::Text(cell));
+    }
+    Ok(row)
+}
+
+/// The server cuts payloads and replies after some KiB, which may be within a character.
+fn as_text(bytes: &[u8]) -> Option<&str> {
+    match str::from_utf8(bytes) {
+        Err(error) if error.error_len().is_none() && bytes.len().is_multiple_of(1024) => {
+            str::from_utf8(&bytes[..error.valid_up_to()]).ok()
+        }
+        text => text.ok(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_that_was_cut_within_a_character_is_still_text() {
+        let long = format!("a{}", "я".repeat(600));
+        assert_eq!(as_text(&long.as_bytes()[..1024]), Some(&long[..1023]));
+        assert_eq!([as_text(b"a\xd1"), as_text(&[0xff; 1024])], [None, None]);
+    }
+}

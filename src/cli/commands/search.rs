@@ -1,0 +1,123 @@
+//! `rookery device find`, and what other commands learn of one device from the same list.
+
+use prost_reflect::DynamicMessage;
+use rookery_engine::domain::plain_text;
+use rookery_proto::rookery::fleet::v1 as pb;
+use serde_json::{Value as Json, json};
+use tonic::Code;
+
+use super::CommandContext;
+use super::list::note_more;
+use super::presence::STATUS;
+use crate::arguments::presence::FindDevices;
+use crate::error::CliError;
+use crate::output::table::{Column, ID, NAME, SINCE};
+use crate::output::value::{Spelling, Value};
+use crate::output::{counted, note};
+use crate::resource::{Pages, REGISTRY, entries, typed};
+
+const PAGE_MAX: u32 = 1000;
+
+const DEVICE_COLUMNS: [Column; 5] =
+    [ID, NAME, Column::new("ONLINE", "online"), SINCE, Column::new("REGISTRY", "registry_name").place(2)];
+
+const DISABLED: Column = Column::new("DISABLED", "disabled");
+
+const COUNT_COLUMNS: &[Column] = &[Column::new("VALUE", "value"), Column::new("DEVICES", "devices")];
+
+impl CommandContext {
+    /// Finds or counts devices of all registries.
+    pub(super) async fn find_devices(&mut self, arguments: &FindDevices) -> Result<(), CliError> {
+        let presence = match (arguments.online, arguments.offline) {
+            (true, _) => "ONLINE",
+            (_, true) => "OFFLINE",
+            _ => "PRESENCE_UNSPECIFIED",
+        };
+        let registry_id = match arguments.registry.reference() {
+            Some(reference) => REGISTRY.id_as_known(&mut self.client, &reference).await?,
+            None => String::new(),
+        };
+        if arguments.condition.is_some() || arguments.count_by.is_some() {
+            self.refuse_older_server("--where and --count-by").await?;
+        }
+        let request = json!({
+            "search": arguments.text.as_deref().unwrap_or_default(),
+            "presence": presence,
+            "registry_id": registry_id,
+            "where": arguments.condition.as_deref().unwrap_or_default(),
+            "count_by": arguments.count_by.as_deref().unwrap_or_default(),
+        });
+        let limit = arguments.limit.limit;
+        if arguments.count_by.is_some() {
+            return self.count_devices(request, limit).await;
+        }
+        let pages =
+            Pages::of_service(STATUS, "ListDevices", "devices", request).inspecting_first(note_left_out);
+        let (devices, more) = pages.take(&mut self.client, limit, PAGE_MAX).await?;
+        let rows = devices.iter().map(|device| Value::facts(device, self.format.spelling()));
+        let rows = rows.collect::<Result<Vec<_>, _>>()?;
+        let has_disabled = rows.iter().any(|row| row.get("disabled") == Some(&Value::Bool(true)));
+        let columns: Vec<_> = DEVICE_COLUMNS.into_iter().chain(has_disabled.then_some(DISABLED)).collect();
+        self.print_rows(&columns, rows)?;
+        if more {
+            note_more(limit);
+        }
+        Ok(())
+    }
+
+    async fn count_devices(&mut self, request: Json, limit: u32) -> Result<(), CliError> {
+        let answer = self.client.call(STATUS, "ListDevices", request).await?;
+        let counts = entries(&answer, "counts");
+        let rows =
+            counts.iter().take(limit as usize).map(|count| Value::facts(count, self.format.spelling()));
+        self.print_rows(COUNT_COLUMNS, rows.collect::<Result<_, _>>()?)?;
+        if counts.len() > limit as usize {
+            note_more(limit);
+        }
+        note_left_out(&answer)
+    }
+
+    /// Fails if the server is of a release before search, onboarding and mailboxes: it would ignore their fields, and
+    /// answer as if all were well. Such a server gives itself away by accepting an expression that is none.
+    pub async fn refuse_older_server(&mut self, what: &str) -> Result<(), CliError> {
+        match self.client.call(STATUS, "ListDevices", json!({ "where": "(", "page_size": 1 })).await {
+            Ok(_) | Err(CliError::Refused { code: Code::Unimplemented, .. }) => {
+                Err(CliError::NotDone(format!("the server is of an older release, and would ignore {what}")))
+            }
+            // What a token may not do, or a cluster not yet, is better said by the call that follows.
+            Err(CliError::Refused {
+                code: Code::InvalidArgument | Code::PermissionDenied | Code::FailedPrecondition,
+                ..
+            }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether a device is online or disabled. `None` if the server does not say, or not to this token.
+    pub(super) async fn summary_of(&mut self, device: &DynamicMessage) -> Option<pb::DeviceSummary> {
+        let device = Value::from_message(device, Spelling::Snake).ok()?;
+        let request = json!({ "registry_id": device.text("registry_id"), "search": device.text("id") });
+        let mut pages = Pages::of_service(STATUS, "ListDevices", "devices", request);
+        // A short id may also be a part of many names.
+        while let Some(page) = pages.next(&mut self.client, PAGE_MAX).await.ok()? {
+            let mut summaries = page.iter().filter_map(|summary| typed::<pb::DeviceSummary>(summary).ok());
+            if let Some(summary) = summaries.find(|summary| summary.id == device.text("id")) {
+                return Some(summary);
+            }
+        }
+        None
+    }
+}
+
+/// Says which devices an answer lacks.
+fn note_left_out(answer: &DynamicMessage) -> Result<(), CliError> {
+    let pb::ListDeviceSummariesResponse { errors, error, others, .. } = typed(answer)?;
+    if errors > 0 {
+        let (devices, error) = (counted(errors, "device"), plain_text::one_line(&error));
+        note(&format!("note: left out {devices} for which the expression failed, first with: {error}"));
+    }
+    if others > 0 {
+        note(&format!("note: left out {} with other values", counted(others, "device")));
+    }
+    Ok(())
+}

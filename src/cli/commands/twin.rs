@@ -1,0 +1,148 @@
+//! `rookery twin`.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
+use prost_reflect::DynamicMessage;
+use rookery_engine::clock;
+use rookery_engine::input::document as text_file;
+use rookery_proto::rookery::fleet::v1::DeviceSummary;
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use super::CommandContext;
+use crate::arguments::Format;
+use crate::arguments::target::Reference;
+use crate::arguments::twin::{SetTwin, TwinCommand};
+use crate::error::CliError;
+use crate::output::table::{self, Column};
+use crate::output::value::Value;
+use crate::output::{document, json, print_object, write};
+use crate::period;
+use crate::resource::{DEVICE, id_in};
+
+const TWINS: &str = "rookery.devices.v1.TwinService";
+
+/// No server takes a larger payload.
+const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
+
+const COLUMNS: &[Column] =
+    &[Column::new("KEY", "key"), Column::new("CONFIG", "config"), Column::new("STATE", "state")];
+
+impl CommandContext {
+    /// Runs one command.
+    pub async fn twin(&mut self, command: &TwinCommand) -> Result<(), CliError> {
+        let (twin, method, mut request) = match command {
+            TwinCommand::Get(twin) => (twin, "Get", json!({})),
+            TwinCommand::Set(set) => {
+                let request =
+                    json!({ "config": config(set)?, "replace": set.replace, "if_version": set.if_version });
+                (&set.twin, "Update", request)
+            }
+        };
+        let device = DEVICE.find(&mut self.client, &Reference::Either(twin.device.clone())).await?;
+        request["device_id"] = json!(id_in(&device)?);
+        request["part"] = json!(twin.part.as_deref().unwrap_or_default());
+        let answer = self.client.call(TWINS, method, request).await?;
+        self.print_twin(&answer, &device).await
+    }
+
+    async fn print_twin(&mut self, answer: &DynamicMessage, device: &DynamicMessage) -> Result<(), CliError> {
+        let mut twin = Value::facts_with_nulls(answer, self.format.spelling())?;
+        for field in ["config", "state", "difference"] {
+            twin.replace(field, document::parse(twin.text(field))?);
+        }
+        if self.format != Format::Text {
+            return print_object(self.format, &twin);
+        }
+        let presence = self.summary_of(device).await.as_ref().and_then(presence);
+        let verdict = [Some(agreement(&twin).to_owned()), presence].into_iter().flatten();
+        let verdict = verdict.collect::<Vec<_>>().join("; ");
+        write(&format!("{}{verdict}\n", table::shown(COLUMNS, &rows(&twin))))
+    }
+}
+
+/// The object that is given, as its text: parsing would round its numbers.
+fn config(arguments: &SetTwin) -> Result<String, CliError> {
+    let text = match (arguments.json.as_deref(), arguments.file.as_deref()) {
+        (Some(text), _) if text != "-" => text.to_owned(),
+        (_, Some(path)) if path != Path::new("-") => {
+            text_file::read(path, FILE_BYTES_MAX, None).map_err(CliError::reading(path))?.to_string()
+        }
+        _ => text_file::read_stream(io::stdin(), FILE_BYTES_MAX, None)
+            .map_err(|error| CliError::Stream { stream: "standard input", error })?
+            .to_string(),
+    };
+    let rule = r#"the config must be a JSON object such as '{"interval": 30}'"#;
+    match serde_json::from_str::<&RawValue>(&text) {
+        Ok(raw) if raw.get().starts_with('{') => Ok(raw.get().to_owned()),
+        Ok(_) => Err(CliError::NotDone(rule.to_owned())),
+        Err(error) => Err(CliError::NotDone(format!("{rule}: {error}"))),
+    }
+}
+
+fn agreement(twin: &Value) -> &'static str {
+    let has_no_config = twin.get("config") == Some(&Value::Null);
+    match twin.get("in_sync") {
+        _ if has_no_config && twin.number("config_version") == Some(0) => "no config",
+        _ if has_no_config => "the config is no JSON object",
+        Some(Value::Bool(true)) => "in sync",
+        _ => "not in sync",
+    }
+}
+
+fn presence(device: &DeviceSummary) -> Option<String> {
+    let now_s = clock::system_time().duration_since(std::time::UNIX_EPOCH).ok()?.as_secs();
+    match device.since {
+        _ if device.presence_unknown => None,
+        _ if device.disabled => Some("disabled".to_owned()),
+        _ if device.online => Some("online".to_owned()),
+        Some(since) => {
+            let offline_s = now_s.saturating_sub(since.seconds.try_into().ok()?);
+            Some(format!("offline for {}", period::roughly(offline_s)))
+        }
+        None => Some("offline".to_owned()),
+    }
+}
+
+/// One row for each value of either side, in the order of their paths.
+fn rows(twin: &Value) -> Vec<Value> {
+    let mut rows = BTreeMap::new();
+    for side in ["config", "state"] {
+        if let Some(Value::Object(fields)) = twin.get(side) {
+            add_rows(&mut rows, side, "", fields);
+        }
+    }
+    rows.into_values().collect()
+}
+
+fn add_rows(rows: &mut BTreeMap<String, Value>, side: &str, prefix: &str, fields: &[(String, Value)]) {
+    for (key, value) in fields {
+        // The key `a.b` is not the key `b` of `a`.
+        let needs_quotes = key.is_empty() || key.contains(['.', '"']);
+        let path = if needs_quotes { format!("{prefix}{}", json!(key)) } else { format!("{prefix}{key}") };
+        match value {
+            Value::Object(inner) if !inner.is_empty() => add_rows(rows, side, &format!("{path}."), inner),
+            // As JSON, so that 30 and "30", which differ, do not look the same.
+            _ => rows
+                .entry(path.clone())
+                .or_insert_with(|| Value::Object(vec![("key".to_owned(), Value::Text(path))]))
+                .push_text(side, json::line(value).trim_end()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nested_keys_are_paths_and_values_are_json() {
+        let twin = r#"{"config":{"a":{"b":30},"a.b":[1.0]},"state":{"a":{"b":"30"},"c":{}}}"#;
+        let rows = rows(&document::parse(twin).unwrap());
+        let cells: Vec<_> =
+            rows.iter().map(|row| ["key", "config", "state"].map(|it| row.text(it))).collect();
+        assert_eq!(cells, [["\"a.b\"", "[1.0]", ""], ["a.b", "30", "\"30\""], ["c", "", "{}"]]);
+    }
+}

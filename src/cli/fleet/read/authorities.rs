@@ -1,0 +1,133 @@
+//! The authorities of a registry.
+
+use std::collections::HashSet;
+use std::path::Path as FilePath;
+
+use rookery_engine::domain::amount;
+use rookery_engine::domain::name::check_name;
+use rookery_engine::input::{file, pem};
+use rookery_engine::verify::certificate::{is_authority, parse_pem};
+use rookery_proto::rookery::fleet::v1 as pb;
+use zeroize::Zeroizing;
+
+use super::FleetFile;
+use super::credentials::one_of;
+use super::sessions::value;
+use crate::arguments::authority::ADMIT;
+use crate::tree::location::{Mistakes, Path};
+use crate::tree::node::{Content, Fields, Node};
+
+const AUTHORITY_KEYS: [&str; 5] = ["name", "certificate", "admit", "labels", "per_minute"];
+const CERTIFICATE_KEYS: [&str; 2] = ["file", "pem"];
+
+impl FleetFile {
+    /// The authorities of a registry, unless it names none or they have mistakes: a part of the list would remove the
+    /// rest.
+    pub(super) fn authorities(
+        &mut self,
+        registry: &mut Fields,
+        directory: &FilePath,
+        path: &Path<'_>,
+    ) -> Option<pb::AuthorityList> {
+        let path = Path::Key(path, "authorities");
+        if let Some(location) = registry.without_value("authorities") {
+            let remark = "has no value, so the authorities stay as they are; `authorities: []` removes them";
+            self.mistakes.note(location, &path, remark);
+        }
+        let (known, mut names) = (self.mistakes.count(), HashSet::new());
+        let nodes =
+            registry.take("authorities")?.into_list(&path, &mut self.mistakes).into_iter().enumerate();
+        let authorities = nodes
+            .map(|(index, node)| self.authority(node, directory, &Path::Index(&path, index), &mut names))
+            .collect();
+        (self.mistakes.count() == known).then_some(pb::AuthorityList { authorities })
+    }
+
+    /// As much of one as has no mistakes.
+    fn authority(
+        &mut self,
+        node: Node,
+        directory: &FilePath,
+        path: &Path<'_>,
+        names: &mut HashSet<String>,
+    ) -> pb::authority_list::Entry {
+        let mistakes = &mut self.mistakes;
+        let mut fields = node.into_fields(&AUTHORITY_KEYS, path, mistakes);
+        let given = fields.locations(&AUTHORITY_KEYS);
+        for key in ["name", "certificate"] {
+            if given.iter().all(|(known, _)| *known != key) || fields.without_value(key).is_some() {
+                mistakes.add(fields.location, path, format!("needs a {key}"));
+            }
+        }
+        let name = value(&mut fields, "name", path, mistakes, |name| match check_name(name) {
+            Err(error) => Err(error.to_string()),
+            Ok(()) if name.is_empty() => Err("must not be empty".to_owned()),
+            Ok(()) if !names.insert(name.to_owned()) => {
+                Err(format!("{name:?} is taken by another authority"))
+            }
+            Ok(()) => Ok(name.to_owned()),
+        });
+        let certificate = fields.take("certificate");
+        let certificate = certificate
+            .and_then(|node| authority_pem(node, directory, &Path::Key(path, "certificate"), mistakes));
+        let admit = value(&mut fields, "admit", path, mistakes, |text| {
+            ADMIT.into_iter().find(|known| known.eq_ignore_ascii_case(text)).ok_or("must be listed or any")
+        });
+        let per_minute = value(&mut fields, "per_minute", path, mistakes, |text| {
+            let number = amount::parse(text, &[], 1).and_then(|it| u32::try_from(it).ok());
+            number.filter(|number| *number > 0).ok_or("must be a whole number from 1")
+        });
+        let labels = fields.take("labels").map(|node| self.labels(node, &Path::Key(path, "labels")));
+        pb::authority_list::Entry {
+            name: name.unwrap_or_default(),
+            certificate: certificate.unwrap_or_default(),
+            admit: admit.unwrap_or_default().to_owned(),
+            labels: labels.unwrap_or_default().pairs,
+            per_minute: per_minute.unwrap_or_default(),
+        }
+    }
+}
+
+/// From PEM text, `{pem: …}` or `{file: …}`.
+fn authority_pem(
+    node: Node,
+    directory: &FilePath,
+    path: &Path<'_>,
+    mistakes: &mut Mistakes,
+) -> Option<String> {
+    let (key, node) = match node.content {
+        Content::Map(_) => one_of(
+            &mut node.into_fields(&CERTIFICATE_KEYS, path, mistakes),
+            CERTIFICATE_KEYS,
+            path,
+            mistakes,
+        )?,
+        _ => ("pem", node),
+    };
+    let location = node.location;
+    let text = Zeroizing::new(node.into_text(path, mistakes)?);
+    let text = match key {
+        "file" => {
+            let file = directory.join(text.as_str());
+            file::certificates(&file).map_err(|error| format!("{}: {error}", file.display()))
+        }
+        _ if !text.contains("-----") => Err("must be PEM text, or {file: PATH}".to_owned()),
+        _ => Ok(text),
+    };
+    text.and_then(|text| checked(&text)).map_err(|rule| mistakes.add(location, path, rule)).ok()
+}
+
+/// The certificate alone. Whatever else the text holds, such as the CA's key, does not leave this program.
+fn checked(text: &str) -> Result<String, String> {
+    let found = pem::certificates(text).map_err(|error| error.to_string())?;
+    if found.ders.len() > 1 {
+        return Err(
+            "must be one certificate: that of the CA which directly signs those of devices".to_owned()
+        );
+    }
+    let (parsed, text) = parse_pem(&found.text).map_err(|error| error.to_string())?;
+    match is_authority(&parsed.der) {
+        true => Ok(text.into_owned()),
+        false => Err("must be the certificate of a CA (basic constraints CA:TRUE)".to_owned()),
+    }
+}
