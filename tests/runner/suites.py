@@ -31,6 +31,7 @@ LONGEST_FIRST = (
     "outputs_more",
     "console",
     "outputs",
+    "devices",
     "rookery_cluster-lib",
     "mqtt",
     "fleet",
@@ -40,7 +41,7 @@ LONGEST_FIRST = (
 
 # Suites whose nodes lose their leases when they are starved. All other work gives way to them, but only a little: on a
 # busy machine a job that is nicer still would never end.
-WITH_LEASES = {"cluster", "deploy", "operations", "outputs", "replication", "rookery_cluster-lib"}
+WITH_LEASES = {"cluster", "deploy", "devices", "operations", "outputs", "replication", "rookery_cluster-lib"}
 NICENESS = 5
 
 # Most tests wait for a socket, not for a core.

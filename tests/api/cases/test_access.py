@@ -145,7 +145,7 @@ class Access(ApiTest):
         for version in ("v1", "v1alpha"):
             path = f"/grpc.reflection.{version}.ServerReflection/ServerReflectionInfo"
             answer = b"".join(self.stream(path, self.api, list_services))
-            for service in [*SERVICES, "rookery.admin.v1.TokenService"]:
+            for service in [*SERVICES, "rookery.admin.v1.TokenService", "rookery.devices.v1.CommandService"]:
                 self.assertIn(service.encode(), answer)
             with self.assertRaises(grpc.RpcError) as caught:
                 list(self.stream(path, Api(None), list_services))

@@ -1,0 +1,1 @@
+"""The cases, by subject. Each is a function that takes the stage."""

@@ -1,0 +1,135 @@
+"""Finding and counting devices by expressions."""
+
+from fleet import Fleet
+from plant import REGISTRY
+from rest import INVALID_ARGUMENT, PERMISSION_DENIED
+from stage import same, until
+
+
+def pumps(*numbers):
+    return [f"pump-{number}" for number in numbers]
+
+
+def reporting(stage):
+    """d1 is in sync, d2 is not, the state of d3 is no object, and d4 has nothing."""
+    fleet = Fleet(stage)
+    fleet.registry["devices"][1]["labels"] = {"hall": "south", "role": "spare"}
+    fleet.change()
+    for device, interval, firmware in (("d1", 30, "2"), ("d2", 60, "beta")):
+        fleet.patch({"interval": 30}, device)
+        fleet.report({"interval": interval, "firmware": firmware, "net": {"up": True}}, device)
+    fleet.report(b"no JSON", "d3")
+    fleet.patch({"version": "2.1"}, "d2", part="firmware")
+    fleet.report({"version": "2.0"}, "d2", "firmware")
+    return fleet
+
+
+def counts(answer):
+    return [(it.get("value", ""), int(it["devices"])) for it in answer.get("counts", [])]
+
+
+def variables(stage):
+    fleet = reporting(stage)
+    device = fleet.connect("d3")
+    expected = {
+        'device.id == "d1"': [1],
+        'device.name.endsWith("-4")': [4],
+        'device.labels.hall == "north"': [1, 3, 4],
+        'device.labels.role == "spare"': [2],
+        "has(device.labels.role)": [2],
+        "online": [3],
+        "online && offline_s == 0": [3],
+        "offline_s > 86400": [],
+        "config.interval == 30": [1, 2],
+        "state.interval > 45": [2],
+        "state.net.up": [1, 2],
+        "state == null": [3, 4],
+        "state.interval != config.interval": [2],
+        "!in_sync": [2],
+        'part("firmware").state.version == "2.0" && part("firmware").config.version == "2.1"': [2],
+        'part("firmware").in_sync': [1, 3, 4],
+    }
+    for where, numbers in expected.items():
+        same((where, fleet.names(where=where)), (where, pumps(*numbers)))
+        same((where, int(fleet.search(where=where).get("errors", 0))), (where, 0))
+    until(lambda: fleet.names(where="offline_s >= 1") == pumps(1, 2, 4), "those that were never online")
+    device.leave()
+    until(lambda: fleet.names(where="offline_s >= 1") == pumps(1, 2, 3, 4), "the one that has left")
+    same(fleet.names(where="in_sync", search="hall=north", presence="OFFLINE", registryId=REGISTRY), pumps(1, 3, 4))
+
+
+def sees_every_acknowledged_change(stage):
+    fleet = Fleet(stage)
+    device = fleet.connect()
+    for number in range(10):
+        device.publish({"n": number}, topic="$devices/d1/state")
+        same(fleet.names(where=f"state.n == {number}"), pumps(1))
+
+
+def count_by(stage):
+    fleet = reporting(stage)
+    answer = fleet.search(countBy="device.labels.hall")
+    same((counts(answer), answer.get("devices", [])), ([("north", 3), ("south", 1)], []))
+    same(counts(fleet.search(countBy="in_sync")), [("true", 3), ("false", 1)])
+    same(counts(fleet.search(countBy="config.interval")), [("30", 2)])
+    same(counts(fleet.search(countBy="state.net")), [('{"up":true}', 2)])
+    same(counts(fleet.search(countBy="state.firmware", where="!in_sync")), [("beta", 1)])
+
+
+def a_thousand_values_are_counted(stage):
+    fleet = Fleet(stage)
+    meters = [{"name": f"meter-{number}", "labels": {"hall": f"h{number}"}} for number in range(1005)]
+    fleet.change(devices=fleet.registry["devices"] + meters)
+    answer = fleet.search(countBy="device.labels.hall")
+    same((len(counts(answer)), int(answer["others"])), (1000, 1009 - sum(it for _, it in counts(answer))))
+    same([it for _, it in counts(answer)], sorted((it for _, it in counts(answer)), reverse=True))
+
+
+def errors(stage):
+    fleet = reporting(stage)
+    for query in ({"where": "int(state.firmware) == 2"}, {"countBy": "int(state.firmware)"}):
+        answer = fleet.search(**query)
+        assert int(answer["errors"]) == 1 and answer["error"], answer
+        same(
+            [it["id"] for it in answer.get("devices", [])] or counts(answer), ["d1"] if "where" in query else [("2", 1)]
+        )
+    mistakes = ["state.", "nothing == 1", "part(device.name).in_sync", "[1].all(x, x > 0)", 'device.name.matches("p")']
+    for expression in mistakes:
+        for field in ("where", "countBy"):
+            fleet.api.refused(INVALID_ARGUMENT, "GET", "devices", **{field: expression})
+
+
+def pages_and_orders(stage):
+    fleet = Fleet(stage)
+    meters = [{"name": f"meter-{number}", "labels": {"odd": str(number % 2)}} for number in range(1, 14)]
+    fleet.change(devices=fleet.registry["devices"] + meters)
+    odd, where = [f"meter-{number}" for number in range(1, 14, 2)], 'device.labels.odd == "1"'
+
+    def listed(**query):
+        return [[it["name"] for it in page] for page in fleet.api.pages("devices", "devices", pageSize=3, **query)]
+
+    def joined(**query):
+        return [name for page in listed(**query) for name in page]
+
+    same(listed(where=where, order="NATURAL"), [odd[:3], odd[3:6], odd[6:]])
+    same(int(fleet.search(where=where, pageSize=3)["total"]), len(odd))
+    same(sorted(joined(where=where)), sorted(odd))
+    same(joined(where=where, order="NATURAL", descending="true"), odd[::-1])
+    other = stage.file("other.yaml", "registries: [{name: annex, devices: [{name: valve, labels: {odd: '1'}}]}]")
+    fleet.node.run("apply", "-f", other)
+    same(joined(where=where, order="REGISTRY"), ["valve", *odd])
+    same(joined(where=where, order="REGISTRY", descending="true"), [*odd[::-1], "valve"])
+    fleet.connect("d3")
+    present = joined(order="PRESENCE")
+    same((present[0], len(set(present)), len(present)), ("pump-3", 18, 18))
+    same(joined(order="PRESENCE", descending="true")[-1], "pump-3")
+
+
+def viewers_do_not_see_twins(stage):
+    fleet = reporting(stage)
+    viewer = fleet.caller(role="VIEWER")
+    same(len(viewer.get("devices", where='!online && device.labels.hall == "north"')["devices"]), 3)
+    same(counts(viewer.get("devices", countBy="online")), [("false", 4)])
+    for expression in ("state.interval > 1", "has(config.a)", "online || in_sync", 'part("firmware").in_sync'):
+        for field in ("where", "countBy"):
+            viewer.refused(PERMISSION_DENIED, "GET", "devices", **{field: expression})

@@ -1,0 +1,117 @@
+//! Commands, twins, search, onboarding and credentials as their users meet them: real nodes, REST and Paho. The cases
+//! are written in Python; `run.py` says how to run one without cargo.
+
+use std::path::Path;
+
+use rookery_harness::script;
+use serde_json::json;
+
+fn run(file: &str, case: &str) {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let plan = json!({ "program": env!("CARGO_BIN_EXE_rookery") });
+    script::run_python(root, &root.join("tests/devices/run.py"), &[file, case], &plan);
+}
+
+/// A module with a test for each case of a file in `cases/`.
+macro_rules! cases {
+    ($file:ident { $($case:ident),+ $(,)? }) => {
+        mod $file {
+            $(#[test]
+            fn $case() {
+                crate::run(stringify!($file), stringify!($case));
+            })+
+        }
+    };
+}
+
+cases!(commands {
+    waiting_sent_delivered,
+    deadline,
+    key,
+    cancel,
+    replies,
+    failure_before_the_puback,
+    replies_that_do_not_count,
+    idempotency_key,
+    limits,
+    quota_of_a_device,
+    quota_of_bytes,
+    twenty_that_are_done_are_kept,
+    lifecycle_event,
+    outputs_get_commands_and_replies,
+    why_names_the_missing_subscription,
+    deleting_a_device,
+    restart,
+    backup_and_restore,
+});
+
+cases!(delivery {
+    order,
+    repeated_without_puback,
+    repeated_after_a_takeover,
+    never_in_the_queue_of_a_session,
+    subscription_with_qos_0,
+    receive_maximum,
+    maximum_packet_size,
+    newest_connection,
+    me_and_aliases,
+    one_without_a_match_delays_no_other,
+    watching,
+});
+
+cases!(mailbox { by_mqtt_and_api, what_passes_as_before, full });
+
+cases!(faults { no_promise_is_broken, the_checker_finds_broken_promises });
+
+cases!(twins {
+    merge_patches,
+    difference,
+    a_sleeping_device_comes_into_sync,
+    digits,
+    parts,
+    if_version,
+    replace_and_no_object,
+    an_ineffective_patch_publishes_nothing,
+    documents_are_text_in_grpc,
+    concurrent_patches,
+});
+
+cases!(search {
+    variables,
+    sees_every_acknowledged_change,
+    count_by,
+    a_thousand_values_are_counted,
+    errors,
+    pages_and_orders,
+    viewers_do_not_see_twins,
+});
+
+cases!(onboarding {
+    created,
+    listed,
+    name_taken,
+    dates_and_names,
+    forged_issuer_name,
+    kinds_of_certificates,
+    intermediate,
+    renewal,
+    blocked_and_unblocked,
+    rate,
+    quota,
+    two_nodes_at_once,
+    fleet_file_and_prune,
+    removing_an_authority,
+    who_may_add,
+    what_may_be_added,
+    restart_and_restore,
+});
+
+cases!(credentials {
+    details_and_last_use,
+    which_end_soon,
+    disable_and_enable,
+    disabled_in_a_fleet_file,
+    tokens,
+});
+
+cases!(folders { twins_and_commands, authorities_and_certificates, search_and_counts, history });
