@@ -8,7 +8,7 @@ use rookery_proto::rookery::cluster::v1::{RenewLeaseRequest, RenewLeaseResponse}
 use tokio::time::{sleep, timeout};
 
 use super::{Inner, LivenessControl, Running, ServerMetrics};
-use crate::entries::raft::Vote;
+use crate::entries::raft::{Membership, Vote};
 use crate::interface::events::ClusterEventKind;
 use crate::interface::lease::now_ns;
 use crate::transport::{Channels, Purpose};
@@ -121,13 +121,35 @@ fn note(inner: &Inner, before: &ServerMetrics, now: &ServerMetrics) {
         events.push(ClusterEventKind::LeaderChanged, now.current_leader.unwrap_or_default(), None, text);
     }
     if before.membership_config != now.membership_config {
-        let membership = now.membership_config.membership();
-        let voters: Vec<u64> = membership.voter_ids().collect();
-        let learners: Vec<u64> = membership.learner_ids().collect();
-        let text = format!("voters {voters:?}, learners {learners:?}");
         let index = now.membership_config.log_id().map(|id| id.index);
-        events.push(ClusterEventKind::MembershipChanged, 0, index, text);
+        for (node_id, text) in
+            changes(before.membership_config.membership(), now.membership_config.membership())
+        {
+            events.push(ClusterEventKind::MembershipChanged, node_id, index, text);
+        }
     }
+}
+
+/// What has changed for each node. Raft changes the voters in two entries; only one of them gives a line, because a
+/// node counts as a voter while it is in either set.
+fn changes(before: &Membership, now: &Membership) -> Vec<(u64, String)> {
+    let votes = |membership: &Membership, id: u64| membership.voter_ids().any(|voter| voter == id);
+    let mut changes = Vec::new();
+    for (&id, member) in now.nodes() {
+        let what = match (before.get_node(&id), votes(before, id), votes(now, id)) {
+            (None, _, true) => "has joined as a voter".to_owned(),
+            (None, _, false) => "has joined as a learner".to_owned(),
+            (Some(_), false, true) => "has become a voter".to_owned(),
+            (Some(_), true, false) => "has become a learner".to_owned(),
+            (Some(old), ..) if old.address != member.address => format!("is now at {}", member.address),
+            (Some(old), ..) if old.name != member.name => format!("was called {} until now", old.name),
+            (Some(_), ..) => continue,
+        };
+        changes.push((id, format!("node {id} ({}) {what}", member.name)));
+    }
+    let gone = before.nodes().filter(|(id, _)| now.get_node(id).is_none());
+    changes.extend(gone.map(|(&id, member)| (id, format!("node {id} ({}) was removed", member.name))));
+    changes
 }
 
 /// Asks once and returns when to ask again.
@@ -259,5 +281,39 @@ impl Inner {
             () if response.granted || epoch == 0 && !is_first => self.interval(),
             () => INTERVAL_REFUSED,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::entries::raft::RaftMember;
+
+    fn membership(voters: &[&[u64]], nodes: &[u64]) -> Membership {
+        let member = |id: &u64| (*id, RaftMember { name: format!("n{id}"), ..RaftMember::default() });
+        let voters = voters.iter().map(|set| set.iter().copied().collect()).collect();
+        Membership::new(voters, nodes.iter().map(member).collect::<BTreeMap<_, _>>())
+    }
+
+    #[test]
+    fn each_change_of_a_member_is_told_once() {
+        // Every entry of the membership used to give an event, and none said whom it was about.
+        let entries = [
+            membership(&[&[1]], &[1]),
+            membership(&[&[1]], &[1, 2]),
+            membership(&[&[1], &[1, 2]], &[1, 2]),
+            membership(&[&[1, 2]], &[1, 2]),
+            membership(&[&[1, 2], &[2]], &[1, 2]),
+            membership(&[&[2]], &[2]),
+        ];
+        let told = entries.windows(2).flat_map(|pair| changes(&pair[0], &pair[1]));
+        let expected = [
+            (2, "node 2 (n2) has joined as a learner"),
+            (2, "node 2 (n2) has become a voter"),
+            (1, "node 1 (n1) was removed"),
+        ];
+        assert_eq!(told.collect::<Vec<_>>(), expected.map(|(id, text)| (id, text.to_owned())));
     }
 }
