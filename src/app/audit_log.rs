@@ -21,6 +21,8 @@ pub async fn list(
         subject_id: request.subject_id.clone(),
         resource_id: request.resource_id.clone(),
         request_id: request.request_id.clone(),
+        event_type: request.event_type.clone(),
+        only_failed: request.failed,
         limit: usize::try_from(request.limit).unwrap_or_default(),
     };
     let reading = tokio::task::spawn_blocking(move || log.read(&query)).await;

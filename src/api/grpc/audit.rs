@@ -1,21 +1,35 @@
 //! `rookery.admin.v1.AuditService`.
+//!
+//! Pages go by time, the newest first, so records that are written meanwhile move nothing. Nodes are only asked for
+//! their newest records before a time, which those of earlier releases understand too.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::once;
 
+use prost::Message as _;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::id::TokenId;
+use rookery_engine::domain::timestamp::Timestamp;
 use rookery_proto::rookery::admin::v1::{self as pb, audit_service_server::AuditService};
 use rookery_proto::rookery::node::v1::{answer, question};
+use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
+use super::call::{Backend, accept, limit};
+use crate::api::convert::timestamp;
+use crate::api::error::ApiError;
 use crate::api::operators::{ClusterAnswers, ask_all};
+use crate::api::validate::FieldViolation;
 
-/// Default number of records in one answer.
-const RECORDS_DEFAULT: usize = 100;
 /// Most ids that are looked up for one name: each has all nodes read their logs. Further ones are found by name only.
 const NAMESAKES_MAX: usize = 4;
+/// Records beyond a page that nodes are asked for at first: those at both ends may share their time with others.
+const SPARE_RECORDS: usize = 16;
+/// Records that nodes are asked for if that has not filled the page, as when one does not know a filter.
+const FURTHER_RECORDS: usize = 2000;
+/// How often nodes are asked for one page. After that it stays short, and its token leads on.
+const ROUNDS_MAX: usize = 4;
 
 /// The service.
 pub struct AuditApi {
@@ -27,6 +41,27 @@ impl AuditApi {
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
+
+    /// What each node finds for each of the requests.
+    async fn ask(&self, requests: &[pb::ListAuditRecordsRequest], wanted: Wanted) -> Found {
+        let mut found = Found { told: Vec::new(), silent_nodes: Vec::new() };
+        for request in requests {
+            let question = question::Question::AuditRecords(pb::ListAuditRecordsRequest {
+                until: wanted.until_ns.map(|until| timestamp(Timestamp::from_nanoseconds(until))),
+                limit: wanted.records as i64,
+                page_token: String::new(),
+                ..request.clone()
+            });
+            let answers = ask_all(&*self.backend.operators, &question, |answer| match answer {
+                answer::Answer::AuditRecords(found) => Some(found.records),
+                _ => None,
+            });
+            let ClusterAnswers { told, silent_nodes } = answers.await;
+            found.told.extend(told);
+            found.silent_nodes.extend(silent_nodes);
+        }
+        found
+    }
 }
 
 impl AuditService for AuditApi {
@@ -34,45 +69,138 @@ impl AuditService for AuditApi {
         &self,
         request: Request<pb::ListAuditRecordsRequest>,
     ) -> Result<Response<pb::ListAuditRecordsResponse>, Status> {
-        let (_, mut request) = accept(request)?;
-        let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(RECORDS_DEFAULT);
-        request.limit = i64::try_from(limit).unwrap_or(i64::MAX);
+        let (_, request) = accept(request)?;
+        let mut page = AuditPage::new(request.clone()).map_err(ApiError::from)?;
         let catalog = self.backend.catalog.view();
         let finding = tokio::task::spawn_blocking(move || with_ids(&request, &catalog));
         let requests = finding.await.map_err(|_| Status::internal("the names could not be looked up"))?;
-        let mut response = pb::ListAuditRecordsResponse::default();
-        for request in requests {
-            self.gather(request, &mut response).await;
+        while let Some(wanted) = page.wanted() {
+            page.add(self.ask(&requests, wanted).await, wanted);
         }
-        response.records.sort_by_key(|record| Reverse(record.at.map(|at| (at.seconds, at.nanos))));
-        response.records.dedup();
-        response.records.truncate(limit);
-        response.silent_nodes.sort_unstable();
-        response.silent_nodes.dedup();
-        Ok(Response::new(response))
+        Ok(Response::new(page.finish()))
     }
 }
 
-impl AuditApi {
-    /// Adds what all nodes find.
-    async fn gather(
-        &self,
-        request: pb::ListAuditRecordsRequest,
-        response: &mut pb::ListAuditRecordsResponse,
-    ) {
-        let request_id = request.request_id.clone();
-        let question = question::Question::AuditRecords(request);
-        let answers = ask_all(&*self.backend.operators, &question, |answer| match answer {
-            answer::Answer::AuditRecords(found) => Some(found.records),
-            _ => None,
-        });
-        let ClusterAnswers { told, silent_nodes } = answers.await;
-        response.silent_nodes.extend(silent_nodes);
-        for (node, records) in told {
-            // A node of an earlier release knows no ids of requests, and answers with all its records.
-            let records =
-                records.into_iter().filter(|it| request_id.is_empty() || it.request_id == request_id);
-            response.records.extend(records.map(|record| pb::AuditRecord { node: node.clone(), ..record }));
+type Found = ClusterAnswers<Vec<pb::AuditRecord>>;
+
+/// The place of a record in the list. A digest orders those of the same time, equally on every node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Place(Reverse<u64>, u64);
+
+impl Place {
+    fn of(record: &pb::AuditRecord) -> Self {
+        let digest = Sha256::digest(record.encode_to_vec());
+        Self(Reverse(time_ns(record)), digest[..8].iter().fold(0, |all, byte| all << 8 | u64::from(*byte)))
+    }
+
+    fn token(self) -> String {
+        format!("{:x}-{:x}", self.0.0, self.1)
+    }
+
+    fn parse(token: &str) -> Option<Self> {
+        let (at_ns, digest) = token.split_once('-')?;
+        Some(Self(Reverse(u64::from_str_radix(at_ns, 16).ok()?), u64::from_str_radix(digest, 16).ok()?))
+    }
+}
+
+fn nanoseconds(at: prost_types::Timestamp) -> u64 {
+    let seconds = u64::try_from(at.seconds).unwrap_or_default();
+    seconds.saturating_mul(1_000_000_000).saturating_add(u64::try_from(at.nanos).unwrap_or_default())
+}
+
+fn time_ns(record: &pb::AuditRecord) -> u64 {
+    record.at.map_or(0, nanoseconds)
+}
+
+/// What nodes are asked for: so many of their newest records before a time.
+#[derive(Debug, Clone, Copy)]
+struct Wanted {
+    until_ns: Option<u64>,
+    records: usize,
+}
+
+/// A page that is being put together.
+struct AuditPage {
+    request: pb::ListAuditRecordsRequest,
+    /// Where the previous page has ended.
+    after: Option<Place>,
+    records: BTreeMap<Place, pb::AuditRecord>,
+    silent_nodes: BTreeSet<String>,
+    rounds: usize,
+    /// All records that are newer than this have been seen; `None` if all have, or before the first round.
+    horizon_ns: Option<u64>,
+}
+
+impl AuditPage {
+    fn new(request: pb::ListAuditRecordsRequest) -> Result<Self, FieldViolation> {
+        let foreign =
+            || FieldViolation::new("page_token", "must be the next_page_token of an earlier answer");
+        let after = match request.page_token.as_str() {
+            "" => None,
+            token => Some(Place::parse(token).ok_or_else(foreign)?),
+        };
+        Ok(Self {
+            request,
+            after,
+            records: BTreeMap::new(),
+            silent_nodes: BTreeSet::new(),
+            rounds: 0,
+            horizon_ns: None,
+        })
+    }
+
+    /// What to ask for next; `None` when the page is ready.
+    fn wanted(&self) -> Option<Wanted> {
+        let size = limit(self.request.limit);
+        if self.rounds == 0 {
+            let after = self.after.map(|Place(Reverse(at_ns), _)| at_ns.saturating_add(1));
+            let until_ns = after.into_iter().chain(self.request.until.map(nanoseconds)).min();
+            return Some(Wanted { until_ns, records: size + SPARE_RECORDS });
+        }
+        let horizon_ns =
+            self.horizon_ns.filter(|_| self.records.len() <= size && self.rounds < ROUNDS_MAX)?;
+        Some(Wanted { until_ns: Some(horizon_ns.saturating_add(1)), records: FURTHER_RECORDS })
+    }
+
+    fn add(&mut self, found: Found, wanted: Wanted) {
+        // A node whose answer is full may have more that are as old as its oldest, so only newer ones are complete.
+        let full = found.told.iter().filter(|(_, records)| records.len() >= wanted.records);
+        let horizon_ns = full.filter_map(|(_, records)| records.iter().map(time_ns).min()).max();
+        // Thousands of records of one time, from a clock that stood still, must not hide those before them.
+        let is_stuck = self.rounds > 0 && horizon_ns >= self.horizon_ns;
+        self.horizon_ns =
+            if is_stuck { self.horizon_ns.and_then(|at| at.checked_sub(1)) } else { horizon_ns };
+        self.rounds += 1;
+        self.silent_nodes.extend(found.silent_nodes);
+        for (node, records) in found.told {
+            for record in records {
+                if Some(time_ns(&record)) > self.horizon_ns && self.fits(&record) {
+                    let record = pb::AuditRecord { node: node.clone(), ..record };
+                    let place = Some(Place::of(&record)).filter(|place| Some(*place) > self.after);
+                    self.records.extend(place.map(|place| (place, record)));
+                }
+            }
+        }
+    }
+
+    /// The filters that nodes of earlier releases do not know: these answer with all their records.
+    fn fits(&self, record: &pb::AuditRecord) -> bool {
+        let pb::ListAuditRecordsRequest { request_id, event_type, failed, .. } = &self.request;
+        (request_id.is_empty() || record.request_id == *request_id)
+            && (!failed || record.code != 0)
+            && record.event_type.to_ascii_lowercase().contains(&event_type.to_ascii_lowercase())
+    }
+
+    fn finish(self) -> pb::ListAuditRecordsResponse {
+        let size = limit(self.request.limit);
+        let last = match self.records.len() > size {
+            true => self.records.keys().nth(size - 1).copied(),
+            false => self.horizon_ns.map(|at_ns| Place(Reverse(at_ns.saturating_add(1)), u64::MAX)),
+        };
+        pb::ListAuditRecordsResponse {
+            records: self.records.into_values().take(size).collect(),
+            silent_nodes: self.silent_nodes.into_iter().collect(),
+            next_page_token: last.map(Place::token).unwrap_or_default(),
         }
     }
 }
@@ -91,4 +219,78 @@ fn with_ids(request: &pb::ListAuditRecordsRequest, catalog: &Catalog) -> Vec<pb:
         .chain(by_resource.take(NAMESAKES_MAX))
         .chain(by_subject.take(NAMESAKES_MAX))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The log of a node, oldest first: `count` records, of which `per_time` share a time. One in `failing` has failed.
+    fn log(count: u64, per_time: u64, failing: u64) -> Vec<pb::AuditRecord> {
+        let record = |number: u64| pb::AuditRecord {
+            at: Some(timestamp(Timestamp::from_nanoseconds(1000 + number / per_time))),
+            request_id: number.to_string(),
+            code: if number.is_multiple_of(failing) { 7 } else { 0 },
+            ..pb::AuditRecord::default()
+        };
+        (0..count).map(record).collect()
+    }
+
+    /// All pages, from nodes that know no filter but that of time.
+    fn pages(
+        logs: &[Vec<pb::AuditRecord>],
+        mut request: pb::ListAuditRecordsRequest,
+    ) -> Vec<Vec<pb::AuditRecord>> {
+        let mut pages = Vec::new();
+        loop {
+            let mut page = AuditPage::new(request.clone()).unwrap();
+            while let Some(wanted) = page.wanted() {
+                let answer = |(node, log): (usize, &Vec<pb::AuditRecord>)| {
+                    let early =
+                        log.iter().filter(|it| wanted.until_ns.is_none_or(|until| time_ns(it) < until));
+                    (node.to_string(), early.rev().take(wanted.records).cloned().collect())
+                };
+                let told = logs.iter().enumerate().map(answer).collect();
+                page.add(Found { told, silent_nodes: Vec::new() }, wanted);
+            }
+            let answer = page.finish();
+            pages.push(answer.records);
+            request.page_token = answer.next_page_token;
+            if request.page_token.is_empty() {
+                return pages;
+            }
+            assert!(pages.len() < 1000, "the pages do not end");
+        }
+    }
+
+    fn distinct(records: &[pb::AuditRecord]) -> usize {
+        records.iter().map(|it| (&it.node, &it.request_id)).collect::<BTreeSet<_>>().len()
+    }
+
+    #[test]
+    fn pages_have_every_record_once_also_where_many_share_a_time() {
+        let logs = [log(100, 1, 2), log(90, 3, 2), log(80, 40, 2), Vec::new()];
+        for limit in [7, 90, 270, 1000] {
+            let pages = pages(&logs, pb::ListAuditRecordsRequest { limit, ..Default::default() });
+            assert_eq!(pages.len(), 270_usize.div_ceil(limit as usize), "all but the last are full");
+            let all = pages.concat();
+            assert_eq!((all.len(), distinct(&all)), (270, 270));
+            assert!(all.is_sorted_by_key(|record| Reverse(time_ns(record))));
+        }
+    }
+
+    #[test]
+    fn what_an_older_node_does_not_filter_is_passed_over_without_a_gap() {
+        let request = pb::ListAuditRecordsRequest { failed: true, limit: 5, ..Default::default() };
+        let all = pages(&[log(15_000, 1, 7000), log(10, 1, 2)], request).concat();
+        assert_eq!((all.len(), distinct(&all)), (8, 8));
+    }
+
+    #[test]
+    fn a_clock_that_stood_still_does_not_hide_what_was_before() {
+        let mut stuck = log(3000, 1, 3000);
+        stuck[1..].iter_mut().for_each(|it| it.at = Some(timestamp(Timestamp::from_nanoseconds(5000))));
+        let request = pb::ListAuditRecordsRequest { failed: true, ..Default::default() };
+        assert_eq!(pages(&[stuck], request).concat().len(), 1);
+    }
 }

@@ -67,6 +67,10 @@ pub struct AuditQuery {
     pub resource_id: String,
     /// Of the calls with this id; empty: of all.
     pub request_id: String,
+    /// Whose event type has this in it, in upper or lower case.
+    pub event_type: String,
+    /// Whether calls that succeeded are left out.
+    pub only_failed: bool,
     /// Maximum number of records: the newest are kept.
     pub limit: usize,
 }
@@ -91,15 +95,33 @@ impl AuditLog {
         let wanted = [&query.request_id, &query.resource_id, &query.subject_id];
         let part = wanted.into_iter().find(|text| !text.is_empty());
         let part = part.map(|text| serde_json::Value::from(text.as_str()).to_string()).unwrap_or_default();
+        let event_type = query.event_type.to_ascii_lowercase();
+        let has_type = |text: &str| event_type.is_empty() || text.to_ascii_lowercase().contains(&event_type);
+        let is_in_time =
+            |at_ns: &u64| *at_ns >= query.since_ns && query.until_ns.is_none_or(|until| *at_ns < until);
         let fits = |wanted: &String, texts: &[&String]| wanted.is_empty() || texts.contains(&wanted);
-        self.find(query.limit, &part, |record| {
-            fits(&query.subject_id, &[&record.subject_id, &record.subject_name])
+        let parse = |line: &str| {
+            // Searching a line takes far less time than parsing it.
+            let may_fit =
+                line.contains(&part) && (!query.only_failed || line.contains(CODE_KEY)) && has_type(line);
+            let record: AuditRecord = may_fit.then(|| serde_json::from_str(line).ok())??;
+            let is_wanted = fits(&query.subject_id, &[&record.subject_id, &record.subject_name])
                 && fits(&query.resource_id, &[&record.resource_id, &record.resource_name])
                 && fits(&query.request_id, &[&record.request_id])
-                && record.at_ns >= query.since_ns
-                && query.until_ns.is_none_or(|until| record.at_ns < until)
-        })
+                && (!query.only_failed || record.code != 0)
+                && has_type(&record.event_type);
+            is_wanted.then_some(record)
+        };
+        self.find_latest(query.limit, |line| time_of(line).filter(is_in_time), parse)
     }
+}
+
+/// What the line of a failed call has.
+const CODE_KEY: &str = "\"c\":";
+
+/// The time of a record is the first field of its line.
+fn time_of(line: &str) -> Option<u64> {
+    line.strip_prefix("{\"t\":")?.split_once(',')?.0.parse().ok()
 }
 
 #[cfg(test)]
@@ -128,5 +150,27 @@ mod tests {
         assert_eq!(found(&AuditQuery { resource_id: "r1".to_owned(), ..of_one }), all[..1]);
         assert_eq!(found(&AuditQuery { since_ns: 2, until_ns: Some(4), ..query.clone() }), all[1..3]);
         assert_eq!(found(&AuditQuery { limit: 1, ..query }), all[3..]);
+    }
+
+    #[test]
+    fn the_newest_by_their_time_are_found_by_type_and_outcome() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = AuditLog::open(directory.path()).unwrap();
+        // The clock was set back after the first.
+        for (at_ns, event_type, code) in
+            [(9, "a.DeleteDevice", 0), (2, "a.DeleteDevice", 5), (3, "a.Create", 7)]
+        {
+            let (event_type, error) = (event_type.to_owned(), "no DeleteDevice".to_owned());
+            log.write(AuditRecord { at_ns, event_type, code, error, ..AuditRecord::default() });
+        }
+        let times = |limit, event_type: &str, only_failed| -> Vec<u64> {
+            let query =
+                AuditQuery { limit, event_type: event_type.to_owned(), only_failed, ..AuditQuery::default() };
+            log.read(&query).unwrap().iter().map(|record| record.at_ns).collect()
+        };
+        assert_eq!(times(2, "", false), [3, 9]);
+        assert_eq!(times(9, "deleteDEV", false), [2, 9]);
+        assert_eq!(times(9, "", true), [2, 3]);
+        assert_eq!(times(1, "delete", true), [2]);
     }
 }

@@ -5,8 +5,9 @@
 //! counted: no caller waits for a log. A reader first flushes the pending records, then scans the files; there is no
 //! index, because queries are rare and the files are few.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, BufWriter, Read as _, Write as _};
+use std::io::{self, BufWriter, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -134,14 +135,8 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
         self.flush();
         let mut found: Vec<R> = Vec::new();
         for (_, path) in files(directory)?.into_iter().rev() {
-            let mut text = Vec::new();
-            match File::open(&path) {
-                Ok(mut file) => file.read_to_end(&mut text)?,
-                // Removed for a new one meanwhile.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(error) => return Err(error),
-            };
-            let lines = text.split(|byte| *byte == b'\n').filter_map(|line| std::str::from_utf8(line).ok());
+            let text = text_of(&path)?;
+            let lines = text.lines();
             // The last line before a crash may be half a record.
             let records =
                 lines.filter(|line| line.contains(part)).filter_map(|line| serde_json::from_str(line).ok());
@@ -154,6 +149,46 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
         }
         found.drain(..found.len().saturating_sub(limit));
         Ok(found)
+    }
+
+    /// As [`Self::find`], but the newest by their time, which is not quite the order of the files: threads overtake
+    /// each other, and clocks are set back. Pages that go by time would have gaps otherwise. `time_of` reads the time
+    /// from a line, or passes over it. All files are searched, but `parse` gets only the lines that are new enough.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    pub fn find_latest(
+        &self,
+        limit: usize,
+        time_of: impl Fn(&str) -> Option<u64>,
+        parse: impl Fn(&str) -> Option<R>,
+    ) -> io::Result<Vec<R>> {
+        let Some(Kept { directory, .. }) = &self.kept else { return Ok(Vec::new()) };
+        self.flush();
+        let (mut found, mut place) = (BTreeMap::new(), u64::MAX);
+        for (_, path) in files(directory)?.into_iter().rev() {
+            for line in text_of(&path)?.lines().rev() {
+                place -= 1;
+                let Some(key) = time_of(line).map(|time| (time, place)) else { continue };
+                if found.len() < limit || found.first_key_value().is_some_and(|(oldest, _)| key > *oldest) {
+                    found.extend(parse(line).map(|record| (key, record)));
+                }
+                if found.len() > limit {
+                    found.pop_first();
+                }
+            }
+        }
+        Ok(found.into_values().collect())
+    }
+}
+
+/// The text of a file; empty if it was removed for a new one meanwhile. A crash may have cut a character in two.
+fn text_of(path: &Path) -> io::Result<String> {
+    match fs::read(path) {
+        Ok(bytes) => Ok(String::from_utf8(bytes)
+            .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+        Err(error) => Err(error),
     }
 }
 
