@@ -99,6 +99,10 @@ pub trait Operators: Send + Sync + 'static {
     /// The port on which this node takes MQTT over TLS.
     fn mqtts_port(&self) -> Option<u16>;
 
+    /// The certificates that clients of this node should trust, as PEM and without anything else that their file may
+    /// have; empty if the operator brings the server's certificate. Blocks on disk.
+    fn server_authority(&self) -> String;
+
     /// Subscriptions of a space, on all nodes.
     fn subscriptions(&self, space: &SpaceId) -> u64;
 

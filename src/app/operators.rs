@@ -1,5 +1,6 @@
 //! The node and its cluster as the operators' services see them.
 
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -22,10 +23,11 @@ use rookery_proto::rookery::node::v1::{Answer, Question, question};
 use tokio::sync::broadcast;
 use zeroize::Zeroizing;
 
-use super::{serving, topic_options};
+use super::{first_start, serving, topic_options};
 use crate::api::convert::timestamp;
 use crate::api::operators::{Match, MemberChange, Operators, Overview};
 use crate::config::Config;
+use crate::pki::joint;
 
 /// A caller that lags by more than this many events misses some.
 const EVENTS_BEHIND_MAX: usize = 256;
@@ -39,6 +41,8 @@ pub struct ClusterOperators {
     events: broadcast::Sender<ClusterEvent>,
     /// Known when the listeners are open.
     mqtts_port: OnceLock<u16>,
+    /// The directory of the node's own CA; `None` if the operator brings the certificate.
+    own_certificates: Option<PathBuf>,
     /// Signs tokens on a node without a peer listener, which has no cluster key. Such tokens expire with the process.
     own_token_key: Zeroizing<[u8; 32]>,
 }
@@ -53,6 +57,7 @@ impl ClusterOperators {
             fenced_drop: config.cluster.fenced_drop,
             events: broadcast::channel(EVENTS_BEHIND_MAX).0,
             mqtts_port: OnceLock::new(),
+            own_certificates: config.security.tls.is_none().then(|| first_start::own_certificates(config)),
             own_token_key: Zeroizing::new(rand::random()),
         });
         let mut events = operators.store.events().subscribe();
@@ -144,6 +149,10 @@ impl Operators for ClusterOperators {
 
     fn mqtts_port(&self) -> Option<u16> {
         self.mqtts_port.get().copied()
+    }
+
+    fn server_authority(&self) -> String {
+        self.own_certificates.as_deref().map(joint::trusted).unwrap_or_default()
     }
 
     fn backup(&self) -> BoxFuture<'_, Result<(u64, std::fs::File), String>> {
