@@ -25,16 +25,19 @@ use rookery_outputs::Outputs;
 use rookery_proto::rookery::admin::v1::{
     DrainNodeResponse, LinkDetails, NodeDetails, NodeStatus, SessionQueues, ShedNodeResponse, StateHash,
 };
+use rookery_proto::rookery::fleet::v1::History;
 use rookery_proto::rookery::node::v1::{
-    Answer, Backlog, Backlogs, Done, Question, SecretKeys, answer, question,
+    Answer, AskHistory, Backlog, Backlogs, Done, Question, SecretKeys, answer, question,
 };
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::certificates::CertificateState;
 use super::drain::Drain;
+use super::history::HistoryRecorder;
 use super::token_file::HeldToken;
 use super::trust::SharedTrust;
+use super::usage::{self, ProcessUsage};
 use super::{audit_log, connection_log, device_history, disk, serving};
 use crate::api::operators;
 use crate::logging;
@@ -63,6 +66,10 @@ pub struct NodeConditions {
     pub audit_log: AuditLog,
     /// Its part in running outputs.
     pub outputs: Arc<Outputs>,
+    /// What has happened on it.
+    pub history: Arc<HistoryRecorder>,
+    /// What it takes of its machine.
+    pub usage: Arc<ProcessUsage>,
 }
 
 /// Answers questions about this node.
@@ -76,6 +83,8 @@ pub struct NodeAnswers {
     token: HeldToken,
     audit_log: AuditLog,
     outputs: Arc<Outputs>,
+    history: Arc<HistoryRecorder>,
+    usage: Arc<ProcessUsage>,
     data_dir: PathBuf,
     started: Instant,
     /// The newest state hash; locked while the next one is computed, so that this happens once at a time.
@@ -93,7 +102,8 @@ impl NodeAnswers {
         conditions: &NodeConditions,
         data_dir: &Path,
     ) -> Self {
-        let NodeConditions { drain, certificate, trust, token, audit_log, outputs } = conditions.clone();
+        let NodeConditions { drain, certificate, trust, token, audit_log, outputs, history, usage } =
+            conditions.clone();
         Self {
             release,
             store: Arc::clone(store),
@@ -104,6 +114,8 @@ impl NodeAnswers {
             token,
             audit_log,
             outputs,
+            history,
+            usage,
             data_dir: data_dir.to_owned(),
             started: clock::monotonic(),
             hash: Arc::default(),
@@ -208,6 +220,7 @@ impl NodeAnswers {
                 let keys = self.outputs.exchange_keys(theirs.keys).await.map_err(unavailable)?;
                 answer::Answer::SecretKeys(SecretKeys { keys })
             }
+            question::Question::History(asked) => answer::Answer::History(self.history(asked).await?),
             question::Question::Kick(id) => {
                 let slot = self.own_slot(&id)?;
                 let shard = &self.environment.shards[usize::from(slot.shard)];
@@ -215,6 +228,11 @@ impl NodeAnswers {
                 answer::Answer::Done(Done {})
             }
         })
+    }
+
+    async fn history(&self, asked: AskHistory) -> Result<History, Status> {
+        let history = Arc::clone(&self.history);
+        tokio::task::spawn_blocking(move || history.answer(&asked)).await.map_err(unavailable)
     }
 
     /// Where the connection of a session of this node is.
@@ -316,6 +334,10 @@ impl NodeAnswers {
             log_filter: logging::filter(),
             links: self.links(status.node_id),
             removed: !serving && self.store.is_removed(),
+            cpu_cores_used: self.usage.cores_used(),
+            cpu_cores: self.usage.cores,
+            memory_bytes: usage::memory_bytes(),
+            disk_size_bytes: status.disk_total_bytes,
         }
     }
 

@@ -9,11 +9,11 @@
 //!   [`descriptors`] shares out file descriptors, [`peers`] connects to the other nodes, [`trust`] gets their CA and
 //!   token, [`parts`] bundles what was built, [`listeners`] opens the ports;
 //! * it serves the API: [`publisher`] and [`api_sessions`] lead into the message path, [`operators`] to the cluster;
-//!   [`answers`] replies to other nodes, from [`connection_log`], [`audit_log`] and [`device_history`];
+//!   [`answers`] replies to other nodes, from [`connection_log`], [`audit_log`], [`device_history`] and [`history`];
 //! * it watches itself: [`serving`] (whether it serves, and why not), [`health`], [`balancers`] (closing ports
-//!   meanwhile), [`samples`], [`queue_samples`], [`group_samples`] and [`output_samples`] (metrics), [`disk`],
-//!   [`astray`] (being in the wrong cluster), [`certificates`] and [`token_file`] (renewed files, see [`secret_file`]),
-//!   [`renewal`] (SIGHUP);
+//!   meanwhile), [`samples`], [`queue_samples`], [`group_samples`], [`output_samples`] and [`fleet_samples`] (metrics),
+//!   [`usage`], [`disk`], [`astray`] (being in the wrong cluster), [`certificates`] and [`token_file`] (renewed files,
+//!   see [`secret_file`]), [`renewal`] (SIGHUP);
 //! * it ends: [`drain`], then [`stop`].
 
 mod answers;
@@ -28,8 +28,10 @@ mod device_history;
 mod disk;
 mod drain;
 mod first_start;
+mod fleet_samples;
 mod group_samples;
 mod health;
+mod history;
 mod listeners;
 mod operators;
 mod output_samples;
@@ -46,6 +48,7 @@ mod stop;
 mod threads;
 mod token_file;
 mod trust;
+mod usage;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -56,6 +59,7 @@ use answers::{NodeAnswers, NodeConditions};
 use certificates::CertificateState;
 use drain::Drain;
 use futures::FutureExt as _;
+use history::HistoryRecorder;
 use operators::ClusterOperators;
 pub use release::release;
 pub use renewal::HangUps;
@@ -86,6 +90,7 @@ use threads::Threads;
 use token_file::HeldToken;
 use tokio::sync::watch;
 use trust::SharedTrust;
+use usage::ProcessUsage;
 
 use crate::config::{Config, Limits};
 
@@ -151,6 +156,7 @@ pub struct RunningNode {
     store: Arc<store::Store>,
     drain: Arc<Drain>,
     outputs: Arc<Outputs>,
+    history: Arc<HistoryRecorder>,
     listeners: listeners::Listeners,
     arbiters: Vec<Arbiter>,
     /// Raft, storage, the API and operations.
@@ -203,9 +209,8 @@ pub async fn start(
     let token =
         first_start::appoint_administrator(&store, foundation.own_node.clone(), config, &service).await?;
 
-    let verifier = Arc::new(PasswordVerifier::start(VerifierSettings::default())?);
-    let throttle = Arc::new(Throttle::new(ThrottleSettings::default()));
-    let authenticator = Authenticator::new(catalog.clone(), Arc::clone(&verifier), throttle);
+    let audit_log = AuditLog::open(&data_dir.join("audit")).map_err(NodeStartError::system("audit log"))?;
+    let (verifier, authenticator) = authentication(&store, &audit_log)?;
     let connection_log = ConnectionLog::open(&data_dir.join("connections"))
         .map_err(NodeStartError::system("connection log"))?;
     let environment = Arc::new(Environment::new(
@@ -220,8 +225,9 @@ pub async fn start(
     let runtime = service.handle().clone();
     let drain = Drain::new(Arc::clone(&store), Arc::clone(&environment), runtime, config.node.drain_rate);
     let drain = Arc::new(drain);
-    let conditions = answer_questions(&peers, release, (&store, &environment, &drain), token, config)?;
-    watch(&service, &store, &environment, config, origin);
+    let node = (&store, &environment, &drain);
+    let conditions = answer_questions(&peers, release, node, token, audit_log, config)?;
+    watch(&service, &store, &environment, &conditions, config, origin);
 
     let parts = parts::ListenerParts {
         environment: &environment,
@@ -231,13 +237,14 @@ pub async fn start(
         arbiters: &arbiters,
         certificate: &conditions.certificate,
         audit_log: &conditions.audit_log,
+        history: &conditions.history,
         outputs: &conditions.outputs,
     };
     let listeners = listeners::open(config, &parts, &service, &acceptor).await?;
     let trust = conditions.trust.run(listeners.certificates_wanted());
     service.spawn(task::essential("cluster CA", trust).boxed());
-    let outputs = conditions.outputs;
-    Ok(RunningNode { environment, store, drain, outputs, listeners, arbiters, service, acceptor })
+    let (outputs, history) = (conditions.outputs, conditions.history);
+    Ok(RunningNode { environment, store, drain, outputs, history, listeners, arbiters, service, acceptor })
 }
 
 impl RunningNode {
@@ -250,6 +257,17 @@ impl RunningNode {
     pub fn status(&self) -> watch::Receiver<NodeStatus> {
         self.store.status()
     }
+}
+
+/// What checks passwords, and what identifies clients with it. A device that an authority creates is audited.
+fn authentication(
+    store: &store::Store,
+    audit_log: &AuditLog,
+) -> Result<(Arc<PasswordVerifier>, Authenticator), NodeStartError> {
+    let verifier = Arc::new(PasswordVerifier::start(VerifierSettings::default())?);
+    let throttle = Arc::new(Throttle::new(ThrottleSettings::default()));
+    let authenticator = Authenticator::new(store.catalog(), Arc::clone(&verifier), throttle);
+    Ok((verifier, authenticator.auditing(audit_log.clone())))
 }
 
 /// Waits for something that happens on other threads.
@@ -295,9 +313,9 @@ fn answer_questions(
     release: &Release,
     (store, environment, drain): (&Arc<store::Store>, &Arc<Environment>, &Arc<Drain>),
     token: HeldToken,
+    audit_log: AuditLog,
     config: &Config,
 ) -> Result<NodeConditions, NodeStartError> {
-    let audit_log = AuditLog::open(&config.node.data_dir.join("audit"));
     let settings = OutputSettings {
         allow_networks: config.outputs.allow_networks.as_slice().into(),
         memory_bytes_max: config.outputs.memory_bytes_max,
@@ -306,7 +324,9 @@ fn answer_questions(
     let outputs = Outputs::start(Arc::clone(environment), Arc::clone(store), settings);
     let conditions = NodeConditions {
         outputs: Arc::new(outputs.map_err(NodeStartError::system("threads of outputs"))?),
-        audit_log: audit_log.map_err(NodeStartError::system("audit log"))?,
+        audit_log,
+        history: Arc::new(HistoryRecorder::open(&config.node.data_dir, Arc::clone(environment), store)),
+        usage: Arc::new(ProcessUsage::start()),
         drain: Arc::clone(drain),
         token,
         certificate: Arc::new(CertificateState::default()),
@@ -321,11 +341,13 @@ fn answer_questions(
     Ok(conditions)
 }
 
-/// Starts the background tasks that watch sessions still to be ended, the lease, the disk and the membership.
+/// Starts the background tasks that watch sessions still to be ended, the lease, the disk and the membership, and that
+/// which records the history.
 fn watch(
     service: &Threads,
     store: &Arc<store::Store>,
     environment: &Arc<Environment>,
+    conditions: &NodeConditions,
     config: &Config,
     origin: first_start::NodeOrigin,
 ) {
@@ -337,6 +359,8 @@ fn watch(
     service.spawn(task::optional("disk warnings", disk::watch(store.status())).boxed());
     let warnings = astray::log_changes(Arc::clone(store), config.clone(), origin);
     service.spawn(task::optional("membership warnings", warnings).boxed());
+    let recording = Arc::clone(&conditions.history).run(Arc::clone(&conditions.usage));
+    service.spawn(task::optional("history", recording).boxed());
 }
 
 /// Notes which node this is as soon as it is known: a node that has yet to join learns it later.

@@ -14,17 +14,26 @@ use super::parts::ListenerParts;
 pub fn source(parts: &ListenerParts<'_>) -> FamilySource {
     let (catalog, queues, outputs) = (parts.store.catalog(), parts.store.queues(), Arc::clone(parts.outputs));
     Arc::new(move || {
-        let ids: Vec<_> = catalog.read(|it| it.outputs().map(|it| (it.id, it.dead_letters())).collect());
+        let all: Vec<_> = catalog.read(|it| it.outputs().cloned().collect());
         let backlogs = queues.metrics().outputs.lock().clone();
-        let of_queue = |id| backlogs.get(id).copied().unwrap_or_default();
+        let of_queue = |id| backlogs.get(&id).copied().unwrap_or_default();
         let gauge = |name, help, read: fn(GroupBacklog, GroupBacklog) -> u64| {
-            let values = ids.iter().map(|(id, dead)| {
-                (vec![("output", id.to_string())], SampleValue::Gauge(read(of_queue(id), of_queue(dead))))
+            let values = all.iter().map(|output| {
+                let value = read(of_queue(output.id), of_queue(output.dead_letters()));
+                (vec![("output", output.id.to_string())], SampleValue::Gauge(value))
             });
             Family { name, help, values: values.collect() }
         };
+        let paused = all
+            .iter()
+            .map(|it| (vec![("output", it.id.to_string())], SampleValue::Gauge(it.is_paused.into())));
         vec![
             messages(&outputs, queues.metrics()),
+            Family {
+                name: "rookery_output_paused",
+                help: "1 while an `output` is paused",
+                values: paused.collect(),
+            },
             gauge(
                 "rookery_output_waiting_messages",
                 "Messages of an `output` in the partitions that this node leads",

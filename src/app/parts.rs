@@ -10,6 +10,7 @@ use rookery_engine::verify::password::PasswordVerifier;
 use rookery_outputs::Outputs;
 
 use super::certificates::CertificateState;
+use super::history::HistoryRecorder;
 use super::operators::ClusterOperators;
 
 /// What the listeners hand their connections to.
@@ -28,6 +29,8 @@ pub struct ListenerParts<'a> {
     pub certificate: &'a Arc<CertificateState>,
     /// Who has changed what through this node.
     pub audit_log: &'a AuditLog,
+    /// What has happened on this node.
+    pub history: &'a Arc<HistoryRecorder>,
     /// The outputs.
     pub outputs: &'a Arc<Outputs>,
 }

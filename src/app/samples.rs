@@ -18,7 +18,7 @@ use rookery_engine::verify::password::PasswordVerifier;
 
 use super::certificates::CertificateState;
 use super::parts::ListenerParts;
-use super::{group_samples, health, output_samples, queue_samples, serving};
+use super::{fleet_samples, group_samples, health, output_samples, queue_samples, serving};
 use crate::logging;
 use crate::ops::Operations;
 
@@ -54,6 +54,7 @@ pub fn operations(
     let for_traffic = Arc::clone(&environment);
     let spaces = move || space_samples(&environment);
     let (queues, drops) = queue_samples::sources(parts.store);
+    let (fleet, of_spaces) = fleet_samples::sources(parts);
     let sources: Vec<rookery_engine::observe::metrics::Source> = vec![
         Arc::new(move || totals(&shards).samples()),
         Arc::new(move || forwarding_samples(&all_shards, &forwarding.counters)),
@@ -63,10 +64,12 @@ pub fn operations(
         Arc::new(audit),
         Arc::new(spaces),
         queues,
+        fleet,
         Arc::new(move || certificate.samples()),
     ];
     let families = vec![
         drops,
+        of_spaces,
         group_samples::source(parts.store),
         output_samples::source(parts),
         Arc::new(move || traffic(&for_traffic)),
@@ -167,7 +170,7 @@ fn traffic(environment: &Environment) -> Vec<Family> {
 }
 
 /// Series of more registries and brokers than this are left out: a scrape must stay small.
-const SPACES_MAX: usize = 10_000;
+pub const SPACES_MAX: usize = 10_000;
 
 /// How a number of a space is read.
 type Reading = fn(&Traffic) -> SampleValue;

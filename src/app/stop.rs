@@ -1,5 +1,6 @@
 //! Stopping: no new connections, then the clients, then the API, then the storage; within a grace period.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -63,6 +64,10 @@ impl RunningNode {
         let deadline = (clock::monotonic() + grace).into();
         self.environment.gate.stop();
         self.listeners.close_mqtt();
+        // While the clients are still there. If it panics, a few seconds are missing from the charts.
+        let history = Arc::clone(&self.history);
+        let _ =
+            timeout_at(deadline, tokio::task::spawn_blocking(move || history.sample(Duration::ZERO))).await;
         let _ = timeout_at(deadline, self.drain.finish()).await;
         for shard in self.environment.shards.iter() {
             shard.control(Control::CloseAll(CloseReason::ShuttingDown));
@@ -88,6 +93,7 @@ impl RunningNode {
         let join = move || {
             log.flush();
             audit_log.flush();
+            self.history.save();
             self.arbiters.into_iter().for_each(|arbiter| drop(arbiter.join()));
         };
         let _ = tokio::task::spawn_blocking(join).await;

@@ -81,7 +81,7 @@ async fn follow(api: &Api, registry: &Entity) -> Result<Streaming<messages::Foll
     let (channel, bearer) = api.parts();
     let filter = "$devices/+/events/#".to_owned();
     let request =
-        messages::FollowRequest { space_id: registry.id().to_owned(), filter, more_filters: Vec::new() };
+        messages::FollowRequest { space_id: registry.id().to_owned(), filter, ..Default::default() };
     Ok(MessageServiceClient::with_interceptor(channel, bearer).follow(request).await?.into_inner())
 }
 

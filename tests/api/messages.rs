@@ -22,7 +22,12 @@ fn messages(api: &Api) -> MessageServiceClient<Authorized> {
 /// A token with this role, and the API for who has it.
 async fn token(api: &Api, role: TokenRole) -> (admin::Token, Api) {
     let (channel, bearer) = api.parts();
-    let request = admin::CreateTokenRequest { role: role.into(), name: "eve".to_owned(), grants: vec![] };
+    let request = admin::CreateTokenRequest {
+        role: role.into(),
+        name: "eve".to_owned(),
+        grants: vec![],
+        expires_in_s: 0,
+    };
     let made = TokenServiceClient::with_interceptor(channel, bearer).create(request).await;
     let made = made.expect("a token is made").into_inner();
     (made.token.expect("it is described"), Api::with_token(node(), Some(&made.secret)))
@@ -158,7 +163,7 @@ fn bad_requests_name_their_fields() {
 
 async fn follow(api: &Api, space: &str, filter: &str) -> Result<Streaming<pb::FollowResponse>, Status> {
     let request =
-        pb::FollowRequest { space_id: space.to_owned(), filter: filter.to_owned(), more_filters: Vec::new() };
+        pb::FollowRequest { space_id: space.to_owned(), filter: filter.to_owned(), ..Default::default() };
     Ok(messages(api).follow(request).await?.into_inner())
 }
 

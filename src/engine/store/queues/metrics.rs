@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
 
-use crate::domain::queue::QueueId;
 use crate::domain::queue::state::Queue;
+use crate::domain::queue::{QueueAddress, QueueId};
 use crate::domain::timestamp::Timestamp;
 use crate::observe::histogram::Histogram;
 
@@ -20,7 +20,10 @@ pub struct QueueMetrics {
     pub queued_bytes: AtomicU64,
     /// The age of the oldest. Of a queue that is being read it may be that of the message before.
     pub oldest_seconds: AtomicU64,
-    /// The same for each group that has queues.
+    /// The queues of sessions and groups that are not empty, with their messages. Looking up whose they are is left to
+    /// the reader, so that it does not hold up the partitions.
+    pub waiting: Mutex<Arc<Vec<(QueueAddress, u64)>>>,
+    /// Messages, bytes and age for each group that has queues.
     pub groups: Mutex<BTreeMap<QueueId, GroupBacklog>>,
     /// The same for the messages and for the dead letters of each output.
     pub outputs: Mutex<BTreeMap<QueueId, GroupBacklog>>,

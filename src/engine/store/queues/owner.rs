@@ -167,6 +167,7 @@ impl QueueOwner {
     /// Sets the gauges, and has the reports repeated that the catalog lacks.
     fn check(&mut self, catalog: &Catalog) {
         let (now, mut all) = (self.directory.now(), GroupBacklog::default());
+        let mut waiting = Vec::new();
         for (partition, Replica { saved, leader }) in &mut self.replicas {
             let Some(leader) = leader else { continue };
             leader.reported = catalog.spool_taken(*partition);
@@ -174,8 +175,14 @@ impl QueueOwner {
             leader.readers.tidy(catalog);
             // Outputs have gauges of their own, and a dead letter waits for nobody.
             let of_clients = saved.machine.queues().filter(|(id, _)| catalog.output_of_queue(*id).is_none());
-            of_clients.for_each(|(_, queue)| all.add(queue, now));
+            for (id, queue) in of_clients {
+                all.add(queue, now);
+                if queue.state.messages() > 0 {
+                    waiting.push((QueueAddress { partition: *partition, queue: id }, queue.state.messages()));
+                }
+            }
         }
+        *self.metrics.waiting.lock() = Arc::new(waiting);
         self.settled.values_mut().for_each(|(_, is_told)| *is_told = false);
         self.metrics.queued_messages.store(all.messages, Ordering::Relaxed);
         self.metrics.queued_bytes.store(all.bytes, Ordering::Relaxed);

@@ -1,0 +1,227 @@
+//! `rookery.fleet.v1.HistoryService`: asks every node for what it has recorded, and puts that together.
+//!
+//! Nodes answer each other with the messages of the API, in which two things mean more ([`node_point`]): a point's
+//! `time` is later than the beginning of its step by as much of the step as the node has not recorded, and its devices
+//! are NaN if the node had no lease.
+
+use std::collections::BTreeMap;
+
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::domain::token::{ApiAction, ApiToken};
+use rookery_proto::rookery::fleet::v1::get_history_request::Range;
+use rookery_proto::rookery::fleet::v1::{self as pb, history_service_server::HistoryService};
+use rookery_proto::rookery::node::v1::{AskHistory, answer, question};
+use tonic::{Request, Response, Status};
+
+use super::call::{Backend, accept, space_of};
+use crate::api::convert::timestamp;
+use crate::api::error::ApiError;
+use crate::api::operators::{ClusterAnswers, ask_all};
+use crate::api::validate::FieldViolation;
+
+/// The time between two points of a range.
+pub const fn step_s(range: Range) -> u32 {
+    match range {
+        Range::Unspecified | Range::Hour => 10,
+        Range::Day => 5 * 60,
+        Range::Week => 60 * 60,
+    }
+}
+
+/// One step, as one node has seen it. The figures are averages over the time that it has recorded.
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
+pub struct NodeStep {
+    /// When the step began, in seconds since 1970.
+    pub begins_s: u64,
+    /// How much of it the node has recorded.
+    pub recorded_ms: u32,
+    /// The devices of the whole cluster, and those online; `None` if the node had no lease.
+    pub devices: Option<(f64, f64)>,
+    /// In the partitions that the node led.
+    pub backlog: f64,
+    /// On the node.
+    pub messages_per_second: f64,
+    /// On the node.
+    pub refusals_per_second: f64,
+}
+
+/// A step as it travels to the node that has asked.
+pub fn node_point(step: &NodeStep, step_s: u32) -> pb::HistoryPoint {
+    let missing_ms = (step_s * 1000).saturating_sub(step.recorded_ms.max(1));
+    let time_ms = step.begins_s.saturating_mul(1000).saturating_add(missing_ms.into());
+    let (devices, devices_online) = step.devices.unwrap_or((f64::NAN, f64::NAN));
+    pb::HistoryPoint {
+        time: Some(timestamp(Timestamp::from_nanoseconds(time_ms.saturating_mul(1_000_000)))),
+        devices,
+        devices_online,
+        backlog: step.backlog,
+        messages_per_second: step.messages_per_second,
+        refusals_per_second: step.refusals_per_second,
+    }
+}
+
+/// The reverse of [`node_point`].
+fn node_step(point: &pb::HistoryPoint, step_s: u32) -> Option<NodeStep> {
+    let time = point.time?;
+    let (seconds, nanos) = (u64::try_from(time.seconds).ok()?, u32::try_from(time.nanos).ok()?);
+    let missing_s = (seconds % u64::from(step_s)) as u32;
+    Some(NodeStep {
+        begins_s: seconds - u64::from(missing_s),
+        recorded_ms: ((step_s - missing_s) * 1000).saturating_sub(nanos / 1_000_000).max(1),
+        devices: (!point.devices.is_nan()).then_some((point.devices, point.devices_online)),
+        backlog: point.backlog,
+        messages_per_second: point.messages_per_second,
+        refusals_per_second: point.refusals_per_second,
+    })
+}
+
+/// The service.
+pub struct HistoryApi {
+    backend: Backend,
+}
+
+impl HistoryApi {
+    /// Asks all nodes of this node's cluster.
+    pub fn new(backend: Backend) -> Self {
+        Self { backend }
+    }
+}
+
+impl HistoryService for HistoryApi {
+    async fn get_history(
+        &self,
+        request: Request<pb::GetHistoryRequest>,
+    ) -> Result<Response<pb::History>, Status> {
+        let (call, request) = accept(request)?;
+        let unknown = |_| ApiError::from(FieldViolation::new("range", "must be HOUR, DAY or WEEK"));
+        let step_s = step_s(Range::try_from(request.range).map_err(unknown)?);
+        let (token, catalog) = (&call.caller.token, self.backend.catalog.view());
+        let is_total = request.space_id.is_empty() && token.allows(ApiAction::Read);
+        let space_ids = match request.space_id.as_str() {
+            "" if is_total => Vec::new(),
+            "" => readable_spaces(token, &catalog),
+            id => vec![space_of(&catalog, id)?.as_str().to_owned()],
+        };
+        let question = question::Question::History(AskHistory { range: request.range, is_total, space_ids });
+        let answers = ask_all(&*self.backend.operators, &question, |answer| match answer {
+            // The steps of another release could not be added to ours.
+            answer::Answer::History(history) if history.step_s == step_s => Some(history.points),
+            _ => None,
+        });
+        let ClusterAnswers { told, silent_nodes } = answers.await;
+        let steps = told.iter().flat_map(|(_, points)| points).filter_map(|point| node_step(point, step_s));
+        let points = merge(steps, silent_nodes.is_empty());
+        Ok(Response::new(pb::History { step_s, points, silent_nodes }))
+    }
+}
+
+/// The registries and brokers in the folders where a token may read.
+fn readable_spaces(token: &ApiToken, catalog: &Catalog) -> Vec<String> {
+    let registries = catalog.all_registries().map(|it| (it.id.as_str(), &it.attributes.folder_id));
+    let brokers = catalog.all_brokers().map(|it| (it.id.as_str(), &it.attributes.folder_id));
+    let readable = registries.chain(brokers).filter(|(_, folder)| token.allows_in(folder, ApiAction::Read));
+    readable.map(|(id, _)| id.to_owned()).collect()
+}
+
+/// The points of the cluster, oldest first. `has_all_nodes` is whether every node has answered.
+fn merge(steps: impl Iterator<Item = NodeStep>, has_all_nodes: bool) -> Vec<pb::HistoryPoint> {
+    let mut by_time: BTreeMap<u64, Vec<NodeStep>> = BTreeMap::new();
+    steps.for_each(|step| by_time.entry(step.begins_s).or_default().push(step));
+    let mut last_devices = by_time.values().find_map(|nodes| devices(nodes)).map_or(0.0, |(all, _)| all);
+    let mut points = Vec::with_capacity(by_time.len());
+    for (begins_s, nodes) in by_time {
+        let (devices, devices_online) = match devices(&nodes) {
+            Some(known) => known,
+            // No node had a lease, so none served a device.
+            None if has_all_nodes => (last_devices, 0.0),
+            None => continue,
+        };
+        last_devices = devices;
+        // What a node did in a part of the step counts for that part: for the rest, others had its clients.
+        let longest_ms = f64::from(nodes.iter().map(|node| node.recorded_ms).max().unwrap_or(1));
+        let sum = |figure: fn(&NodeStep) -> f64| {
+            nodes.iter().map(|node| figure(node) * (f64::from(node.recorded_ms) / longest_ms)).sum()
+        };
+        points.push(pb::HistoryPoint {
+            time: Some(timestamp(Timestamp::default().plus_seconds(begins_s))),
+            devices,
+            devices_online,
+            backlog: sum(|node| node.backlog),
+            messages_per_second: sum(|node| node.messages_per_second),
+            refusals_per_second: sum(|node| node.refusals_per_second),
+        });
+    }
+    points
+}
+
+/// Every node counts the devices of the whole cluster, so one speaks for all: that which has seen most of the step. Of
+/// several it is that with the most devices, since a node may have been a cluster of its own before it joined.
+fn devices(nodes: &[NodeStep]) -> Option<(f64, f64)> {
+    let known = nodes.iter().filter_map(|node| Some(((node.recorded_ms + 500) / 1000, node.devices?)));
+    let best =
+        known.max_by(|(one_s, one), (other_s, other)| one_s.cmp(other_s).then(one.0.total_cmp(&other.0)));
+    best.map(|(_, devices)| devices)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn step(begins_s: u64, recorded_ms: u32, devices: Option<(f64, f64)>, own: f64) -> NodeStep {
+        NodeStep {
+            begins_s,
+            recorded_ms,
+            devices,
+            backlog: own,
+            messages_per_second: own,
+            refusals_per_second: own,
+        }
+    }
+
+    /// Time, devices, those online, and what the nodes count each for itself.
+    fn merged(steps: &[NodeStep], has_all_nodes: bool) -> Vec<(i64, f64, f64, f64)> {
+        let travelled = steps.iter().map(|step| node_step(&node_point(step, 10), 10).unwrap());
+        let row = |it: pb::HistoryPoint| {
+            assert_eq!(
+                (it.backlog, it.refusals_per_second),
+                (it.messages_per_second, it.messages_per_second)
+            );
+            (it.time.unwrap().seconds, it.devices, it.devices_online, it.messages_per_second)
+        };
+        merge(travelled, has_all_nodes).into_iter().map(row).collect()
+    }
+
+    #[test]
+    fn a_step_travels_unchanged_and_never_counts_for_more_than_its_length() {
+        for (recorded_ms, arrives_ms) in [(1, 1), (4321, 4321), (10_000, 10_000), (600_000, 10_000)] {
+            for devices in [None, Some((5.0, 0.5))] {
+                let arrived = node_step(&node_point(&step(100, recorded_ms, devices, 2.0), 10), 10);
+                assert_eq!(arrived, Some(step(100, arrives_ms, devices, 2.0)));
+            }
+        }
+    }
+
+    #[test]
+    fn traffic_is_summed_and_devices_are_counted_once() {
+        let node = |begins_s, own| step(begins_s, 10_000, Some((100.0, 40.0)), own);
+        let steps = [node(30, 1.0), node(10, 1.0), node(10, 2.0), node(10, 4.0)];
+        assert_eq!(merged(&steps, true), [(10, 100.0, 40.0, 7.0), (30, 100.0, 40.0, 1.0)]);
+    }
+
+    #[test]
+    fn clients_that_move_within_a_step_are_not_counted_twice() {
+        let stopped = step(10, 5000, Some((100.0, 100.0)), 8.0);
+        let took_over = step(10, 10_000, Some((100.0, 90.0)), 4.0);
+        assert_eq!(merged(&[stopped, took_over], true), [(10, 100.0, 90.0, 8.0)]);
+        assert_eq!(merged(&[stopped], true), [(10, 100.0, 100.0, 8.0)], "alone it says what it has seen");
+    }
+
+    #[test]
+    fn a_node_without_a_lease_has_no_say_in_who_is_online() {
+        let steps =
+            [step(10, 10_000, None, 1.0), step(10, 9000, Some((9.0, 7.0)), 0.0), step(20, 10_000, None, 3.0)];
+        assert_eq!(merged(&steps, true), [(10, 9.0, 7.0, 1.0), (20, 9.0, 0.0, 3.0)]);
+        assert_eq!(merged(&steps, false), [(10, 9.0, 7.0, 1.0)], "a silent node may have served");
+    }
+}

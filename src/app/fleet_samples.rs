@@ -1,0 +1,120 @@
+//! The metrics of the fleet: what the charts of the console show, and commands.
+
+use std::sync::Arc;
+
+use rookery_engine::actors::environment::Environment;
+use rookery_engine::domain::catalog::{Catalog, SpaceAttributes};
+use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::observe::metrics::{Family, FamilySource, Sample, SampleValue, Source};
+
+use super::history::{HistoryRecorder, SpaceBacklogs};
+use super::parts::ListenerParts;
+use super::samples::SPACES_MAX;
+
+/// Names and help of the metrics of a registry, in the order of [`values`].
+const OF_REGISTRIES: [(&str, &str); 6] = [
+    ("rookery_registry_info", "Always 1; has the `name` and `folder` of a `registry`"),
+    ("rookery_registry_messages_received", "Messages that clients of a `registry` have published"),
+    ("rookery_registry_refusals", "Refused CONNECTs and publishes of a `registry`"),
+    ("rookery_registry_backlog_messages", "Messages of a `registry` in the partitions that this node leads"),
+    ("rookery_registry_devices", "Devices of a `registry`"),
+    ("rookery_registry_devices_online", "Devices of a `registry` that are connected to any node"),
+];
+
+/// As [`OF_REGISTRIES`].
+const OF_BROKERS: [(&str, &str); 4] = [
+    ("rookery_broker_info", "Always 1; has the `name` and `folder` of a `broker`"),
+    ("rookery_broker_messages_received", "Messages that clients of a `broker` have published"),
+    ("rookery_broker_refusals", "Refused CONNECTs and publishes of a `broker`"),
+    ("rookery_broker_backlog_messages", "Messages of a `broker` in the partitions that this node leads"),
+];
+
+/// The totals, and the series of each registry and broker.
+pub fn sources(parts: &ListenerParts<'_>) -> (Source, FamilySource) {
+    let (environment, history) = (Arc::clone(parts.environment), Arc::clone(parts.history));
+    let for_totals = (Arc::clone(&environment), Arc::clone(&history));
+    (
+        Arc::new(move || totals(&for_totals.0, &for_totals.1)),
+        Arc::new(move || families(&environment, &history.backlogs())),
+    )
+}
+
+fn totals(environment: &Environment, history: &HistoryRecorder) -> Vec<Sample> {
+    let catalog = environment.catalog.view();
+    let online = catalog.all_registries().map(|registry| catalog.devices_online(&registry.id)).sum();
+    let (commands, command_bytes) = catalog.command_totals();
+    vec![
+        Sample::gauge("devices", "Devices of the whole cluster", catalog.counts().1 as u64),
+        Sample::gauge(
+            "devices_online",
+            "Devices that are connected to any node",
+            if_known(environment, online),
+        ),
+        Sample::gauge(
+            "backlog_messages",
+            "Messages for sessions, groups and outputs in the partitions that this node leads",
+            history.backlogs().values().sum(),
+        ),
+        Sample::gauge("commands_waiting", "Commands of the whole cluster that are not done", commands),
+        Sample::gauge(
+            "command_bytes",
+            "Bytes of all commands that are kept; see `quotas.command_bytes_max`",
+            command_bytes,
+        ),
+        Sample::gauge(
+            "history_spaces_left_out",
+            "Registries and brokers without charts, because 2000 others have them",
+            history.spaces_left_out(),
+        ),
+    ]
+}
+
+/// A node without a lease says 0, so that the maximum over the nodes is never an old figure.
+fn if_known(environment: &Environment, online: u64) -> u64 {
+    if environment.lease.is_valid() { online } else { 0 }
+}
+
+/// Every node has the series of every space, so that none comes and goes as clients and partitions move.
+fn families(environment: &Environment, backlogs: &SpaceBacklogs) -> Vec<Family> {
+    let catalog = environment.catalog.view();
+    let empty = |(name, help)| Family { name, help, values: Vec::new() };
+    let (mut of_registries, mut of_brokers) = (OF_REGISTRIES.map(empty), OF_BROKERS.map(empty));
+    let add = |families: &mut [Family], label, space: SpaceId, attributes: &SpaceAttributes| {
+        let mut more =
+            vec![("name", attributes.name.to_string()), ("folder", attributes.folder_id.to_string())];
+        for (family, value) in families.iter_mut().zip(values(&space, environment, &catalog, backlogs)) {
+            // Only the first family gets the further labels.
+            let labels = std::iter::once((label, space.as_str().to_owned())).chain(more.drain(..));
+            family.values.push((labels.collect(), value));
+        }
+    };
+    for registry in catalog.all_registries().take(SPACES_MAX) {
+        add(&mut of_registries, "registry", SpaceId::Registry(registry.id.clone()), &registry.attributes);
+    }
+    for broker in catalog.all_brokers().take(SPACES_MAX.saturating_sub(catalog.counts().0)) {
+        add(&mut of_brokers, "broker", SpaceId::Broker(broker.id.clone()), &broker.attributes);
+    }
+    of_registries.into_iter().chain(of_brokers).collect()
+}
+
+fn values(
+    space: &SpaceId,
+    environment: &Environment,
+    catalog: &Catalog,
+    backlogs: &SpaceBacklogs,
+) -> [SampleValue; 6] {
+    let in_use = environment.spaces.find(space);
+    let (messages, refusals) = in_use.map_or((0, 0), |it| (it.traffic.messages(), it.traffic.refusals()));
+    let (devices, online) = match space {
+        SpaceId::Registry(id) => (catalog.device_count(id), catalog.devices_online(id)),
+        SpaceId::Broker(_) => (0, 0),
+    };
+    [
+        SampleValue::Gauge(1),
+        SampleValue::Counter(messages),
+        SampleValue::Counter(refusals),
+        SampleValue::Gauge(backlogs.get(space).copied().unwrap_or_default()),
+        SampleValue::Gauge(devices),
+        SampleValue::Gauge(if_known(environment, online)),
+    ]
+}

@@ -1,0 +1,183 @@
+//! All that a node remembers of its history: its totals, and each registry or broker that has had devices, messages,
+//! refusals or a backlog within the week.
+
+use std::collections::BTreeMap;
+
+use rookery_proto::rookery::fleet::v1::get_history_request::Range;
+use smol_str::SmolStr;
+
+use super::ring::{Curve, Figures, Ring, RingStep};
+use crate::api::grpc::history::{NodeStep, step_s};
+
+/// The ranges, each with the number of its steps.
+pub const RANGES: [(Range, usize); 3] = [(Range::Hour, 360), (Range::Day, 288), (Range::Week, 168)];
+
+/// Registries and brokers with curves of their own; further ones count in the totals only. A point has 24 bytes, so one
+/// that never rests takes 20 KiB, and all of them 40 MiB.
+pub const SPACES_MAX: usize = 2000;
+
+/// A curve for each of [`RANGES`].
+pub type Curves = [Curve; RANGES.len()];
+
+/// The time between two samples.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct SampledPeriod {
+    /// Above 0.
+    pub duration_ms: u32,
+    /// Whether the node had a lease at its end.
+    pub is_served: bool,
+    /// Also has what belongs to no space, such as a CONNECT with an unknown login.
+    pub total: Figures,
+    /// By id. Those whose figures are all 0 are left out.
+    pub spaces: BTreeMap<SmolStr, Figures>,
+}
+
+/// The history of a node.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct Ledger {
+    /// One for each of [`RANGES`].
+    pub rings: [Ring; RANGES.len()],
+    /// Of the whole node.
+    pub total: Curves,
+    /// By id.
+    pub spaces: BTreeMap<SmolStr, Curves>,
+}
+
+impl Ledger {
+    /// Records a period in the steps that contain `at_s`. Returns for how many of its spaces there is no room.
+    pub fn record(&mut self, at_s: u64, period: &SampledPeriod) -> u64 {
+        let mut left_out = 0;
+        for id in period.spaces.keys() {
+            match self.spaces.contains_key(id) {
+                true => {}
+                false if self.is_full() => left_out += 1,
+                false => drop(self.spaces.insert(id.clone(), Curves::default())),
+            }
+        }
+        let entries: [_; RANGES.len()] = std::array::from_fn(|index| {
+            let (range, steps_max) = RANGES[index];
+            self.rings[index].enter(number_at(at_s, range), period.duration_ms, period.is_served, steps_max)
+        });
+        let add = |curves: &mut Curves, sample: Figures| {
+            curves.iter_mut().zip(entries).for_each(|(curve, entry)| curve.add(entry, sample));
+        };
+        add(&mut self.total, period.total);
+        self.spaces.retain(|id, curves| {
+            add(curves, period.spaces.get(id).copied().unwrap_or_default());
+            curves.iter().any(|curve| !curve.0.is_empty())
+        });
+        left_out
+    }
+
+    /// Forgets the spaces that do not exist any more. What they have added to the totals stays.
+    pub fn retain(&mut self, exists: impl Fn(&str) -> bool) {
+        self.spaces.retain(|id, _| exists(id));
+    }
+
+    /// The steps of the range that ends at `now_s`, oldest first: the sums over `spaces`, or without them the totals.
+    pub fn read(&self, range: Range, now_s: u64, spaces: Option<&[String]>) -> Vec<NodeStep> {
+        let index = RANGES.iter().position(|(known, _)| *known == range).unwrap_or_default();
+        let curves: Vec<&Curve> = match spaces {
+            Some(ids) => ids.iter().filter_map(|id| Some(&self.spaces.get(id.as_str())?[index])).collect(),
+            None => vec![&self.total[index]],
+        };
+        // There may have been no room for them, so zeros could be wrong.
+        if curves.is_empty() && self.is_full() {
+            return Vec::new();
+        }
+        let oldest = number_at(now_s, range).saturating_sub(RANGES[index].1 as u32 - 1);
+        let steps = self.rings[index].0.iter().filter(|step| step.number >= oldest);
+        steps.map(|step| sum(step, range, &curves)).collect()
+    }
+
+    fn is_full(&self) -> bool {
+        self.spaces.len() >= SPACES_MAX
+    }
+}
+
+fn number_at(at_s: u64, range: Range) -> u32 {
+    u32::try_from(at_s / u64::from(step_s(range))).unwrap_or(u32::MAX)
+}
+
+fn sum(step: &RingStep, range: Range, curves: &[&Curve]) -> NodeStep {
+    let mut sums = NodeStep {
+        begins_s: u64::from(step.number) * u64::from(step_s(range)),
+        recorded_ms: step.recorded_ms,
+        ..NodeStep::default()
+    };
+    let (mut devices, mut online) = (0.0, 0.0);
+    for figures in curves.iter().map(|curve| curve.at(step.number)) {
+        devices += f64::from(figures.devices);
+        online += f64::from(figures.devices_online);
+        sums.backlog += f64::from(figures.backlog);
+        sums.messages_per_second += f64::from(figures.messages_per_second);
+        sums.refusals_per_second += f64::from(figures.refusals_per_second);
+    }
+    NodeStep { devices: (step.served_ms > 0).then_some((devices, online)), ..sums }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    /// The beginning of a step in every range.
+    pub const START_S: u64 = 500_000 * 3600;
+
+    /// Five seconds in which each of these spaces has as many devices as messages per second.
+    pub fn period(spaces: &[(&str, f32)]) -> SampledPeriod {
+        let figures = |value| Figures { devices: value, messages_per_second: value, ..Figures::default() };
+        SampledPeriod {
+            duration_ms: 5000,
+            is_served: true,
+            total: figures(spaces.iter().map(|(_, value)| value).sum()),
+            spaces: spaces.iter().map(|(id, value)| (SmolStr::new(id), figures(*value))).collect(),
+        }
+    }
+
+    fn rates(ledger: &Ledger, range: Range, now_s: u64, ids: Option<&[&str]>) -> Vec<f64> {
+        let ids: Option<Vec<String>> = ids.map(|ids| ids.iter().map(ToString::to_string).collect());
+        ledger.read(range, now_s, ids.as_deref()).iter().map(|step| step.messages_per_second).collect()
+    }
+
+    #[test]
+    fn spaces_are_summed_as_asked_in_every_range() {
+        let mut ledger = Ledger::default();
+        ledger.record(START_S, &period(&[("a", 2.0), ("b", 10.0)]));
+        ledger.record(START_S + 10, &period(&[("a", 4.0), ("c", 100.0)]));
+        let now_s = START_S + 12;
+        assert_eq!(rates(&ledger, Range::Hour, now_s, None), [12.0, 104.0]);
+        assert_eq!(rates(&ledger, Range::Unspecified, now_s, Some(&["a", "b"])), [12.0, 4.0]);
+        assert_eq!(rates(&ledger, Range::Hour, now_s, Some(&[])), [0.0, 0.0]);
+        assert_eq!(rates(&ledger, Range::Day, now_s, Some(&["b"])), [5.0]);
+        assert_eq!(rates(&ledger, Range::Week, now_s, Some(&["c", "unknown"])), [50.0]);
+        assert_eq!(rates(&ledger, Range::Hour, START_S + 3600, None), [104.0], "the first is too old");
+        ledger.retain(|id| id == "a");
+        assert_eq!(rates(&ledger, Range::Hour, now_s, Some(&["a", "b"])), [2.0, 4.0]);
+        assert_eq!(rates(&ledger, Range::Hour, now_s, None), [12.0, 104.0]);
+    }
+
+    #[test]
+    fn a_step_without_a_lease_has_no_devices() {
+        let mut ledger = Ledger::default();
+        ledger.record(START_S, &period(&[("a", 2.0)]));
+        ledger.record(START_S + 10, &SampledPeriod { is_served: false, ..period(&[]) });
+        let devices: Vec<_> =
+            ledger.read(Range::Hour, START_S + 10, None).iter().map(|it| it.devices).collect();
+        assert_eq!(devices, [Some((2.0, 0.0)), None]);
+    }
+
+    #[test]
+    fn spaces_beyond_the_limit_get_the_room_of_those_that_have_had_nothing_for_a_week() {
+        let mut ledger = Ledger::default();
+        let ids: Vec<String> = (0..SPACES_MAX + 3).map(|number| format!("{number:05}")).collect();
+        let all: Vec<_> = ids.iter().map(|id| (id.as_str(), 1.0)).collect();
+        assert_eq!(ledger.record(START_S, &period(&all)), 3);
+        let last = &all[all.len() - 1..];
+        assert_eq!(rates(&ledger, Range::Hour, START_S, Some(&[last[0].0])), [0.0; 0]);
+        assert_eq!(rates(&ledger, Range::Hour, START_S, None), [all.len() as f64]);
+        for hour in 1..=362 {
+            ledger.record(START_S + hour * 3600, &period(last));
+        }
+        assert_eq!(ledger.spaces.keys().collect::<Vec<_>>(), [last[0].0]);
+    }
+}

@@ -1,0 +1,171 @@
+//! What has happened on this node in the last hour, day and week, for the charts of the console.
+//!
+//! The [`sampler`] reads the node's figures every few seconds. The [`ledger`] keeps their averages, in a [`ring`] for
+//! each range, and is saved in a [`file`]. The node that is asked puts the answers of all nodes together
+//! (`api::grpc::history`).
+//!
+//! Nothing here is replicated, and nothing that fails here stops the node: at worst a chart has a gap. The work is done
+//! on threads that may block, because those of the runtime renew leases.
+
+mod file;
+mod ledger;
+mod ring;
+mod sampler;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rookery_engine::actors::environment::Environment;
+use rookery_engine::clock;
+use rookery_engine::store::{NodeStatus, Store};
+use rookery_proto::rookery::fleet::v1::History;
+use rookery_proto::rookery::node::v1::AskHistory;
+use tokio::sync::watch;
+use tokio::task::{JoinError, spawn_blocking};
+
+use self::ledger::Ledger;
+use self::sampler::Sampler;
+pub use self::sampler::SpaceBacklogs;
+use super::disk;
+use super::usage::ProcessUsage;
+use crate::api::grpc::history::{node_point, step_s};
+use crate::pki::validity;
+
+/// The file in the data directory.
+const FILE_NAME: &str = "history.bin";
+
+/// Samples are taken at multiples of this in the time of day, so that they end where steps do, on all nodes alike.
+const SAMPLE_INTERVAL_MS: u64 = 5000;
+
+/// A question is answered with a new sample unless the last one is younger than this.
+const SAMPLE_AGE_MIN: Duration = Duration::from_secs(1);
+
+/// So much of the history is lost in a crash.
+const SAVE_INTERVAL: Duration = Duration::from_secs(5 * 60);
+
+/// Records the history of this node.
+pub struct HistoryRecorder {
+    path: PathBuf,
+    status: watch::Receiver<NodeStatus>,
+    /// Locked before `ledger`.
+    sampler: Mutex<Sampler>,
+    ledger: Mutex<Ledger>,
+    /// Held while the file is written, and before `ledger`.
+    saving: Mutex<()>,
+    has_failed_to_save: AtomicBool,
+    backlogs: Mutex<Arc<SpaceBacklogs>>,
+    spaces_left_out: AtomicU64,
+}
+
+impl HistoryRecorder {
+    /// Goes on from what the data directory has, or begins anew if that cannot be read. Blocks on disk.
+    pub fn open(data_dir: &Path, environment: Arc<Environment>, store: &Store) -> Self {
+        let path = data_dir.join(FILE_NAME);
+        let ledger = file::read(&path).unwrap_or_else(|error| {
+            tracing::warn!(path = %path.display(), %error, "the history cannot be read; charts begin anew");
+            Ledger::default()
+        });
+        Self {
+            path,
+            status: store.status(),
+            sampler: Mutex::new(Sampler::new(environment, store.queues())),
+            ledger: Mutex::new(ledger),
+            saving: Mutex::default(),
+            has_failed_to_save: AtomicBool::new(false),
+            backlogs: Mutex::default(),
+            spaces_left_out: AtomicU64::new(0),
+        }
+    }
+
+    /// Samples and saves for as long as the node runs. `usage` is measured at the same pace, which spares an idle node
+    /// a timer.
+    ///
+    /// # Errors
+    /// The work has panicked.
+    pub async fn run(self: Arc<Self>, usage: Arc<ProcessUsage>) -> Result<(), JoinError> {
+        let mut saved_at = clock::monotonic();
+        loop {
+            tokio::time::sleep(Duration::from_millis(SAMPLE_INTERVAL_MS - now_ms() % SAMPLE_INTERVAL_MS))
+                .await;
+            usage.mark();
+            let is_due = saved_at.elapsed() >= SAVE_INTERVAL;
+            if is_due {
+                saved_at = clock::monotonic();
+            }
+            let recorder = Arc::clone(&self);
+            let work = spawn_blocking(move || {
+                recorder.sample(SAMPLE_AGE_MIN);
+                if is_due {
+                    recorder.save();
+                }
+            });
+            match work.await {
+                Err(error) if error.is_cancelled() => return Ok(()),
+                outcome => outcome?,
+            }
+        }
+    }
+
+    /// Records the time since the last sample, unless that is shorter than `age_min`. May block.
+    pub fn sample(&self, age_min: Duration) {
+        let mut sampler = self.sampler.lock();
+        let Some(taken) = sampler.take(age_min) else { return };
+        *self.backlogs.lock() = Arc::new(taken.backlogs);
+        // A machine that has yet to learn the time would take all that it has recorded for the future.
+        if validity::trusted(clock::system_time()).is_none() {
+            return;
+        }
+        let middle_ms =
+            now_ms().saturating_sub(u64::from(taken.period.duration_ms).min(SAMPLE_INTERVAL_MS) / 2);
+        let mut ledger = self.ledger.lock();
+        // Without a lease the catalog may be old, and lack what exists.
+        if taken.period.is_served {
+            ledger.retain(|id| taken.catalog.registry(id).is_some() || taken.catalog.broker(id).is_some());
+        }
+        let left_out = ledger.record(middle_ms / 1000, &taken.period);
+        self.spaces_left_out.store(left_out, Ordering::Relaxed);
+    }
+
+    /// Replaces the file. Blocks on disk. A failure is logged once, and the earlier file stays.
+    pub fn save(&self) {
+        // What is left of a full disk is for the log.
+        if disk::shortage(&self.status.borrow()).is_some() {
+            return;
+        }
+        let _alone = self.saving.lock();
+        let content = file::encode(&self.ledger.lock());
+        let outcome = file::write(&self.path, content);
+        let is_known = self.has_failed_to_save.swap(outcome.is_err(), Ordering::Relaxed);
+        if let (Err(error), false) = (outcome, is_known) {
+            tracing::warn!(path = %self.path.display(), %error, "the history cannot be saved");
+        }
+    }
+
+    /// This node's part of a history, with the step in progress. May block.
+    pub fn answer(&self, asked: &AskHistory) -> History {
+        self.sample(SAMPLE_AGE_MIN);
+        let range = asked.range();
+        let spaces = (!asked.is_total).then_some(asked.space_ids.as_slice());
+        let steps = self.ledger.lock().read(range, clock::now().seconds(), spaces);
+        let step_s = step_s(range);
+        let points = steps.iter().map(|step| node_point(step, step_s)).collect();
+        History { step_s, points, silent_nodes: Vec::new() }
+    }
+
+    /// The messages that waited in the partitions that this node leads, at the last sample.
+    pub fn backlogs(&self) -> Arc<SpaceBacklogs> {
+        Arc::clone(&self.backlogs.lock())
+    }
+
+    /// The registries and brokers for which the ledger had no room at the last sample.
+    pub fn spaces_left_out(&self) -> u64 {
+        self.spaces_left_out.load(Ordering::Relaxed)
+    }
+}
+
+fn now_ms() -> u64 {
+    clock::now().nanoseconds / 1_000_000
+}
