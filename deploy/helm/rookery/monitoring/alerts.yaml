@@ -44,6 +44,23 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses {{ $value | humanize }} logins per second"
           action: "Devices lost their credentials, or somebody guesses. The connection log says who and why."
+      - alert: RookeryDevicesWentOffline
+        # Against the registry's own usual share, since many fleets sleep. Small registries are too jumpy to judge.
+        expr: >-
+          (
+            max without (instance, pod) (rookery_registry_devices_online / rookery_registry_devices)
+            < 0.7 * max without (instance, pod) (
+              avg_over_time(rookery_registry_devices_online[1h] offset 15m)
+              / avg_over_time(rookery_registry_devices[1h] offset 15m)
+            )
+            and max without (instance, pod) (avg_over_time(rookery_registry_devices_online[1h] offset 15m)) >= 10
+          ) * ignoring (name, folder) group_left (name, folder)
+          topk without (instance, pod, name, folder) (1, max without (instance, pod) (rookery_registry_info))
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "only {{ $value | humanizePercentage }} of the devices of {{ $labels.name }} ({{ $labels.registry }}) are online, far fewer than in the last hour"
+          action: "rookery refused shows whether they are turned away, and rookery device why NAME what became of one."
       - alert: RookerySlowSubscribers
         expr: >-
           rate(rookery_messages_dropped_outbox_full_total[5m]) > 0
@@ -73,12 +90,14 @@ groups:
           summary: "a message has waited {{ $value | humanizeDuration }} for the group {{ $labels.group }}"
           action: "rookery group show ID says which members are offline or slow. Start them, or add more."
       - alert: RookeryOutputFallsBehind
-        expr: max without (instance, pod) (rookery_output_oldest_age_seconds) > 300
+        expr: >-
+          max without (instance, pod) (rookery_output_oldest_age_seconds) > 300
+          unless max without (instance, pod) (rookery_output_paused) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "a message has waited {{ $value | humanizeDuration }} for the output {{ $labels.output }}"
-          action: "rookery output list says whether it is paused, or why it is retrying; rookery output test NAME checks the target."
+          action: "rookery output list says why it is retrying; rookery output test NAME checks the target."
       - alert: RookeryOutputHasDeadLetters
         expr: sum without (instance, pod) (rookery_output_dead_letters) > 0
         for: 5m
