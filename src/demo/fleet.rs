@@ -1,4 +1,4 @@
-//! The demo's fleet: a registry with a password, a device with a certificate, a device with a password.
+//! The demo's fleet: a registry with a password, a device with a certificate, two devices with passwords.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -31,11 +31,20 @@ pub struct DemoFleet {
     pub valve: String,
     /// Its password.
     pub valve_password: String,
+    /// The device that sleeps.
+    pub sprinkler: String,
+    /// Its password.
+    pub sprinkler_password: String,
+}
+
+/// A field of an answer that is text.
+pub fn text_of(message: &DynamicMessage, field: &str) -> String {
+    let text = message.get_field_by_name(field);
+    text.as_deref().and_then(prost_reflect::Value::as_str).unwrap_or_default().to_owned()
 }
 
 fn id_of(message: &DynamicMessage) -> String {
-    let id = message.get_field_by_name("id");
-    id.as_deref().and_then(prost_reflect::Value::as_str).unwrap_or_default().to_owned()
+    text_of(message, "id")
 }
 
 /// Makes a certificate; returns its file, that of its key, and its text.
@@ -63,6 +72,9 @@ impl DemoFleet {
         let thermometer = id_of(&client.change(DEVICES, "Create", request, false).await?);
         let request = json!({"registry_id": registry, "name": "valve", "password": &*valve_password});
         let valve = id_of(&client.change(DEVICES, "Create", request, false).await?);
+        let sprinkler_password = generate::password().to_string();
+        let request = json!({"registry_id": registry, "name": "sprinkler", "password": sprinkler_password});
+        let sprinkler = id_of(&client.change(DEVICES, "Create", request, false).await?);
         Ok(Self {
             registry,
             registry_password: registry_password.to_string(),
@@ -71,6 +83,8 @@ impl DemoFleet {
             thermometer_key,
             valve,
             valve_password: valve_password.to_string(),
+            sprinkler,
+            sprinkler_password,
         })
     }
 
@@ -84,12 +98,13 @@ impl DemoFleet {
     pub fn introduce(&self) -> Result<(), DemoError> {
         say(&format!("  registry greenhouse  {}  (logs in with a password)", self.registry))?;
         say(&format!("  device thermometer   {}  (logs in with a certificate)", self.thermometer))?;
-        say(&format!("  device valve         {}  (logs in with a password)", self.valve))
+        say(&format!("  device valve         {}  (logs in with a password)", self.valve))?;
+        say(&format!("  device sprinkler     {}  (sleeps most of the time)", self.sprinkler))
     }
 
     /// Commands for another terminal.
     pub fn commands_to_paste(&self, data_dir: &Path, mqtts: SocketAddr, api: SocketAddr) -> String {
-        let Self { registry, registry_password, thermometer, valve, valve_password, .. } = self;
+        let Self { registry, registry_password, thermometer, valve, valve_password, sprinkler, .. } = self;
         let server = format!(
             "-h {} -p {} --cafile {}",
             mqtts.ip(),
@@ -99,7 +114,7 @@ impl DemoFleet {
         let (certificate, key) = (self.thermometer_certificate.display(), self.thermometer_key.display());
         let data_dir = data_dir.display();
         let rookery = std::env::current_exe().unwrap_or_else(|_| "rookery".into());
-        let rookery = rookery.display();
+        let (rookery, node) = (rookery.display(), format!("--data-dir {data_dir} --endpoint {api}"));
         format!(
             "\nThe node stays up until Ctrl-C. Try in other terminals:\n\
              \n  # the back end listens to the telemetry of all devices\n  \
@@ -110,8 +125,14 @@ impl DemoFleet {
              mosquitto_sub {server} -u {valve} -P '{valve_password}' -q 1 -v -t '$me/device/commands/#'\n\
              \n  # the back end sends it one\n  \
              mosquitto_pub {server} -u {registry} -P '{registry_password}' -q 1 -t '$devices/{valve}/commands/open' -m 40\n\
+             \n  # a command waits until the sprinkler wakes, and shows its reply\n  \
+             {rookery} command send {sprinkler} -m water --reply --wait 60s {node}\n\
+             \n  # the sprinkler is to wake every 5 s; its twin shows when it has taken that\n  \
+             {rookery} twin set {sprinkler} '{{\"interval\": 5}}' {node}\n  \
+             {rookery} twin get {sprinkler} {node}\n\
              \n  # the management API\n  \
-             {rookery} device list --registry-id {registry} --data-dir {data_dir} --endpoint {api}\n"
+             {rookery} device find --registry-id {registry} --where 'state.temperature > 22' {node}\n  \
+             {rookery} device list --registry-id {registry} {node}\n"
         )
     }
 }

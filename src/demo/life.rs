@@ -1,5 +1,5 @@
-//! What goes on in the greenhouse while the user watches it in the console: most devices send telemetry, and some are
-//! offline, each for another reason.
+//! What goes on in the greenhouse while the user watches it in the console: most devices send telemetry, one
+//! sleeps, a back end comes and goes, and some devices are offline, each for another reason. So every chart moves.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,11 +11,12 @@ use rookery_cli::arguments::mqtt::MqttConnection;
 use rookery_cli::client::Client;
 use rookery_engine::verify::generate;
 use serde_json::json;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::DemoError;
+use super::device::{AwakeDevice, DeviceMemory};
 use super::fleet::{DemoFleet, self_signed};
-use super::story::{certificate, login, open, publish};
+use super::story::{Incoming, acknowledge, certificate, login, open, publish, subscribe};
 
 /// Name, area, what it measures, and around which value.
 const SENSORS: [(&str, &str, &str, f64); 8] = [
@@ -29,29 +30,51 @@ const SENSORS: [(&str, &str, &str, f64); 8] = [
     ("tank-1", "south", "level", 73.0),
 ];
 
-/// Time between two values of a sensor.
-const PERIOD: Duration = Duration::from_secs(3);
+/// Seconds between two values of a sensor, until its twin says otherwise.
+const INTERVAL_S: u64 = 3;
+
+/// A sensor reports its state with every so many values: that is stored, and costs more.
+const VALUES_PER_STATE: u32 = 4;
 
 /// Time in which its devices are connected one after the other.
 const ARRIVAL: Duration = Duration::from_millis(200);
 
+/// The sprinkler stays awake until it has had no message for this long.
+const AWAKE: Duration = Duration::from_secs(3);
+
+/// For how long the archive is away, and then connected. Its backlog rises and falls.
+const ARCHIVE_TURNS: [Duration; 2] = [Duration::from_secs(40), Duration::from_secs(5)];
+
+/// Time between two attempts of the device whose certificate nobody has registered.
+const RETRY: Duration = Duration::from_secs(25);
+
 /// Adds the devices and runs them until this is dropped.
-pub async fn go_on(client: &ClientArguments, mqtts: SocketAddr, fleet: &DemoFleet) -> Result<(), DemoError> {
+pub async fn go_on(
+    client: &ClientArguments,
+    mqtts: SocketAddr,
+    fleet: &DemoFleet,
+    sprinkler: DeviceMemory,
+) -> Result<(), DemoError> {
     let mut api = Client::new(client)?;
     let mut sensors = Vec::new();
-    for (number, (name, area, measures, value)) in SENSORS.into_iter().enumerate() {
+    for (number, (name, area, measures, value)) in (0..).zip(SENSORS) {
         let connection = add(&mut api, fleet, mqtts, name, area).await?;
-        sensors.push(measure(
-            client,
-            connection,
-            ARRIVAL * u32::try_from(number).unwrap_or(0),
-            measures,
-            value,
-        ));
+        sensors.push(async move {
+            sleep(ARRIVAL * number).await;
+            // A sensor that the user disables or disconnects comes back when it may.
+            let mut memory = DeviceMemory::new(INTERVAL_S, 0.0);
+            loop {
+                let _ = measure(client, &connection, &mut memory, (measures, value), number).await;
+                sleep(RETRY).await;
+            }
+        });
     }
-    let offline = offline(client, &mut api, fleet, mqtts);
-    let (_, offline) = tokio::join!(join_all(sensors), offline);
-    offline
+    let waking = wake_and_sleep(client, login(mqtts, &fleet.sprinkler, &fleet.sprinkler_password), sprinkler);
+    let others = async {
+        tokio::join!(join_all(sensors), waking, archive(client, mqtts, fleet));
+        Ok(())
+    };
+    tokio::try_join!(others, offline(client, &mut api, fleet, mqtts)).map(drop)
 }
 
 /// Registers a device with a password; returns how it logs in.
@@ -68,24 +91,76 @@ async fn add(
     Ok(login(mqtts, &id, &password))
 }
 
-/// Sends a value that wanders a little, until the node ends.
+/// A value that wanders a little around another.
+fn wander(around: f64, step: u32) -> f64 {
+    around * (1.0 + 0.03 * (f64::from(step) / 9.0 + around).sin())
+}
+
+/// Sends the values of the sensor with this number, for as long as it is connected.
 async fn measure(
     client: &ClientArguments,
-    connection: MqttConnection,
-    delay: Duration,
-    measures: &str,
-    around: f64,
-) {
-    sleep(delay).await;
-    let Ok(mut session) = open(client, &connection).await else { return };
+    connection: &MqttConnection,
+    memory: &mut DeviceMemory,
+    (measures, around): (&str, f64),
+    number: u32,
+) -> Result<(), DemoError> {
+    let mut sensor = AwakeDevice::wake(client, connection, memory).await?;
+    let usual_temperature = if measures == "temperature" { around } else { 18.0 + f64::from(number) };
     for step in 0_u32.. {
-        let value = around * (1.0 + 0.03 * (f64::from(step) / 9.0 + around).sin());
-        let payload = format!("{{\"{measures}\": {value:.1}}}");
-        if publish(&mut session, &format!("$me/device/events/{measures}"), payload.as_bytes()).await.is_err()
-        {
-            return;
+        let (payload, began) = (format!("{{\"{measures}\": {:.1}}}", wander(around, step)), Instant::now());
+        sensor.publish(&format!("$me/device/events/{measures}"), &payload).await?;
+        sensor.memory.temperature = wander(usual_temperature, step);
+        if step.is_multiple_of(VALUES_PER_STATE) {
+            sensor.report().await?;
         }
-        sleep(PERIOD).await;
+        while sensor.react(began + Duration::from_secs(sensor.memory.interval_s)).await?.is_some() {}
+    }
+    Ok(())
+}
+
+/// The sprinkler goes on as in the story.
+async fn wake_and_sleep(client: &ClientArguments, connection: MqttConnection, mut memory: DeviceMemory) {
+    let usual_temperature = memory.temperature;
+    for step in 0_u32.. {
+        sleep(Duration::from_secs(memory.interval_s)).await;
+        memory.temperature = wander(usual_temperature, step);
+        let awake = async {
+            let mut sprinkler = AwakeDevice::wake(client, &connection, &mut memory).await?;
+            let reading = format!("{{\"temperature\": {:.1}}}", sprinkler.memory.temperature);
+            sprinkler.publish("$me/device/events/temperature", &reading).await?;
+            sprinkler.report().await?;
+            sprinkler.fall_asleep(AWAKE).await
+        };
+        // The user may have disabled it. It tries again after its next sleep.
+        let _ = awake.await;
+    }
+}
+
+/// A back end with a persistent session, which fetches the telemetry now and then.
+async fn archive(client: &ClientArguments, mqtts: SocketAddr, fleet: &DemoFleet) {
+    let connection = MqttConnection {
+        client_id: Some("archive".into()),
+        persistent: true,
+        ..login(mqtts, &fleet.registry, &fleet.registry_password)
+    };
+    let [away, connected] = ARCHIVE_TURNS;
+    let fetch = async |is_first: bool| -> Result<(), DemoError> {
+        let mut session = open(client, &connection).await?;
+        if is_first {
+            subscribe(&mut session, "$devices/+/events/#").await?;
+        }
+        let deadline = Instant::now() + connected;
+        while let Ok(message) = timeout_at(deadline, session.receive(|packet| Incoming::of(&packet))).await {
+            if let Some(message) = message? {
+                acknowledge(&mut session, &message).await?;
+            }
+        }
+        Ok(session.close().await?)
+    };
+    for turn in 0_u32.. {
+        // If the user deletes its session, it stays without a backlog.
+        let _ = fetch(turn == 0).await;
+        sleep(away).await;
     }
 }
 
@@ -109,6 +184,11 @@ async fn offline(
     drop(open(client, &door).await);
     let directory = fleet.thermometer_certificate.parent().unwrap_or_else(|| Path::new("."));
     let (unknown, key, _) = self_signed(directory, "from-the-shelf")?;
-    let _ = open(client, &certificate(mqtts, &unknown, &key)).await;
-    Ok(())
+    loop {
+        // Once the user has made a device of it, it gets in.
+        if let Ok(session) = open(client, &certificate(mqtts, &unknown, &key)).await {
+            let _ = session.close().await;
+        }
+        sleep(RETRY).await;
+    }
 }

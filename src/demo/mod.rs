@@ -1,14 +1,17 @@
-//! `rookery demo`: a node in a temporary directory, a registry with two devices, and real TLS clients that exchange
-//! telemetry and a command. Then more devices come, for the console.
+//! `rookery demo`: a node in a temporary directory, a registry with three devices, and real TLS clients that exchange
+//! telemetry, commands and a config. Then more devices come, for the console.
 //!
 //! Everything goes through the public listeners: the API with the administrator's token, and MQTT over TLS with a
 //! certificate and with passwords. Nothing here touches the inside of the node.
 //!
 //! Reading order: [`fleet`] creates the first devices, [`story`] exchanges their messages, of which an output
-//! sends one to the [`webhook`]; [`life`] keeps a larger fleet busy.
+//! sends one to the [`webhook`]; the [`sleeper`] gets what has waited for it; [`life`] keeps a larger fleet busy. The
+//! last two run the firmware in [`device`].
 
+mod device;
 mod fleet;
 mod life;
+mod sleeper;
 mod story;
 mod webhook;
 
@@ -53,6 +56,16 @@ pub enum DemoError {
     /// A message did not arrive.
     #[error("{0} did not arrive within {1} s")]
     NotDelivered(&'static str, u64),
+    /// The node says something else than the story needs.
+    #[error("{what} is {found}, and should be {expected}")]
+    Unexpected {
+        /// What it is about.
+        what: &'static str,
+        /// What the node says.
+        found: String,
+        /// What it should say.
+        expected: &'static str,
+    },
 }
 
 impl DemoError {
@@ -109,6 +122,7 @@ async fn perform(arguments: &DemoArguments, config: &Config, node: &RunningNode)
     let webhook = Webhook::start(&client, &fleet).await?;
     story::tell(&client, mqtts, &fleet).await?;
     webhook.tell().await?;
+    let sprinkler = Box::pin(sleeper::tell(&client, mqtts, &fleet)).await?;
     if arguments.once {
         return say("Everything was delivered.");
     }
@@ -120,7 +134,7 @@ async fn perform(arguments: &DemoArguments, config: &Config, node: &RunningNode)
             token.trim()
         ))?;
     }
-    life::go_on(&client, mqtts, &fleet).await?;
+    Box::pin(life::go_on(&client, mqtts, &fleet, sprinkler)).await?;
     std::future::pending().await
 }
 

@@ -1,5 +1,6 @@
 //! What happens in the demo, over real TLS connections.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -87,17 +88,44 @@ pub async fn open(client: &ClientArguments, connection: &MqttConnection) -> Resu
     Ok(MqttSession::open(client, connection, None).await?)
 }
 
-async fn subscribe(session: &mut MqttSession, filter: &str) -> Result<(), DemoError> {
+/// A message that a client has received.
+pub struct Incoming {
+    /// As it was delivered.
+    pub topic: String,
+    /// As text.
+    pub payload: String,
+    packet_identifier: Option<PacketIdentifier>,
+}
+
+impl Incoming {
+    /// `None` if the packet is no PUBLISH.
+    pub fn of(packet: &ServerPacket<'_>) -> Option<Self> {
+        let ServerPacket::Publish(publish, _) = packet else { return None };
+        Some(Self {
+            topic: publish.topic.to_owned(),
+            payload: String::from_utf8_lossy(publish.payload).into_owned(),
+            packet_identifier: publish.packet_identifier,
+        })
+    }
+}
+
+impl fmt::Display for Incoming {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}  {}", self.topic, self.payload)
+    }
+}
+
+/// A SUBSCRIBE with QoS 1.
+pub fn subscribe_packet(session: &MqttSession, filter: &str) -> Result<Vec<u8>, DemoError> {
     let mut packet = Vec::new();
     let request = SubscribeRequest { filter, qos: QoS::AtLeastOnce, options: SubscribeOptions::default() };
     encode_subscribe(&mut packet, session.version(), PacketIdentifier::FIRST, None, [request])
         .map_err(encoding)?;
-    session.send(&packet).await?;
-    wait(session, "SUBACK", |packet| matches!(packet, ServerPacket::Suback(_)).then_some(())).await
+    Ok(packet)
 }
 
-/// Publishes with QoS 1 and waits until the node has the message.
-pub async fn publish(session: &mut MqttSession, topic: &str, payload: &[u8]) -> Result<(), DemoError> {
+/// A PUBLISH with QoS 1.
+pub fn publish_packet(session: &MqttSession, topic: &str, payload: &[u8]) -> Result<Vec<u8>, DemoError> {
     let mut packet = Vec::new();
     let publish = PublishRef {
         topic,
@@ -107,26 +135,34 @@ pub async fn publish(session: &mut MqttSession, topic: &str, payload: &[u8]) -> 
         ..PublishRef::default()
     };
     encode_publish(&mut packet, session.version(), &publish).map_err(encoding)?;
-    session.send(&packet).await?;
+    Ok(packet)
+}
+
+/// Subscribes with QoS 1 and waits until that is in effect.
+pub async fn subscribe(session: &mut MqttSession, filter: &str) -> Result<(), DemoError> {
+    session.send(&subscribe_packet(session, filter)?).await?;
+    wait(session, "SUBACK", |packet| matches!(packet, ServerPacket::Suback(_)).then_some(())).await
+}
+
+/// Publishes with QoS 1 and waits until the node has the message.
+pub async fn publish(session: &mut MqttSession, topic: &str, payload: &[u8]) -> Result<(), DemoError> {
+    session.send(&publish_packet(session, topic, payload)?).await?;
     wait(session, "PUBACK", |packet| matches!(packet, ServerPacket::Puback(_)).then_some(())).await
 }
 
-/// Waits for a message, acknowledges it, and returns it as text.
-async fn receive(session: &mut MqttSession, what: &'static str) -> Result<String, DemoError> {
-    let (text, packet_identifier) = wait(session, what, |packet| match packet {
-        ServerPacket::Publish(publish, _) => {
-            let payload = String::from_utf8_lossy(publish.payload);
-            Some((format!("{}  {payload}", publish.topic), publish.packet_identifier))
-        }
-        _ => None,
-    })
-    .await?;
-    if let Some(packet_identifier) = packet_identifier {
-        let mut packet = Vec::new();
-        encode_puback(&mut packet, packet_identifier);
-        session.send(&packet).await?;
-    }
-    Ok(text)
+/// Waits for a message and acknowledges it.
+async fn receive(session: &mut MqttSession, what: &'static str) -> Result<Incoming, DemoError> {
+    let message = wait(session, what, |packet| Incoming::of(&packet)).await?;
+    acknowledge(session, &message).await?;
+    Ok(message)
+}
+
+/// Sends the PUBACK, if the message needs one.
+pub async fn acknowledge(session: &mut MqttSession, message: &Incoming) -> Result<(), DemoError> {
+    let Some(packet_identifier) = message.packet_identifier else { return Ok(()) };
+    let mut packet = Vec::new();
+    encode_puback(&mut packet, packet_identifier);
+    Ok(session.send(&packet).await?)
 }
 
 /// Waits for the first packet that `wanted` accepts.
