@@ -68,7 +68,7 @@ async function request(verb, path, { query, body, signal, bearer = token } = {})
       headers,
       signal,
       cache: 'no-store',
-      body: body === undefined ? undefined : JSON.stringify(body),
+      body: body === undefined || typeof body === 'string' ? body : JSON.stringify(body),
     });
   } catch (error) {
     if (error.name === 'AbortError') throw error;
@@ -116,6 +116,9 @@ export async function get(path, query, signal) {
   const response = await authorised('GET', path, { query, signal });
   return JSON.parse(await response.text(), sorted);
 }
+
+/** A call whose body and answer are JSON as text, for documents whose numbers must keep their digits. */
+export const exchange = async (verb, path, options) => (await authorised(verb, path, options)).text();
 
 /** Who a token belongs to; it need not be the one in use. */
 export async function callerOf(bearer) {

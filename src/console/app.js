@@ -1,12 +1,15 @@
 // The beginning: sign in, build the frame, show the page of the address.
 //
-// In reading order: `dom` (elements), `i18n` and `format` (words and numbers), `api` (calls), `caller` (what the role
-// allows), `router` (addresses), `parts/` (what pages share), `pages/` (one for each entry of the navigation).
+// In reading order: `dom` (elements), `i18n` and `format` (words and numbers), `json` and `csv` (documents and tables),
+// `api` (calls), `caller` (what the role allows), `router` (addresses), `parts/` (what pages share), `pages/` (one for
+// each entry of the navigation).
 
 import { events, keptToken } from './api.js';
 import { signIn } from './caller.js';
 import { t } from './i18n.js';
 import { access } from './pages/access.js';
+import { audit } from './pages/audit.js';
+import { certificates } from './pages/certificates.js';
 import { cluster } from './pages/cluster.js';
 import { devicePage } from './pages/device.js';
 import { devices } from './pages/devices.js';
@@ -20,6 +23,7 @@ import { refused } from './pages/refused.js';
 import { sessions } from './pages/sessions.js';
 import { spacePage } from './pages/space.js';
 import { spaceList } from './pages/spaces.js';
+import { topics } from './pages/topics.js';
 import { frame, useTheme } from './parts/shell.js';
 import { go, start } from './router.js';
 import { askForToken } from './sign_in.js';
@@ -30,12 +34,15 @@ const PAGES = {
   registries: (page) => (page.id ? spacePage('registry', page) : spaceList('registry', page)),
   brokers: (page) => (page.id ? spacePage('broker', page) : spaceList('broker', page)),
   messages,
+  topics,
   sessions,
   groups: (page) => (page.id ? groupPage(page) : groups(page)),
   outputs: (page) => (page.name ? outputPage(page) : outputs(page)),
   refused,
+  certificates,
   cluster,
   access,
+  audit,
 };
 
 const shell = document.getElementById('shell');

@@ -1,26 +1,24 @@
-// Tokens, and who has changed what.
+// Tokens.
 
-import { change, get, getAll } from '../api.js';
+import { change, getAll } from '../api.js';
 import { caller } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { when } from '../format.js';
 import { t } from '../i18n.js';
-import { KINDS, pageOf } from '../kinds.js';
+import { ending } from '../parts/certificate_facts.js';
 import { secret } from '../parts/credentials.js';
 import { ask, openDialog } from '../parts/dialog.js';
 import { choice, field, form } from '../parts/form.js';
-import { silent } from '../parts/log.js';
-import { section } from '../parts/notice.js';
-import { live } from '../parts/poll.js';
 import { table } from '../parts/table.js';
 
-const EVERY_S = 15;
+const DAY_S = 86400;
+const LIFETIMES_DAYS = [1, 7, 30, 90, 365];
 const ROLES = ['VIEWER', 'EDITOR', 'ADMIN', 'AUDITOR', 'DEVICE_WRITER', 'REGISTRY_WRITER'];
 
 export async function access({ signal }) {
   const place = make('div');
   const read = async () => fill(place, tokenTable(await getAll('/rookery/v1/tokens', 'tokens', {}, signal), read));
-  const [audit] = await Promise.all([section(auditLog(signal)), read()]);
+  await read();
   return make(
     'section',
     make(
@@ -30,7 +28,7 @@ export async function access({ signal }) {
     ),
     make('p.lead', t('access.lead')),
     place,
-    audit,
+    make('p', make('a', { href: '#/audit' }, t('audit'))),
   );
 }
 
@@ -66,7 +64,12 @@ function tokenTable(tokens, changed) {
       },
       { title: t('role'), cell: roleText },
       { title: t('token.kind'), kind: 'wide', cell: (each) => t(each.keySha256 ? 'token.key' : 'token.secret') },
-      { title: t('created'), cell: (each) => when(each.createdAt) },
+      { title: t('created'), kind: 'wide', cell: (each) => when(each.createdAt) },
+      {
+        title: t('token.ends'),
+        cell: ({ expiresAt }) => (expiresAt ? ending({ endsTime: expiresAt }) : t('token.never')),
+      },
+      { title: t('last_used'), cell: (each) => when(each.lastUsedAt) },
       {
         title: t('action'),
         kind: 'act',
@@ -86,9 +89,13 @@ function create(changed) {
         {
           action: t('create'),
           cancel: close,
-          act: async ({ name, role, folderId }) => {
+          act: async ({ name, role, folderId, expiresInS }) => {
             const allowed = folderId ? { grants: [{ folderId, role }] } : { role };
-            const made = await change('POST', '/rookery/v1/tokens', { name, ...allowed });
+            const made = await change('POST', '/rookery/v1/tokens', {
+              name,
+              expiresInS: Number(expiresInS),
+              ...allowed,
+            });
             fill(
               place,
               secret(null, made.secret, t('token')),
@@ -107,54 +114,16 @@ function create(changed) {
             'VIEWER',
           ),
         }),
+        field({
+          label: t('token.ends'),
+          name: 'expiresInS',
+          control: choice(
+            [[0, t('token.never')], ...LIFETIMES_DAYS.map((n) => [n * DAY_S, t('token.in_days', { n })])],
+            0,
+          ),
+        }),
         field({ label: t('token.folder'), name: 'folderId', hint: t('token.folder_hint') }),
       ),
     );
   });
-}
-
-/** `CreateDevice` or `TokenService.Create` as words. */
-const deed = (eventType) =>
-  eventType
-    .replace(/(\w+)Service\.([A-Z][a-z]+)$/, '$2$1')
-    .split('.')
-    .at(-1)
-    .replace(/(?<=[a-z])[A-Z]/g, ' $&')
-    .toLowerCase();
-
-/** What a record is about; with a link if there is a page for it. */
-function resource({ eventType, resourceId, resourceName }) {
-  const kind = Object.keys(KINDS).find((each) => deed(eventType).includes(each));
-  const id = make('code', { title: resourceId }, resourceName || resourceId);
-  return kind && resourceId ? make('a', { href: pageOf(kind, resourceId) }, id) : id;
-}
-
-async function auditLog(signal) {
-  const list = make('ul.log');
-  const read = () => get('/rookery/v1/auditRecords', { limit: 100 }, signal);
-  await live(EVERY_S, signal, read, ({ records, silentNodes }) =>
-    fill(
-      list,
-      silent(silentNodes),
-      records.map((record) =>
-        make(
-          `li${record.code ? '.warn' : ''}`,
-          make('span.soft', when(record.at)),
-          make(
-            'span',
-            make('span.strong', record.subjectName || record.subjectId || t('audit.unknown')),
-            ' ',
-            deed(record.eventType),
-            ' ',
-            resource(record),
-            record.address && make('span.soft', ` ${record.address}`),
-            record.error && make('span', ` ${record.error}`),
-            record.leftOut > 0 && make('span.soft', ` ${t('audit.left_out', { n: record.leftOut })}`),
-          ),
-        ),
-      ),
-      !records.length && make('li.soft', t('audit.none')),
-    ),
-  );
-  return make('section.card', make('h2', t('audit')), list);
 }

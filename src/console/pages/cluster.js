@@ -1,9 +1,9 @@
 // The nodes: how they are, what happens, and taking one out of service.
 
-import { change, get } from '../api.js';
+import { change, get, staleSince } from '../api.js';
 import { mayAdminister } from '../caller.js';
 import { fill, make } from '../dom.js';
-import { day, duration, number, when } from '../format.js';
+import { bytes, day, duration, number, rate, when } from '../format.js';
 import { isServing, spare, stateText, troubles } from '../health.js';
 import { knows, t } from '../i18n.js';
 import { ask } from '../parts/dialog.js';
@@ -21,12 +21,14 @@ export async function cluster({ signal }) {
   const queues = partitionCard();
   const read = async () => {
     const status = await get('/rookery/v1/cluster', {}, signal);
+    const used = await Promise.all(status.nodes.map((node) => resourcesOf(node, signal)));
     // What only counts up would have everything drawn anew each time.
     return {
       ...status,
       partitions: await partitionsOf(status, signal),
-      nodes: status.nodes.map((node) => ({
+      nodes: status.nodes.map((node, at) => ({
         ...node,
+        resources: used[at],
         uptimeS: node.uptimeS - (node.uptimeS % 60),
         stateHash: node.stateHash,
       })),
@@ -49,6 +51,33 @@ export async function cluster({ signal }) {
   });
   return make('section', make('h1', t('nav.cluster')), summary, nodes, queues.place, events(signal));
 }
+
+/** What a node uses, in words; nothing if it does not say. */
+async function resourcesOf({ name, state }, signal) {
+  if (state === 'unreachable' || staleSince) return [];
+  const details = await get(`/rookery/v1/nodes/${encodeURIComponent(name)}`, {}, signal).catch(() => ({}));
+  const { cpuCoresUsed, cpuCores, memoryBytes, diskFreeBytes: free, diskSizeBytes: size } = details;
+  const percent = (part) => Math.round(100 * part);
+  const busy = cpuCoresUsed / cpuCores;
+  return [
+    cpuCores > 0 && [t('cluster.cpu'), t('cluster.cores', { used: rate(100 * busy), n: cpuCores }), percent(busy)],
+    memoryBytes > 0 && [t('cluster.memory'), bytes(memoryBytes)],
+    size > 0 && [
+      t('cluster.disk'),
+      t('cluster.free', { free: bytes(free), size: bytes(size) }),
+      percent(1 - free / size),
+    ],
+  ].filter(Boolean);
+}
+
+const resource = ([name, text, percent]) => [
+  name,
+  [
+    text,
+    percent !== undefined &&
+      make(`progress${percent >= 90 ? '.high' : ''}`, { max: 100, value: percent, 'aria-label': name }),
+  ],
+];
 
 function sentence(status) {
   const serving = status.nodes.filter(isServing).length;
@@ -80,6 +109,7 @@ function card(node, { leader, nodes }) {
       [
         [t('cluster.connections'), answers && number(node.connections)],
         [t('nav.sessions'), answers && number(node.sessions)],
+        ...node.resources.map(resource),
         [t('cluster.behind'), node.lag > 0 && t('cluster.entries', { n: node.lag })],
         [t('cluster.role'), role === 'voter' ? t('cluster.voter') : t('cluster.learner')],
         [t('cluster.uptime'), node.uptimeS > 0 && duration(node.uptimeS)],
@@ -123,14 +153,20 @@ function said({ kind, node, text }) {
 function events(signal) {
   const list = make('ul.log');
   const trouble = make('div');
-  const row = ({ at, kind, node, text }) =>
-    make('li', make('span.soft', when(at)), make('span', { title: text }, said({ kind, node, text })));
+  // One change of members is several steps, which would all read the same.
+  const add = ({ at, kind, node, text }) => {
+    const [words, last] = [said({ kind, node, text }), list.firstElementChild];
+    const times = last?.dataset.words === words ? Number(last.dataset.times) + 1 : 1;
+    if (times > 1) last.remove();
+    const what = make('span', { title: text }, words, times > 1 && make('span.soft', ` × ${times}`));
+    list.prepend(make('li', { 'data-words': words, 'data-times': times }, make('span.soft', when(at)), what));
+  };
   keepFollowing('/rookery/v1/cluster/events', {}, signal, {
     // It begins with what happened lately.
     begin: () => list.replaceChildren(),
     take: (happened) => {
       trouble.replaceChildren();
-      list.prepend(...happened.reverse().map(row));
+      happened.forEach(add);
       while (list.childElementCount > EVENTS_SHOWN) list.lastElementChild.remove();
     },
     fail: (error) => fill(trouble, failure(error)),

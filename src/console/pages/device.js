@@ -6,10 +6,14 @@ import { fill, make } from '../dom.js';
 import { exact, when } from '../format.js';
 import { language, t } from '../i18n.js';
 import { nameOf, pageOf, pathOf } from '../kinds.js';
+import { commandsCard } from '../parts/commands.js';
 import { idText } from '../parts/copy.js';
 import { credentials } from '../parts/credentials.js';
+import { ask } from '../parts/dialog.js';
 import { edit, remove } from '../parts/entity_actions.js';
 import { feed } from '../parts/feed.js';
+import { segments } from '../parts/form.js';
+import { lastValues } from '../parts/last_values.js';
 import { connectionLog, silent } from '../parts/log.js';
 import { failure, say, section } from '../parts/notice.js';
 import { labels } from '../parts/pairs.js';
@@ -18,8 +22,10 @@ import { publish } from '../parts/publish.js';
 import { waitingFor } from '../parts/queues.js';
 import { rights } from '../parts/rights.js';
 import { addRule, ruleText } from '../parts/rules.js';
+import { setAccess } from '../parts/selection.js';
 import { sessionRows } from '../parts/session_rows.js';
 import { facts } from '../parts/table.js';
+import { twinCard } from '../parts/twin.js';
 import { show } from '../router.js';
 
 const STATUS_EVERY_S = 5;
@@ -28,14 +34,16 @@ const FILTERS_MAX = 32;
 
 export async function devicePage({ id, signal }) {
   const device = await get(pathOf('device', id), { deviceView: 'FULL' }, signal);
-  const [status, registry, access, log, allowed, sessions, waiting] = await Promise.all([
-    section(statusOf(device, signal)),
+  const turn = accessSwitch(device);
+  const [status, registry, access, log, allowed, sessions, waiting, ...contents] = await Promise.all([
+    section(statusOf(device, turn, signal)),
     get(pathOf('registry', device.registryId), {}, signal).catch(() => ({ id: device.registryId })),
     section(credentials('device', device, signal)),
     section(connectionLog(id, signal)),
     section(rights(device, signal)),
     section(sessionsOf(device, signal)),
     section(waitingFor(id, signal)),
+    ...(mayEdit() ? [lastValues, twinCard, commandsCard] : []).map((card) => section(card(device, signal))),
   ]);
   const actions =
     mayEdit() &&
@@ -43,6 +51,7 @@ export async function devicePage({ id, signal }) {
       'div.actions',
       make('button.button', { onclick: () => publish('device', device, registry) }, t('publish')),
       make('button.button', { onclick: () => edit('device', device) }, t('edit')),
+      turn.button,
       make('button.button', { onclick: () => remove('device', device) }, t('delete')),
     );
   return make(
@@ -51,16 +60,38 @@ export async function devicePage({ id, signal }) {
     status,
     make(
       'div.columns.main',
-      make('div', waiting, mayEdit() && messages(device, signal), log, allowed),
+      make('div', contents, waiting, mayEdit() && messages(device, signal), log, allowed),
       make('div', about(device, registry), access, sessions),
     ),
   );
 }
 
-async function statusOf(device, signal) {
+/** The button that switches a device off or on, and the function that tells it which. */
+function accessSwitch(device) {
+  let isDisabled = false;
+  const act = () => setAccess(device.id, isDisabled ? 'enable' : 'disable').then(show);
+  const question = { title: t('disable.title', { name: nameOf(device) }), text: t('device.disable_text') };
+  const onclick = () =>
+    isDisabled ? act().catch((error) => say(error.message)) : ask({ ...question, action: t('disable'), act });
+  const button = make('button.button', { onclick }, t('disable'));
+  const set = (value) => {
+    isDisabled = value;
+    button.textContent = t(isDisabled ? 'enable' : 'disable');
+  };
+  return { button, set };
+}
+
+async function statusOf(device, turn, signal) {
   const place = make('section.status.card', { 'aria-live': 'polite', 'aria-atomic': 'false' });
-  const read = () => get(`/rookery/v1/devices/${encodeURIComponent(device.id)}/status`, { language }, signal);
+  const read = async () => {
+    const status = await get(`/rookery/v1/devices/${encodeURIComponent(device.id)}/status`, { language }, signal);
+    if (status.reason !== 'REGISTRY_DISABLED') return { ...status, isDisabled: status.reason === 'DEVICE_DISABLED' };
+    // That reason hides the device's own.
+    const { devices } = await get('/rookery/v1/devices', { registryId: device.registryId, search: device.id }, signal);
+    return { ...status, isDisabled: devices.some(({ id, disabled }) => id === device.id && disabled) };
+  };
   await live(STATUS_EVERY_S, signal, read, (status) => {
+    turn.set(status.isDisabled);
     const isOnline = status.reason === 'ONLINE';
     const isUnknown = status.reason === 'NO_MAJORITY';
     fill(
@@ -69,6 +100,7 @@ async function statusOf(device, signal) {
         `p.presence${isOnline ? '.good' : ''}`,
         make(`span.dot.${isOnline ? 'good' : isUnknown ? 'off' : 'bad'}`),
         t(isOnline ? 'online' : isUnknown ? 'unknown' : 'offline'),
+        status.isDisabled && make('span.label.bad', t('device.disabled')),
       ),
       make('h2.sentence', status.sentence),
       status.advice && make('p.advice', status.advice),
@@ -136,23 +168,44 @@ function about(device, registry) {
 }
 
 function messages(device, signal) {
-  const body = make('div');
-  const follow = async () => {
-    const { publish: allowed } = await get(`/rookery/v1/devices/${encodeURIComponent(device.id)}/rights`, {}, signal);
-    const free = [...new Set(allowed.map(({ pattern }) => pattern))];
+  const [head, body] = [make('header.head', make('h2', t('feed'))), make('div')];
+  let watching = new AbortController();
+  const follow = async (direction) => {
+    watching.abort();
+    watching = new AbortController();
+    const both = AbortSignal.any([signal, watching.signal]);
+    const allowed = await get(`/rookery/v1/devices/${encodeURIComponent(device.id)}/rights`, {}, both);
+    const free = [...new Set(allowed[direction].map(({ pattern }) => pattern))];
     const filters = [`$devices/${device.id}/#`, `$registries/${device.registryId}/#`, ...free];
     const [filter, ...moreFilters] = filters.slice(0, FILTERS_MAX);
+    const deviceId = direction === 'subscribe' ? device.id : undefined;
     fill(
       body,
-      make('p.hint', t('device.feed_shared')),
+      make('p.hint', t(deviceId ? 'device.feed_sent' : 'device.feed_shared')),
       filters.length > FILTERS_MAX &&
         make('p.warning', t('device.feed_cut', { topics: filters.slice(FILTERS_MAX).join(', ') })),
-      feed({ spaceId: device.registryId, filter, moreFilters, signal }),
+      feed({ spaceId: device.registryId, filter, moreFilters, deviceId, signal: both }),
     );
   };
-  const start = () => follow().catch((error) => signal.aborted || fill(body, failure(error)));
-  fill(body, make('p.soft', t('device.feed_text')), make('button.button', { onclick: start }, t('device.feed_start')));
-  return make('section.card', make('h2', t('feed')), body);
+  const watch = (direction) =>
+    follow(direction).catch((error) => error.name === 'AbortError' || fill(body, failure(error)));
+  const start = (value) => {
+    const options = ['publish', 'subscribe'].map((key) => [key, t(`device.direction.${key}`)]);
+    head.append(segments({ label: t('feed'), options, value, onchange: watch }));
+    head.querySelector(':checked').focus();
+    body.replaceChildren();
+    watch(value);
+  };
+  fill(
+    body,
+    make('p.soft', t('device.feed_text')),
+    make(
+      'div.actions.start',
+      make('button.button', { onclick: () => start('publish') }, t('device.feed_start')),
+      make('button.button', { onclick: () => start('subscribe') }, t('device.feed_start_sent')),
+    ),
+  );
+  return make('section.card', head, body);
 }
 
 async function sessionsOf(device, signal) {

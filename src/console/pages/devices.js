@@ -1,23 +1,27 @@
-// All devices, found by a part of their name, id or label.
+// All devices: found by a part of their name, id or label, or by an expression; sorted, counted and selected.
 
 import { events, get } from '../api.js';
 import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
-import { howLong } from '../format.js';
+import { howLong, number } from '../format.js';
 import { t } from '../i18n.js';
 import { nameOf, pageOf, spaces } from '../kinds.js';
 import { copyButton } from '../parts/copy.js';
-import { choice, segments } from '../parts/form.js';
+import { allMatching, exportDevices } from '../parts/device_export.js';
+import { importDevices } from '../parts/device_import.js';
+import { choice, field, form, segments } from '../parts/form.js';
 import { newDevice } from '../parts/new_device.js';
-import { failure } from '../parts/notice.js';
+import { failure, say } from '../parts/notice.js';
 import { labels } from '../parts/pairs.js';
 import { keepingFocus, poll } from '../parts/poll.js';
+import { DeviceSelection } from '../parts/selection.js';
 import { empty, table } from '../parts/table.js';
 import { note } from '../router.js';
 
 const PAGE_SIZE = 100;
 const TYPING_MS = 150;
 const REFRESH_S = 15;
+const ORDERS = { NATURAL: 'name', PRESENCE: 'status', REGISTRY: 'registry' };
 
 // Tokens of the pages that were seen, by what was asked for: the API leads forward only.
 const seen = new Map();
@@ -27,14 +31,17 @@ export async function devices({ query, signal }) {
     search: query.get('search') ?? '',
     presence: query.get('presence') ?? '',
     registryId: query.get('registryId') ?? '',
+    where: query.get('where') ?? '',
+    countBy: query.get('countBy') ?? '',
+    order: Object.keys(ORDERS).find((order) => order === query.get('order')) ?? '',
+    descending: query.get('descending') ? 'true' : '',
     page: Number(query.get('page')) || 1,
     after: query.get('after') ?? '',
   };
   const list = make('div');
   const count = make('p.soft', { role: 'status' });
   const view = new List(wanted, list, count, signal);
-  const registries = await spaces('registry', signal);
-  await view.read();
+  const [registries] = await Promise.all([spaces('registry', signal), view.read()]);
   poll(REFRESH_S, signal, () => view.read());
   events.addEventListener('stale', () => view.read().catch((error) => fill(list, failure(error))), { signal });
   let typing;
@@ -69,8 +76,23 @@ export async function devices({ query, signal }) {
     make(
       'div.head',
       make('h1', t('nav.devices')),
-      mayEdit() &&
-        make('button.button.primary', { onclick: () => newDevice({ registryId: wanted.registryId }) }, t('new_device')),
+      make(
+        'div.actions',
+        exportButton(view),
+        mayEdit() &&
+          registries.length > 0 &&
+          make(
+            'button.button',
+            { onclick: () => importDevices(registries, wanted.registryId, view.refresh) },
+            t('import'),
+          ),
+        mayEdit() &&
+          make(
+            'button.button.primary',
+            { onclick: () => newDevice({ registryId: wanted.registryId }) },
+            t('new_device'),
+          ),
+      ),
     ),
     make(
       'div.bar',
@@ -82,38 +104,137 @@ export async function devices({ query, signal }) {
         onchange: (presence) => view.change({ presence }),
       }),
       ofRegistry,
+      view.sorting,
       make('span.gap'),
       count,
     ),
+    expressions(view),
+    view.trouble,
+    view.counts,
+    view.selection?.node,
     list,
   );
 }
 
+function exportButton(view) {
+  let isBusy = false;
+  const onclick = async () => {
+    if (isBusy) return;
+    isBusy = true;
+    try {
+      exportDevices(await view.all((n) => fill(button, t('devices.reading', { n }))));
+    } catch (error) {
+      if (error.name !== 'AbortError') say(error.message);
+    }
+    isBusy = false;
+    fill(button, t('export'));
+  };
+  const button = make('button.button', { onclick, title: t('export.hint') }, t('export'));
+  return button;
+}
+
+/** They are sent when asked to: half of an expression is a mistake, and each is a scan of all devices. */
+function expressions(view) {
+  const { where, countBy } = view.wanted;
+  const act = (values) => view.change({ where: values.where.trim(), countBy: values.countBy.trim() });
+  const example = mayEdit() ? 'device.labels.site == "riga" && !in_sync' : 'device.labels.site == "riga" && !online';
+  return make(
+    'details.expressions',
+    { open: Boolean(where || countBy) },
+    make('summary', t('devices.by_expression')),
+    form(
+      { action: t('audit.find'), inline: true, act },
+      field({ label: t('devices.where'), name: 'where', value: where, placeholder: example }),
+      field({ label: t('devices.count_by'), name: 'countBy', value: countBy, placeholder: 'device.labels.site' }),
+    ),
+    make('p.hint', t('devices.variables')),
+  );
+}
+
+function countsCard({ counts, others }, countBy) {
+  const rows = counts.map(({ value, devices: n }) => [make('code.cut', { title: value }, value || '""'), n]);
+  if (others > 0) rows.push([make('span.soft', t('devices.other_values')), others]);
+  const max = Math.max(...rows.map(([, n]) => n));
+  return make(
+    'section.card',
+    make('h2', t('devices.counted', { expression: countBy })),
+    make(
+      'ul.tally',
+      { tabindex: '0', 'aria-label': t('devices.count_by') },
+      rows.map(([value, n]) =>
+        make('li', value, make('progress', { max, value: n, 'aria-hidden': 'true' }), number(n)),
+      ),
+      !rows.length && make('li.soft', t('devices.none_found')),
+    ),
+  );
+}
+
 class List {
+  trouble = make('div');
+  counts = make('div');
+  refresh = () => this.read().catch((error) => fill(this.place, failure(error)));
+
   constructor(wanted, place, count, signal) {
     Object.assign(this, { wanted, place, count, signal, reading: new AbortController() });
+    this.selection = mayEdit() ? new DeviceSelection((progress) => this.all(progress), this.refresh) : undefined;
+    // For narrow screens, where a table has no head.
+    const options = Object.entries(ORDERS).flatMap(([order, key]) => [
+      [`${order} `, `${t(key)} ↑`],
+      [`${order} true`, `${t(key)} ↓`],
+    ]);
+    const onchange = () => {
+      const [order, descending] = this.sorting.value.split(' ');
+      this.change({ order, descending });
+    };
+    this.sorting = choice(options, '', { class: 'narrow', 'aria-label': t('devices.order'), onchange });
+  }
+
+  conditions() {
+    const { search, presence, registryId, where } = this.wanted;
+    return { search, presence, registryId, where };
+  }
+
+  all(progress) {
+    return allMatching(this.conditions(), this.signal, progress);
   }
 
   change(part) {
+    // Nobody should delete what a search has hidden.
+    if (Object.entries(this.conditions()).some(([key, value]) => key in part && part[key] !== value))
+      this.selection?.clear();
     Object.assign(this.wanted, part, { page: part.page ?? 1, after: part.after ?? '' });
     const { page, ...rest } = this.wanted;
     note('devices', { ...rest, page: page > 1 ? page : '' });
-    return this.read().catch((error) => fill(this.place, failure(error)));
+    return this.refresh();
   }
 
   async read() {
     this.reading.abort();
     const { signal } = (this.reading = new AbortController());
-    const { search, presence, registryId, after, page } = this.wanted;
-    const asked = { search, presence, registryId, pageSize: PAGE_SIZE };
-    let answer;
+    const { after, page, countBy, descending } = this.wanted;
+    const order = this.wanted.order || 'NATURAL';
+    this.sorting.value = `${order} ${descending}`;
+    const asked = { ...this.conditions(), order, descending, pageSize: PAGE_SIZE };
+    const ask = (query) => get('/rookery/v1/devices', query, AbortSignal.any([signal, this.signal]));
+    let [answer, counted] = [];
     try {
-      answer = await get('/rookery/v1/devices', { ...asked, pageToken: after }, AbortSignal.any([signal, this.signal]));
+      [answer, counted] = await Promise.all([
+        ask({ ...asked, pageToken: after }),
+        countBy && ask({ ...this.conditions(), countBy }),
+      ]);
     } catch (error) {
       // Something newer was asked for, or the page was left.
       if (signal.aborted || this.signal.aborted) return;
-      throw error;
+      if (!(asked.where || countBy) || ![400, 403, 504].includes(error.status)) throw error;
+      // The page stays, so that the expression can be mended.
+      if (this.drawn === error.message) return;
+      [this.drawn, this.counted] = [error.message];
+      for (const node of [this.place, this.count, this.counts]) node.replaceChildren();
+      this.selection?.offer([], 0);
+      fill(this.trouble, failure(error));
+      return;
     }
+    this.drawCounts(answer, counted);
     const key = JSON.stringify(asked);
     const tokens = seen.get(key) ?? [''];
     [tokens[page - 1], tokens[page]] = [after, answer.nextPageToken];
@@ -126,17 +247,37 @@ class List {
     scrollTo(0, 0);
   }
 
+  drawCounts(answer, counted) {
+    const { errors: n, error } = counted?.errors ? counted : answer;
+    const drawn = JSON.stringify([n, error, counted, this.wanted.countBy]);
+    if (drawn === this.counted) return;
+    this.counted = drawn;
+    fill(this.trouble, n > 0 && make('p.warning', t('devices.errors', { n, error })));
+    fill(this.counts, counted && countsCard(counted, this.wanted.countBy));
+  }
+
+  /** What makes a column one that the list can be sorted by. */
+  sortable(order) {
+    const isSorted = (this.wanted.order || 'NATURAL') === order;
+    const { descending } = this.wanted;
+    const onclick = () => this.change({ order, descending: isSorted && !descending ? 'true' : '' });
+    const title = t(ORDERS[order]);
+    const sorted = isSorted && (descending ? 'descending' : 'ascending');
+    return { title, head: make('button.sort', { onclick }, title), sorted };
+  }
+
   draw({ devices: found, total, nextPageToken }, tokens) {
-    const { page, search, presence, registryId } = this.wanted;
+    const { page, order, descending } = this.wanted;
     const text = t('devices.count', { n: total });
     if (this.count.textContent !== text) this.count.textContent = text;
-    const drawn = JSON.stringify([found, page, total]);
+    const drawn = JSON.stringify([found, page, total, order, descending]);
     if (drawn === this.drawn) return;
     this.drawn = drawn;
+    this.selection?.offer(found, total);
     if (!found.length) {
       fill(
         this.place,
-        search || presence || registryId
+        Object.values(this.conditions()).some(Boolean)
           ? empty(t('devices.none_found'), t('devices.none_found_text'))
           : empty(t('devices.none'), t('devices.none_text')),
       );
@@ -149,7 +290,7 @@ class List {
     const pages = Math.ceil(total / PAGE_SIZE);
     fill(
       this.place,
-      deviceTable(found),
+      deviceTable(found, this),
       pages > 1 &&
         make(
           'nav.pages',
@@ -166,20 +307,22 @@ class List {
   }
 }
 
-const deviceTable = (found) =>
+const deviceTable = (found, view) =>
   table(
     t('nav.devices'),
     [
       {
-        title: t('name'),
+        ...view.sortable('NATURAL'),
         kind: 'main',
         cell: (each) => [
+          view.selection?.boxes.get(each),
           make(`span.dot.${each.online ? 'good' : 'off'}`),
           make('a', { href: pageOf('device', each.id) }, nameOf(each)),
+          each.disabled && make('span.label.bad', t('device.disabled')),
         ],
       },
       {
-        title: t('status'),
+        ...view.sortable('PRESENCE'),
         kind: 'plain',
         cell: ({ online, since, presenceUnknown }) => [
           t(presenceUnknown ? 'unknown' : online ? 'online' : since ? 'offline' : 'never'),
@@ -187,7 +330,7 @@ const deviceTable = (found) =>
         ],
       },
       {
-        title: t('registry'),
+        ...view.sortable('REGISTRY'),
         kind: 'plain',
         cell: (each) => make('a', { href: pageOf('registry', each.registryId) }, each.registryName || each.registryId),
       },

@@ -5,10 +5,12 @@ import { mayEdit, maySeeCluster } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { clock, number, rate, when } from '../format.js';
 import { flow, isServing, troubles } from '../health.js';
-import { language, t } from '../i18n.js';
+import { language, pieces, t } from '../i18n.js';
 import { pageOf } from '../kinds.js';
+import { SOON_S } from '../parts/certificate_facts.js';
 import { sparkline } from '../parts/chart.js';
 import { firstSteps } from '../parts/first_steps.js';
+import { historyCharts } from '../parts/history.js';
 import { section } from '../parts/notice.js';
 import { watchOutputTroubles } from '../parts/outputs.js';
 import { keepingFocus, live, pause, poll } from '../parts/poll.js';
@@ -44,9 +46,10 @@ export async function overview({ signal }) {
       fill(attention, list(t('overview.attention'), found.map(trouble)));
     });
   };
-  const [lost, refused] = await Promise.all([
+  const [lost, refused, ends] = await Promise.all([
     section(recentlyLost(signal)),
     maySeeCluster() && section(lastRefused(signal)),
+    section(endingSoon(signal)),
     look(),
   ]);
   // The second look gives the first rate, and should not be long in coming.
@@ -54,7 +57,8 @@ export async function overview({ signal }) {
     .then(() => signal.aborted || look())
     .catch(() => {});
   poll(FIGURES_EVERY_S, signal, look);
-  return make('section', heading, lead, figures, attention, make('div.columns', lost, refused));
+  const charts = historyCharts({}, signal);
+  return make('section', heading, lead, figures, attention, charts, make('div.columns', ends, lost, refused));
 }
 
 /** How many there are and how many are online; with a role in some folders only, of the devices there. */
@@ -156,13 +160,32 @@ async function recentlyLost(signal) {
   return place;
 }
 
+/** Certificates that end within 30 days, or have ended. */
+async function endingSoon(signal) {
+  const place = make('div');
+  const read = () => get('/rookery/v1/certificates', { endsWithinS: SOON_S, pageSize: SHOWN }, signal);
+  await live(LISTS_EVERY_S, signal, read, ({ certificates, total }) => {
+    const rows = certificates.map(({ entityType, entityId, entityName, details: { endsTime } }) => {
+      const isOver = new Date(endsTime) < Date.now();
+      const owner = make('a', { href: pageOf(entityType, entityId) }, entityName || entityId);
+      const end = pieces(isOver ? 'certificate.ended' : 'certificate.ends_soon', { time: when(endsTime) });
+      return make('li', make('div', make(`span.dot.${isOver ? 'bad' : 'warn'}`), owner), make('span.soft', end));
+    });
+    const all = make('a', { href: link('certificates', { view: 'soon' }) }, t('certificates.count', { n: total }));
+    fill(place, list(t('overview.ending'), rows, make('p', all)));
+  });
+  return place;
+}
+
 async function lastRefused(signal) {
   const place = make('div');
   const read = () => get('/rookery/v1/refusedClients', { limit: SHOWN, language }, signal);
   await live(LISTS_EVERY_S, signal, read, ({ clients }) => {
-    const rows = clients.map(({ problem, at }) =>
-      make('li', make('span.sentence-case', problem), make('span.soft', when(at))),
-    );
+    const rows = clients.map(({ problem, at, commonName, clientId, login, address }) => {
+      const who = [...new Set([commonName, clientId, login, address])].filter(Boolean).join(' · ');
+      const about = make('div', make('span.strong.cut', { title: who }, who), make('p.soft.sentence-case', problem));
+      return make('li', about, make('span.soft', when(at)));
+    });
     const all = make('p', make('a', { href: '#/refused' }, t('overview.all_refused')));
     fill(place, list(t('overview.refused'), rows, all));
   });

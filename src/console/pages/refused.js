@@ -1,12 +1,15 @@
 // Clients that were refused, and the short way to make devices of them.
 
-import { get } from '../api.js';
+import { change, get } from '../api.js';
 import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { when } from '../format.js';
 import { language, t } from '../i18n.js';
-import { pageOfAny } from '../kinds.js';
+import { KINDS, pageOfAny } from '../kinds.js';
+import { unblock } from '../parts/authorities.js';
+import { ask } from '../parts/dialog.js';
 import { newDevice } from '../parts/new_device.js';
+import { say } from '../parts/notice.js';
 import { live } from '../parts/poll.js';
 import { empty } from '../parts/table.js';
 
@@ -28,8 +31,13 @@ export async function refused({ signal }) {
 }
 
 function client(each) {
-  const { at, attempts, login, clientId, address, fingerprint, problem, remedy, node } = each;
+  const { at, attempts, login, clientId, address, fingerprint, problem, remedy, node, code, details, commonName } =
+    each;
   const about = [
+    code && [t('refused.code'), code],
+    commonName && [t('refused.common_name'), commonName],
+    details?.subject && [t('certificate.subject'), details.subject],
+    details?.issuer && [t('certificate.issuer'), details.issuer],
     login && [t('login'), login],
     clientId && ['Client ID', clientId],
     fingerprint && [t('certificate'), fingerprint],
@@ -54,8 +62,32 @@ function client(each) {
   );
 }
 
+/** The questions by which a device that its authority has signed gets in at its next attempt. */
+const REMEDIES = {
+  'refused-blocked': (registryId, name) => ({
+    title: t('unblock.question', { name }),
+    text: t('unblock.text'),
+    action: t('unblock'),
+    act: () => unblock(registryId, name),
+  }),
+  'refused-not-listed': (registryId, name) => ({
+    title: t('refused.list_title', { name }),
+    text: t('refused.list_text'),
+    action: t('refused.list'),
+    act: async () => {
+      await change('POST', KINDS.device.path, { registryId, name });
+      setTimeout(() => say(t('unblock.done', { name })));
+    },
+  }),
+};
+
 /** What helps most: a known login needs another password, anybody else has to become a device. */
-function action({ entityId, certificate, fingerprint, login, clientId }) {
+function action({ entityId, certificate, fingerprint, login, clientId, code, commonName, registryId }) {
+  const byAuthority = registryId && commonName && REMEDIES[code]?.(registryId, commonName);
+  if (byAuthority) {
+    const onclick = () => ask({ ...byAuthority, danger: false });
+    return make('button.button.primary', { onclick, 'data-key': fingerprint }, byAuthority.action);
+  }
   if (entityId) {
     const open = async () => {
       location.href = await pageOfAny(entityId);
@@ -64,7 +96,7 @@ function action({ entityId, certificate, fingerprint, login, clientId }) {
   }
   if (!certificate && !login) return null;
   // The server gives ids, which are logins; so what the client calls itself can only be the name.
-  const name = [login, clientId].find((text) => /^[\w-]{1,50}$/.test(text)) ?? '';
+  const name = [login, clientId, commonName].find((text) => /^[\w-]{1,50}$/.test(text)) ?? '';
   const adopt = () => newDevice({ certificate, name });
   return make('button.button.primary', { onclick: adopt, 'data-key': fingerprint || login }, t('refused.adopt'));
 }

@@ -9,9 +9,10 @@ import { pageOf } from '../kinds.js';
 import { segments } from '../parts/form.js';
 import { groupTable } from '../parts/groups.js';
 import { failure } from '../parts/notice.js';
+import { pager } from '../parts/pager.js';
 import { live } from '../parts/poll.js';
 import { findKept, keptTable } from '../parts/queues.js';
-import { endButton } from '../parts/session_rows.js';
+import { endButton, subscriptionsButton } from '../parts/session_rows.js';
 import { empty, table } from '../parts/table.js';
 import { note } from '../router.js';
 
@@ -24,6 +25,7 @@ export async function sessions({ query, signal }) {
   const place = make('div.stack');
   let prefix = query.get('client') ?? '';
   let view = VIEWS.find((known) => known === query.get('view')) ?? VIEWS[0];
+  let trail = [''];
   const lead = make('p.lead');
   let watching = new AbortController();
   const watch = async () => {
@@ -32,13 +34,16 @@ export async function sessions({ query, signal }) {
     const both = AbortSignal.any([signal, watching.signal]);
     const isLive = view === VIEWS[0];
     fill(lead, t(isLive ? 'sessions.lead' : `sessions.${view}.lead`));
-    const read = () => (isLive ? found(prefix, both) : findKept(view, { prefix }, both));
+    const pageToken = trail.at(-1);
+    const read = () => (isLive ? found(prefix, pageToken, both) : findKept(view, { prefix, pageToken }, both));
     const draw = (answer) => (isLive ? rows(answer, prefix, watch) : kept(view, answer, prefix, watch));
-    await live(EVERY_S, both, read, (answer) => fill(place, draw(answer)));
+    const turn = (wanted) => again(wanted).then(() => scrollTo(0, 0));
+    await live(EVERY_S, both, read, (answer) => fill(place, draw(answer), pager(trail, answer.next, turn)));
   };
-  const again = () => {
+  const again = (wanted = ['']) => {
+    trail = wanted;
     note('sessions', { client: prefix, view: view === VIEWS[0] ? '' : view });
-    watch().catch((error) => error.name !== 'AbortError' && fill(place, failure(error)));
+    return watch().catch((error) => error.name !== 'AbortError' && fill(place, failure(error)));
   };
   const views = segments({
     label: t('sessions.view'),
@@ -67,13 +72,7 @@ export async function sessions({ query, signal }) {
       }, TYPING_MS);
     },
   });
-  return make(
-    'section',
-    make('h1', t('nav.sessions')),
-    lead,
-    make('div.bar', search, views),
-    place,
-  );
+  return make('section', make('h1', t('nav.sessions')), lead, make('div.bar', search, views), place);
 }
 
 const kept = (view, answer, prefix, refresh) => [
@@ -81,18 +80,20 @@ const kept = (view, answer, prefix, refresh) => [
   keptTable(view, answer, prefix !== '', refresh),
 ];
 
-async function found(prefix, signal) {
+async function found(prefix, pageToken, signal) {
   const [{ backlogs, silentNodes }, { sessions: all, nextPageToken }] = await Promise.all([
-    maySeeCluster() ? get('/rookery/v1/backlogs', { limit: SHOWN }, signal) : { backlogs: [], silentNodes: [] },
-    get('/rookery/v1/sessions', { clientIdPrefix: prefix, pageSize: SHOWN }, signal),
+    maySeeCluster() && !pageToken
+      ? get('/rookery/v1/backlogs', { limit: SHOWN }, signal)
+      : { backlogs: [], silentNodes: [] },
+    get('/rookery/v1/sessions', { clientIdPrefix: prefix, pageSize: SHOWN, pageToken }, signal),
   ]);
   const behind = backlogs.filter(({ session }) => session.clientId.startsWith(prefix));
   const known = new Set(behind.map(({ session }) => session.id));
   const others = all.filter(({ id }) => !known.has(id)).map((session) => ({ session }));
-  return { entries: [...behind, ...others].slice(0, SHOWN), hasMore: Boolean(nextPageToken), silentNodes, staleSince };
+  return { entries: [...behind, ...others], next: nextPageToken, silentNodes, staleSince };
 }
 
-function rows({ entries, hasMore, silentNodes }, prefix, ended) {
+function rows({ entries, silentNodes }, prefix, ended) {
   if (!entries.length) return empty(t(prefix ? 'sessions.none_found' : 'sessions.none'));
   const isBehind = entries.some(({ queues }) => queues);
   const columns = [
@@ -104,6 +105,7 @@ function rows({ entries, hasMore, silentNodes }, prefix, ended) {
       kind: 'number',
       cell: ({ queues }) => number(queues ? queues.inFlightMessages + queues.queuedMessages : 0),
     },
+    { title: t('session.reads'), kind: 'plain', cell: ({ session }) => subscriptionsButton(session) },
     { title: t('sessions.since'), cell: ({ session }) => when(session.connectedAt) },
     { title: t('node'), kind: 'wide', cell: ({ session }) => session.node },
     { title: t('address'), kind: 'wide', cell: ({ session }) => session.address },
@@ -112,7 +114,6 @@ function rows({ entries, hasMore, silentNodes }, prefix, ended) {
   return [
     staleSince && make('p.warning', t('sessions.stale')),
     table(t('nav.sessions'), columns, entries),
-    hasMore && make('p.hint', t('sessions.more', { n: SHOWN })),
     silentNodes.length > 0 &&
       make('p.warning', t('silent_nodes', { nodes: silentNodes.join(', '), n: silentNodes.length })),
   ];

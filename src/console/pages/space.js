@@ -1,33 +1,41 @@
 // One registry or broker: the back end's login, topic rules, log, and the switch that turns it off.
 
-import { change, get } from '../api.js';
+import { change, get, staleSince } from '../api.js';
 import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { exact } from '../format.js';
 import { t } from '../i18n.js';
 import { nameOf, pathOf } from '../kinds.js';
+import { authoritiesCard } from '../parts/authorities.js';
 import { idText } from '../parts/copy.js';
 import { credentials } from '../parts/credentials.js';
 import { ask } from '../parts/dialog.js';
 import { edit, remove } from '../parts/entity_actions.js';
+import { historyCharts } from '../parts/history.js';
 import { connectionLog } from '../parts/log.js';
 import { failure, section } from '../parts/notice.js';
 import { labels } from '../parts/pairs.js';
+import { live } from '../parts/poll.js';
 import { publish } from '../parts/publish.js';
 import { rules } from '../parts/rules.js';
-import { sessionSettings } from '../parts/session_settings.js';
+import { mailboxSettings, sessionSettings } from '../parts/session_settings.js';
 import { facts } from '../parts/table.js';
 import { link, show } from '../router.js';
+
+const COUNTS_EVERY_S = 10;
 
 export async function spacePage(kind, { id, signal }) {
   const entity = await get(pathOf(kind, id), {}, signal);
   const isRegistry = kind === 'registry';
-  const [access, log, special, refusals, persistent] = await Promise.all([
+  const [access, log, special, refusals, persistent, counts, authorities, mailbox] = await Promise.all([
     section(credentials(kind, entity, signal)),
     section(connectionLog(id, signal)),
     section(isRegistry ? rules(id, signal) : retained(id, signal)),
     section(refusedPublish(id, signal)),
     section(sessionSettings(kind, id, signal)),
+    isRegistry && section(deviceCounts(id, signal)),
+    isRegistry && section(authoritiesCard(id, signal)),
+    isRegistry && section(mailboxSettings(id, signal)),
   ]);
   const isDisabled = entity.status === 'DISABLED';
   return make(
@@ -50,14 +58,39 @@ export async function spacePage(kind, { id, signal }) {
         ),
     ),
     isDisabled && make('p.failure', t('registry.disabled_text')),
-    make('div.columns.main', make('div', special, persistent, refusals, log), make('div', about(kind, entity), access)),
+    counts,
+    historyCharts({ spaceId: id, hasDevices: isRegistry }, signal),
+    make(
+      'div.columns.main',
+      make('div', special, authorities, persistent, mailbox, refusals, log),
+      make('div', about(kind, entity), access),
+    ),
   );
+}
+
+/** How many devices a registry has, and how many are online; each number leads to them. */
+async function deviceCounts(registryId, signal) {
+  const place = make('div.links.counts');
+  const count = async (presence) =>
+    (await get('/rookery/v1/devices', { registryId, presence, pageSize: 1 }, signal)).total;
+  const read = async () => [...(await Promise.all(['', 'ONLINE'].map(count))), staleSince];
+  await live(COUNTS_EVERY_S, signal, read, ([total, online]) => {
+    const to = (presence, ...content) => make('a', { href: link('devices', { registryId, presence }) }, content);
+    fill(
+      place,
+      to('', t('devices.count', { n: total })),
+      !staleSince && to('ONLINE', make('span.dot.good'), t('registry.online', { n: online })),
+      !staleSince && to('OFFLINE', make('span.dot.off'), t('registry.offline', { n: Math.max(total - online, 0) })),
+    );
+  });
+  return place;
 }
 
 function about(kind, entity) {
   const links = [
     kind === 'registry' && make('a', { href: link('devices', { registryId: entity.id }) }, t('registry.devices')),
     mayEdit() && make('a', { href: link('messages', { space: entity.id }) }, t('space.messages')),
+    mayEdit() && make('a', { href: link('topics', { space: entity.id }) }, t('nav.topics')),
     make('a', { href: link('outputs', { space: entity.id }) }, t('outputs.of_space')),
   ];
   return make(
@@ -117,7 +150,13 @@ async function refusedPublish(id, signal) {
     set(box.checked).catch((error) => fill(trouble, failure(error)));
   });
   const choice = make('label.check', box, t('refused_publish.drop'));
-  return make('section.card', make('h2', t('refused_publish')), choice, make('p.hint', t('refused_publish.hint')), trouble);
+  return make(
+    'section.card',
+    make('h2', t('refused_publish')),
+    choice,
+    make('p.hint', t('refused_publish.hint')),
+    trouble,
+  );
 }
 
 async function enable(registry) {

@@ -1,12 +1,13 @@
 // Passwords and certificates of a registry, device or broker.
 
-import { change, get } from '../api.js';
+import { change, get, getAll } from '../api.js';
 import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { when } from '../format.js';
 import { t } from '../i18n.js';
 import { nameOf, pathOf } from '../kinds.js';
 import { certificateField, certificatesOf } from './certificate.js';
+import { certificateFacts } from './certificate_facts.js';
 import { copyButton, idText } from './copy.js';
 import { ask, openDialog } from './dialog.js';
 import { form } from './form.js';
@@ -16,17 +17,23 @@ import { newPassword } from './password.js';
 export async function credentials(kind, entity, signal) {
   const list = make('ul.rows');
   const read = async () => {
-    const [{ passwords = [] }, { certificates = [] }] = await Promise.all(
-      ['/passwords', '/certificates'].map((rest) => get(pathOf(kind, entity.id, rest), {}, signal)),
-    );
+    const [{ passwords = [] }, certificates] = await Promise.all([
+      get(pathOf(kind, entity.id, '/passwords'), {}, signal),
+      getAll('/rookery/v1/certificates', 'certificates', { entityId: entity.id }, signal),
+    ]);
     fill(
       list,
       passwords.map((each) => row(t('password'), each.id, `/passwords/${each.id}`, each)),
-      certificates.map((each) => row(t('certificate'), each.fingerprint, `/certificates/${each.fingerprint}`, each)),
+      certificates.map(({ fingerprint, createdTime, details, lastUsedTime, onboarded }) =>
+        row(t('certificate'), fingerprint, `/certificates/${fingerprint}`, { createdAt: createdTime }, [
+          onboarded && make('span.label', t('certificate.onboarded')),
+          certificateFacts(details, [[t('last_used'), when(lastUsedTime)]]),
+        ]),
+      ),
       !passwords.length && !certificates.length && make('li.strong', t('credentials.none')),
     );
   };
-  const row = (title, id, rest, { createdAt }) => {
+  const row = (title, id, rest, { createdAt }, more) => {
     const remove = () =>
       ask({
         title: t('credentials.remove_title'),
@@ -38,13 +45,14 @@ export async function credentials(kind, entity, signal) {
         },
       });
     return make(
-      'li',
+      more ? 'li.tall' : 'li',
       make(
         'div',
         make('span.strong', title),
         ' ',
         make('span.soft', when(createdAt)),
         make('code.cut', { title: id }, id),
+        more,
       ),
       mayEdit() && make('button.button.small', { onclick: remove }, t('remove')),
     );

@@ -4,6 +4,8 @@
 import { fill, make } from '../dom.js';
 import { clock, when } from '../format.js';
 import { t } from '../i18n.js';
+import { segments } from './form.js';
+import { LiveTree } from './live_tree.js';
 import { failure } from './notice.js';
 import { messageDetails, preview } from './payload.js';
 import { keepFollowing } from './stream.js';
@@ -13,11 +15,11 @@ const DRAWN_EVERY_MS = 250;
 
 /**
  * A view of the messages of a registry or broker that match a filter. It ends with the signal. `names` has those of devices
- * by their ids, as far as they are known.
+ * by their ids, as far as they are known. With `deviceId` it shows what that device is sent.
  */
-export function feed({ spaceId, filter, moreFilters, signal, names = new Map() }) {
+export function feed({ spaceId, filter, moreFilters, deviceId, signal, names = new Map() }) {
   const view = new Feed(names);
-  view.run({ spaceId, filter, moreFilters }, signal);
+  view.run({ spaceId, filter, moreFilters, deviceId }, signal);
   return view.node;
 }
 
@@ -36,10 +38,25 @@ class Feed {
       { 'aria-pressed': 'false', onclick: () => this.hold(!this.paused) },
       t('feed.pause'),
     );
-    const clear = make('button.button.small', { onclick: () => this.list.replaceChildren() }, t('feed.clear'));
+    this.tree = new LiveTree(names);
+    const empty = () => {
+      this.list.replaceChildren();
+      this.tree.clear();
+    };
+    const clear = make('button.button.small', { onclick: empty }, t('feed.clear'));
+    const views = segments({
+      label: t('payload.form'),
+      options: ['list', 'tree'].map((key) => [key, t(`feed.view.${key}`)]),
+      value: 'list',
+      onchange: (view) => {
+        [this.list.hidden, this.tree.node.hidden] = [view !== 'list', view !== 'tree'];
+        this.tree.draw();
+      },
+    });
     this.list = make(names.size ? 'ol.feed.named' : 'ol.feed', { 'aria-label': t('feed') });
     this.trouble = make('div');
-    this.node = make('div', make('div.bar.firm', this.count, this.pause, clear), this.trouble, this.list);
+    const bar = make('div.bar.firm', this.count, views, this.pause, clear);
+    this.node = make('div', bar, this.trouble, this.list, this.tree.node);
   }
 
   run(query, signal) {
@@ -59,6 +76,7 @@ class Feed {
       if (!message) continue;
       this.seen += 1;
       this.waiting.push(message);
+      this.tree.take(message);
     }
     if (this.waiting.length > ROWS_MAX) this.waiting.splice(0, this.waiting.length - ROWS_MAX);
   }
@@ -71,6 +89,7 @@ class Feed {
     const text = counted.join(' · ');
     if (this.count.textContent !== text) this.count.textContent = text;
     if (this.paused || !this.waiting.length) return;
+    this.tree.draw();
     this.list.prepend(
       ...this.waiting
         .splice(0)

@@ -10,15 +10,20 @@ import { command, quoted } from './copy.js';
 import { icon } from './icons.js';
 import { failure } from './notice.js';
 import { poll } from './poll.js';
+import { CA_FILE, serverAuthority, serverAuthorityButton } from './server_authority.js';
 
 const TOPIC = '$me/device/events';
 const SAMPLE = '21.5';
 
-/** The command of mosquitto that sends a message as the device. */
-export function publishCommand(device, password) {
+/** The command of mosquitto that sends a message as the device. It brings the server's CA with it, if there is one. */
+export function publishCommand(device, password, authority) {
   const host = location.hostname.replace(/^\[|\]$/g, '');
   const login = password ? `-u ${quoted(device.id)} -P ${quoted(password)}` : '--cert device.pem --key device.key';
-  return `mosquitto_pub -h ${host} -p ${mqttsPort} --cafile ca.pem \\\n  ${login} \\\n  -q 1 -t '${TOPIC}' -m ${SAMPLE}`;
+  const trust = authority ? `--cafile ${CA_FILE}` : '--capath /etc/ssl/certs';
+  const write = authority
+    ? `printf '%s\\n' ${authority.trim().split(/\r?\n/).map(quoted).join(' ')} > ${CA_FILE}\n`
+    : '';
+  return `${write}mosquitto_pub -h ${host} -p ${mqttsPort} ${trust} \\\n  ${login} \\\n  -q 1 -t '${TOPIC}' -m ${SAMPLE}`;
 }
 
 /** Shows the command, and waits until the device has sent something. `arrived` is called then. */
@@ -55,13 +60,16 @@ export function firstMessage({ device, password, signal, arrived }) {
     }
   };
   const send = make('button.button.small', { onclick: publish }, t('first.send'));
-  return make(
-    'div.stack.tight',
-    make('p', t('first.command')),
-    command(publishCommand(device, password)),
-    make('p.hint', t('first.ca')),
-    state,
-    trouble,
-    send,
+  const typed = make('div.stack.tight.typed');
+  serverAuthority().then(
+    (authority) =>
+      fill(
+        typed,
+        command(publishCommand(device, password, authority)),
+        make('p.hint', t(authority ? 'first.ca' : 'first.own_ca')),
+        authority && serverAuthorityButton(),
+      ),
+    (error) => fill(typed, failure(error)),
   );
+  return make('div.stack.tight', make('p', t('first.command')), typed, state, trouble, send);
 }

@@ -54,7 +54,8 @@ class Steps {
     fill(this.bodies[0], make('p.strong', nameOf(registry)));
     const act = async ({ name }) => this.showMessage(await createDevice({ registryId: registry.id, name }));
     const name = field({ label: t('name'), name: 'name', value: 'pump-1', hint: t('name.hint') });
-    this.show('device', form({ action: t('new_device.create'), act }, name));
+    const byAuthority = make('a', { href: pageOf('registry', registry.id) }, t('steps.by_authority'));
+    this.show('device', form({ action: t('new_device.create'), act }, name), make('p.hint.other-way', byAuthority));
   }
 
   showMessage({ device, password }) {

@@ -5,7 +5,7 @@ import { t } from '../i18n.js';
 import { failure } from './notice.js';
 
 /** A labelled field. `name` is that of the field in the request, by which the server complains. */
-export function field({ label, name, hint, control, ...attributes }) {
+export function field({ label, name, hint = '', control = null, ...attributes }) {
   const id = freshId();
   const input = control ?? make('input', { type: 'text', autocomplete: 'off', spellcheck: 'false', ...attributes });
   input.id = id;
@@ -47,7 +47,7 @@ export function segments({ label, options, value, onchange }) {
 }
 
 /** A form that does something when it is sent. `act` gets its values by name. */
-export function form({ action, act, cancel, inline = false }, ...content) {
+export function form({ action, act, cancel = null, inline = false }, ...content) {
   const place = make('div');
   const button = make('button.button.primary', { type: 'submit' }, action);
   const buttons = make('div.actions', cancel && make('button.button', { onclick: cancel }, t('cancel')), button);

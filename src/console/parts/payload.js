@@ -4,6 +4,7 @@ import { decoded, sizeOf, textOf } from '../bytes.js';
 import { make } from '../dom.js';
 import { bytes, exact } from '../format.js';
 import { t } from '../i18n.js';
+import { parse, written } from '../json.js';
 import { segments } from './form.js';
 import { facts } from './table.js';
 
@@ -26,7 +27,7 @@ function asHex(data) {
 
 function asJson(text) {
   try {
-    return JSON.stringify(JSON.parse(text), null, 2);
+    return written(parse(text), '  ');
   } catch {
     return undefined;
   }

@@ -10,14 +10,15 @@ import { ask, openDialog } from './dialog.js';
 import { failure } from './notice.js';
 import { messageDetails, preview } from './payload.js';
 import { live } from './poll.js';
+import { subscriptionsButton } from './session_rows.js';
 import { empty, table } from './table.js';
 
 /** @typedef {{messages: number, bytes: number, oldestAt?: string, dropped: number}} Queue */
 /** @typedef {{sessionId: string, offlineSince?: string, expiresAt?: string, partition: number, queue?: Queue}} Kept */
 /** @typedef {{entityType: string, entityId: string, entityName: string}} Owner */
-/** @typedef {Owner & {clientId: string, persistence: Kept}} Session */
+/** @typedef {Owner & {id: string, clientId: string, subscriptions: number, persistence: Kept}} Session */
 /** @typedef {import('./groups.js').Group} Group */
-/** @typedef {{sessions: Session[], groups: Group[], hasMore: boolean, silent: number[], isStale: boolean}} Found */
+/** @typedef {{sessions: Session[], groups: Group[], hasMore: boolean, next?: string, silent: number[], isStale: boolean}} Found */
 /** @typedef {{topic: string, payload: string, at: string}} Message */
 /** @typedef {() => Promise<void>} Refresh */
 
@@ -28,14 +29,14 @@ const PEEKED = 50;
 /**
  * The offline sessions by their ids, or the queues by their sizes.
  * @param {'offline' | 'queues'} view
- * @param {{entityId?: string, prefix?: string}} conditions
+ * @param {{entityId?: string, prefix?: string, pageToken?: string}} conditions
  * @param {AbortSignal} signal
  * @returns {Promise<Found>}
  */
-export async function findKept(view, { entityId, prefix = '' }, signal) {
+export async function findKept(view, { entityId, prefix = '', pageToken }, signal) {
   const [path, query] =
     view === 'offline'
-      ? ['sessions', { offline: true, entityId, clientIdPrefix: prefix, pageSize: SHOWN }]
+      ? ['sessions', { offline: true, entityId, clientIdPrefix: prefix, pageSize: SHOWN, pageToken }]
       : ['queues', { entityId, limit: prefix ? 1000 : SHOWN + 1 }];
   /** @type {{sessions: Session[], groups?: Group[], nextPageToken?: string, silentPartitions?: number[]}} */
   const answer = await get(`/rookery/v1/${path}`, query, signal);
@@ -47,7 +48,8 @@ export async function findKept(view, { entityId, prefix = '' }, signal) {
   return {
     sessions: meant.slice(0, SHOWN),
     groups,
-    hasMore: Boolean(nextPageToken) || meant.length + groups.length > SHOWN,
+    hasMore: meant.length + groups.length > SHOWN,
+    next: nextPageToken,
     silent: [...new Set([...silentPartitions, ...unknown])],
     isStale: Boolean(staleSince),
   };
@@ -78,6 +80,7 @@ export function keptTable(view, { sessions, groups, hasMore, silent, isStale }, 
     { title: t('queue.left'), cell: ({ persistence }) => when(persistence.offlineSince, t('queue.connected')) },
     { title: t('queue.expires'), kind: 'wide', cell: ({ persistence }) => when(persistence.expiresAt) },
   ];
+  if (view === 'offline') columns.push({ title: t('session.reads'), kind: 'plain', cell: subscriptionsButton });
   if (mayEdit()) columns.push({ title: t('action'), kind: 'act', cell: (session) => actions(session, refresh) });
   const nothing = t(isSearch ? 'sessions.none_found' : `sessions.${view}.none`);
   const isEmpty = !silent.length && !groups.length;

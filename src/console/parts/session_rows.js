@@ -1,10 +1,43 @@
 // Sessions of clients, as a list and as rows of a table, and the way to end one.
 
-import { change } from '../api.js';
+import { change, get } from '../api.js';
 import { fill, make } from '../dom.js';
-import { when } from '../format.js';
+import { number, when } from '../format.js';
 import { t } from '../i18n.js';
-import { ask } from './dialog.js';
+import { ask, openDialog } from './dialog.js';
+import { failure } from './notice.js';
+import { facts } from './table.js';
+
+/** A button that shows the subscriptions of a session, and what waits for its client. */
+export function subscriptionsButton({ id, clientId, subscriptions: n }) {
+  const place = make('div.stack');
+  const options = ({ qos, noLocal, retainAsPublished, identifier }) =>
+    [`QoS ${qos}`, noLocal && 'No Local', retainAsPublished && 'Retain As Published', identifier && `ID ${identifier}`]
+      .filter(Boolean)
+      .join(' · ');
+  const draw = ({ session, subscriptions, queues }) =>
+    fill(
+      place,
+      make(
+        'ul.rows',
+        subscriptions.map((each) => make('li', make('code', each.filter), make('span.soft', options(each)))),
+        !subscriptions.length && make('li.soft', t('session.no_subscriptions')),
+      ),
+      facts([
+        ['MQTT', session.mqttVersion],
+        [t('address'), session.address],
+        [t('node'), session.node],
+        [t('session.persistent'), session.persistence && t('yes')],
+        [t('group.in_flight'), queues && number(queues.inFlightMessages)],
+        [t('sessions.waiting'), queues && number(queues.queuedMessages)],
+      ]),
+    );
+  const open = () => {
+    openDialog(t('session.subscriptions_of', { client: clientId || id }), () => fill(place), { wide: true });
+    get(`/rookery/v1/sessions/${encodeURIComponent(id)}`).then(draw, (error) => fill(place, failure(error)));
+  };
+  return make('button.link', { onclick: open, 'data-key': id }, t('session.subscriptions', { n }));
+}
 
 /** A button that ends a session after a question. */
 export function endButton(session, ended) {
@@ -37,6 +70,8 @@ export function sessionRows(sessions, mayEnd) {
             'span.soft',
             `MQTT ${session.mqttVersion} · ${session.address} · ${session.node} · `,
             when(session.connectedAt),
+            ' · ',
+            subscriptionsButton(session),
           ),
         ),
         mayEnd && endButton(session),

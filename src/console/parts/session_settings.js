@@ -24,6 +24,7 @@ import { facts } from './table.js';
 /** @typedef {{node: HTMLElement, changed: () => number | undefined}} Amount */
 
 const FOREVER_S = 2 ** 32 - 1;
+const MAILBOX_S_MAX = 30 * 86400;
 
 /** @type {[number, string][]} */
 const SECONDS = [
@@ -87,6 +88,33 @@ export async function sessionSettings(kind, id, signal) {
     'section.card',
     make('h2', t('persistent')),
     settings.sessionExpiryS > 0 ? facts(kept) : make('p.soft', t('persistent.off')),
+    mayEdit() && make('div.actions.start', button),
+  );
+}
+
+/**
+ * Whether plain publishes to the `commands` of a registry's devices wait for them.
+ * @param {string} id
+ * @param {AbortSignal} signal
+ */
+export async function mailboxSettings(id, signal) {
+  const path = `/rookery/v1/spaces/${encodeURIComponent(id)}/settings`;
+  const { mailboxS = 0 } = await get(path, {}, signal);
+  /** @param {() => void} close */
+  const build = (close) => {
+    const deadline = amount('mailboxS', t('command.deadline'), mailboxS, { units: TIME.units, most: MAILBOX_S_MAX }, 0);
+    const act = async () => {
+      await change('PATCH', path, { mailboxS: deadline.changed() });
+      close();
+      await show();
+    };
+    return form({ action: t('save'), cancel: close, act }, deadline.node, make('p.hint', t('mailbox.hint')));
+  };
+  const button = make('button.button', { onclick: () => openDialog(t('mailbox'), build) }, t('mailbox.change'));
+  return make(
+    'section.card',
+    make('h2', t('mailbox')),
+    mailboxS ? make('p', t('mailbox.on', { time: time(mailboxS) })) : make('p.soft', t('mailbox.off')),
     mayEdit() && make('div.actions.start', button),
   );
 }

@@ -34,12 +34,15 @@ function pages() {
     ['registries', 'registries', true],
     ['brokers', 'brokers', true],
     ['messages', 'messages', mayEdit()],
+    ['topics', 'topics', mayEdit()],
     ['sessions', 'sessions', true],
     ['groups', 'groups', true],
     ['outputs', 'outputs', true],
     ['refused', 'refused', maySeeCluster()],
+    ['certificates', 'certificates', true],
     ['cluster', 'cluster', maySeeCluster()],
     ['access', 'access', mayAdminister()],
+    ['audit', 'audit', mayAdminister()],
   ].filter(([, , allowed]) => allowed);
 }
 

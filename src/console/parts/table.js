@@ -4,11 +4,12 @@ import { make } from '../dom.js';
 
 /**
  * `columns` are `{title, cell(entry), kind}`; the kind `number` stands to the right, `main` is the name of the row,
- * `wide` is left out where there is little room, and `plain` says by itself what it is.
+ * `wide` is left out where there is little room, and `plain` says by itself what it is. `head` stands in
+ * place of the title, and `sorted` says in which direction the rows follow the column.
  */
 export function table(caption, columns, entries) {
-  const head = columns.map(({ title, kind }) =>
-    make(`th${kind ? `.${kind}` : ''}`, { role: 'columnheader', scope: 'col' }, title),
+  const head = columns.map(({ title, kind, head: content, sorted }) =>
+    make(`th${kind ? `.${kind}` : ''}`, { role: 'columnheader', scope: 'col', 'aria-sort': sorted }, content ?? title),
   );
   return make(
     'table',

@@ -1,0 +1,210 @@
+// Who has changed what. The records of one call, such as those of `rookery apply`, are one row.
+
+import { get } from '../api.js';
+import { fill, make } from '../dom.js';
+import { when } from '../format.js';
+import { t } from '../i18n.js';
+import { KINDS, pageOf } from '../kinds.js';
+import { field, form } from '../parts/form.js';
+import { silent } from '../parts/log.js';
+import { deviceNames } from '../parts/names.js';
+import { failure } from '../parts/notice.js';
+import { pager } from '../parts/pager.js';
+import { keepingFocus } from '../parts/poll.js';
+import { link, note } from '../router.js';
+
+/**
+ * @typedef {object} Entry
+ * @property {string} at
+ * @property {string} eventType
+ * @property {string} subjectId
+ * @property {string} subjectName
+ * @property {string} resourceId
+ * @property {string} resourceName
+ * @property {string} requestId
+ * @property {string} address
+ * @property {string} error
+ * @property {number} code
+ * @property {number} leftOut
+ */
+/** @typedef {{first: Entry[], deeds: Map<string, number>, count: number, failed: number, node?: HTMLElement}} Call */
+/** @typedef {{token: string, skip: number}} Place A page may begin within an answer. */
+
+const [ROWS, READ_MAX, READS_MAX, FOLDED_SHOWN] = [50, 1000, 200, 10];
+const FILTERS = ['subjectId', 'resourceId', 'eventType', 'since', 'until', 'failed', 'requestId'];
+const START = { token: '', skip: 0 };
+
+/** @param {{query: URLSearchParams, signal: AbortSignal}} page */
+export async function audit({ query, signal }) {
+  let wanted = Object.fromEntries(FILTERS.map((key) => [key, query.get(key) ?? '']));
+  const [list, foot] = [make('ul.log'), make('div')];
+  let reading = new AbortController();
+  /** @param {Place[]} trail */
+  const show = async (trail) => {
+    reading.abort();
+    reading = new AbortController();
+    const both = AbortSignal.any([signal, reading.signal]);
+    const pages = readPage(wanted, trail.at(-1), both);
+    /** @param {IteratorResult<Found, Found>} step */
+    const draw = ({ value: { calls, next, silentNodes }, done }) => {
+      const rows = calls.map((call) => (call.node = callRow(call)));
+      fill(list, silent(silentNodes), rows, !rows.length && make('li.soft', t('audit.none')));
+      keepingFocus(() => fill(foot, done ? pager(trail, next, turn) : make('p.hint', t('audit.reading'))));
+      if (done) nameDevices(list, both);
+      return done;
+    };
+    // The page is there with the first answer; a call with thousands of records is counted meanwhile.
+    const rest = async () => {
+      while (!draw(await pages.next()));
+    };
+    if (!draw(await pages.next())) rest().catch(fail);
+  };
+  /** @param {Error} error */
+  const fail = (error) => error.name !== 'AbortError' && fill(foot, failure(error));
+  /** @type {(trail: Place[]) => Promise<unknown>} */
+  const turn = (trail) => show(trail).then(() => scrollTo(0, 0), fail);
+  /** @param {Record<string, string>} values */
+  const act = (values) => {
+    wanted = { ...values, requestId: wanted.requestId };
+    note('audit', wanted);
+    return show([START]);
+  };
+  /** @type {(name: string, label: string, more?: object) => HTMLElement} */
+  const filter = (name, label, more) => field({ label, name, value: wanted[name], ...more });
+  const failed = make('input', { type: 'checkbox', name: 'failed', value: 'true', checked: Boolean(wanted.failed) });
+  const filters = form(
+    { action: t('audit.find'), act },
+    filter('subjectId', t('audit.subject'), { placeholder: t('audit.name_or_id') }),
+    filter('resourceId', t('audit.resource'), { placeholder: t('audit.name_or_id') }),
+    filter('eventType', t('action'), { placeholder: 'delete device' }),
+    filter('since', t('audit.since'), { type: 'datetime-local' }),
+    filter('until', t('audit.until'), { type: 'datetime-local' }),
+    make('label.check', failed, t('audit.failed')),
+  );
+  filters.classList.add('filters');
+  await show([START]);
+  return make(
+    'section',
+    make('h1', t('nav.audit')),
+    make('p.lead', t('audit')),
+    filters,
+    wanted.requestId && make('p', t('audit.one_call'), ' ', make('a', { href: link('audit') }, t('audit.all_calls'))),
+    make('section.card', list, foot),
+  );
+}
+
+/** @typedef {{calls: Call[], next?: Place, silentNodes: string[]}} Found */
+
+/**
+ * Yields what it has so far, and returns the whole page.
+ * @param {Record<string, string>} wanted
+ * @param {Place} place
+ * @param {AbortSignal} signal
+ * @returns {AsyncGenerator<Found, Found>}
+ */
+async function* readPage(wanted, { token, skip }, signal) {
+  const [since, until] = [wanted.since, wanted.until].map((time) =>
+    Date.parse(time) ? new Date(time).toISOString() : '',
+  );
+  const filters = { ...wanted, since, until, eventType: eventTypeOf(wanted.eventType) };
+  /** @type {Map<unknown, Call>} */
+  const calls = new Map();
+  for (let reads = 1; ; reads += 1) {
+    const limit = reads === 1 ? Math.min(skip + ROWS, READ_MAX) : READ_MAX;
+    /** @type {{records: Entry[], nextPageToken: string, silentNodes: string[]}} */
+    const answer = await get('/rookery/v1/auditRecords', { ...filters, limit, pageToken: token }, signal);
+    /** @type {(next?: Place) => Found} */
+    const found = (next) => ({ calls: [...calls.values()], next, silentNodes: answer.silentNodes });
+    let last;
+    for (const [at, record] of answer.records.entries()) {
+      if (at < skip) continue;
+      const key = record.requestId && !wanted.requestId ? `${record.subjectId} ${record.requestId}` : record;
+      if (!calls.has(key) && calls.size === ROWS) return found({ token, skip: at });
+      if (!calls.has(key)) calls.set(key, { first: [], deeds: new Map(), count: 0, failed: 0 });
+      last = calls.get(key);
+      last.count += 1;
+      last.failed += record.code ? 1 : 0;
+      last.deeds.set(record.eventType, (last.deeds.get(record.eventType) ?? 0) + 1);
+      if (last.first.length < FOLDED_SHOWN) last.first.push(record);
+    }
+    [token, skip] = [answer.nextPageToken, 0];
+    if (!token) return found();
+    if ((calls.size === ROWS && last?.count === 1) || reads === READS_MAX) return found({ token, skip });
+    yield found();
+  }
+}
+
+/**
+ * `CreateDevice` or `TokenService.Create` as words.
+ * @param {string} eventType
+ */
+const deed = (eventType) =>
+  eventType
+    .replace(/(\w+)Service\.([A-Z][a-z]+)$/, '$2$1')
+    .split('.')
+    .at(-1)
+    .replace(/(?<=[a-z])[A-Z]/g, ' $&')
+    .toLowerCase();
+
+// Their records are named `NounService.Verb`.
+const SERVICES = /^(\w+) (token|command|twin|authority|output|session|queue|node|message)$/;
+
+/**
+ * The way back: people search by the words that they see.
+ * @param {string} words
+ */
+const eventTypeOf = (words) => words.trim().toLowerCase().replace(SERVICES, '$2service.$1').replaceAll(' ', '');
+
+/**
+ * What a record is about; with a link if there is a page for it.
+ * @param {Entry} record
+ */
+function resource({ eventType, resourceId, resourceName }) {
+  const words = deed(eventType).replace(/ (command|twin)$/, ' device');
+  const kind = Object.keys(KINDS).find((each) => words.includes(each));
+  const isBare = kind === 'device' && !resourceName;
+  const id = make('code', { title: resourceId, 'data-device': isBare && resourceId }, resourceName || resourceId);
+  return kind && resourceId ? make('a', { href: pageOf(kind, resourceId) }, id) : id;
+}
+
+/**
+ * @param {HTMLElement} list
+ * @param {AbortSignal} signal
+ */
+async function nameDevices(list, signal) {
+  const bare = [...list.querySelectorAll('code')].filter(({ dataset }) => dataset.device);
+  const names = await deviceNames(
+    bare.map(({ title }) => title),
+    signal,
+  );
+  for (const node of bare) node.textContent = names.get(node.title) ?? node.title;
+}
+
+/** @param {Entry} record */
+const what = (record) => [
+  deed(record.eventType),
+  ' ',
+  resource(record),
+  record.error && ` ${record.error}`,
+  record.leftOut > 0 && make('span.soft', ` ${t('audit.left_out', { n: record.leftOut })}`),
+];
+
+/** @param {Call} call */
+function callRow({ first, deeds, count, failed, node }) {
+  const [{ at, subjectName, subjectId, address, requestId }] = first;
+  const who = [make('span.strong', subjectName || subjectId || t('audit.unknown')), ' '];
+  const where = address && make('span.soft', ` ${address}`);
+  /** @param {HTMLElement} content */
+  const row = (content) => make(`li${failed ? '.warn' : ''}`, make('span.soft', when(at)), content);
+  if (count === 1) return row(make('span', who, what(first[0]), where));
+  const counted = [...deeds].map(([type, n]) => t('audit.times', { what: deed(type), n })).join(', ');
+  return row(
+    make(
+      'details',
+      { open: Boolean(node?.querySelector('details[open]')) },
+      make('summary', who, t('audit.folded', { n: count }), ': ', counted, where),
+      first.map((record) => make('p', what(record))),
+      count > first.length && make('a', { href: link('audit', { requestId }) }, t('audit.show_all', { n: count })),
+    ),
+  );
+}

@@ -1,0 +1,208 @@
+// The stored messages of a registry or broker, as a tree that is read as it is opened.
+
+import { change, get } from '../api.js';
+import { fill, make } from '../dom.js';
+import { when } from '../format.js';
+import { t } from '../i18n.js';
+import { nameOf, spaces } from '../kinds.js';
+import { ask } from '../parts/dialog.js';
+import { choice, field, form, mistake } from '../parts/form.js';
+import { deviceNames } from '../parts/names.js';
+import { failure, say } from '../parts/notice.js';
+import { messageDetails, preview } from '../parts/payload.js';
+import { empty } from '../parts/table.js';
+import { note } from '../router.js';
+
+/** @typedef {import('../parts/readings.js').Message} Message */
+
+const PATH = '/rookery/v1/messages';
+const [PAGE_SIZE, ROWS, READS_MAX] = [100, 50, 20];
+// Sorts behind every other character.
+const LAST = '\u{10ffff}';
+
+/** @param {{query: URLSearchParams, signal: AbortSignal}} page */
+export async function topics({ query, signal }) {
+  const all = (await Promise.all([spaces('registry', signal), spaces('broker', signal)])).flat();
+  const heading = make('h1', t('nav.topics'));
+  if (!all.length) return make('section', heading, empty(t('topics.none'), t('messages.no_space_text')));
+  const place = make('div');
+  const first = all.find(({ id }) => id === query.get('space')) ?? all[0];
+  /** @param {{space: string, below: string}} values */
+  const show = async ({ space, below }) => {
+    const root = below.trim().replace(/\/#?$|^#$/, '');
+    if (/[+#]/.test(root)) throw mistake('below', t('topics.no_wildcards'));
+    note('topics', { space, below: root });
+    const tree = new StoredTree(space, signal);
+    fill(place, tree.node);
+    await tree.begin(root);
+  };
+  const below = make('input', {
+    type: 'text',
+    value: query.get('below') ?? '',
+    autocomplete: 'off',
+    spellcheck: 'false',
+  });
+  const select = choice(
+    all.map((each) => [each.id, nameOf(each)]),
+    first.id,
+    {
+      onchange: () => {
+        below.value = '';
+        controls.requestSubmit();
+      },
+    },
+  );
+  const controls = form(
+    { action: t('messages.watch'), inline: true, act: show },
+    field({ label: t('messages.space'), name: 'space', control: select }),
+    field({ label: t('topics.below'), name: 'below', control: below }),
+  );
+  await show({ space: first.id, below: below.value });
+  return make('section', heading, make('p.lead', t('topics.lead')), controls, place);
+}
+
+class StoredTree {
+  /**
+   * @param {string} spaceId
+   * @param {AbortSignal} signal
+   */
+  constructor(spaceId, signal) {
+    this.spaceId = spaceId;
+    this.signal = signal;
+    this.root = make('ul.tree', { 'aria-label': t('nav.topics'), tabindex: '-1' });
+    this.detail = make('div.detail', make('p.soft', t('topics.choose')));
+    this.node = make('div.explorer', make('div', this.root), this.detail);
+  }
+
+  /** @param {string} root */
+  async begin(root) {
+    await this.extend(this.root, root && `${root}/`, '', new Set());
+    if (!this.root.firstChild) this.node.replaceWith(empty(t('topics.none'), t('topics.none_text')));
+    if (this.root.childElementCount === 1) this.root.querySelector('details')?.setAttribute('open', '');
+  }
+
+  /**
+   * Adds the next rows of one level.
+   * @param {HTMLElement} list
+   * @param {string} prefix empty, or with a slash at its end
+   * @param {string} after
+   * @param {Set<string>} branches those that the list has
+   */
+  async extend(list, prefix, after, branches) {
+    /** @type {HTMLElement[]} */
+    const rows = [];
+    /** @type {Map<string, HTMLElement>} */
+    const titles = new Map();
+    let [pageToken, reads] = [after, 0];
+    do {
+      const query = { spaceId: this.spaceId, filter: prefix && `${prefix}#`, pageSize: PAGE_SIZE, pageToken };
+      /** @type {{messages: Message[], nextPageToken: string}} */
+      const { messages, nextPageToken } = await get(PATH, query, this.signal);
+      pageToken = nextPageToken;
+      for (const message of messages) {
+        const isOwn = !message.topic.startsWith(prefix);
+        // `a/#` matches `a`, which the level above shows.
+        if (isOwn && list !== this.root) continue;
+        const [level, ...deeper] = isOwn ? [message.topic] : message.topic.slice(prefix.length).split('/');
+        if (!deeper.length) rows.push(this.leaf(level, message));
+        else if (!branches.has(level)) {
+          branches.add(level);
+          titles.set(level, make('summary', level || '""'));
+          rows.push(this.branch(titles.get(level), `${prefix}${level}/`));
+        }
+        // The token is the last topic. So the rest of a branch can be passed over, however large it is.
+        if (deeper.length && message.topic === nextPageToken) pageToken = `${prefix}${level}/${LAST}`;
+      }
+    } while (pageToken && rows.length < ROWS && ++reads < READS_MAX);
+    list.append(...rows);
+    if (pageToken) list.append(this.more(() => this.extend(list, prefix, pageToken, branches)));
+    if (prefix === '$devices/')
+      deviceNames([...titles.keys()], this.signal).then((names) =>
+        names.forEach((name, id) => fill(titles.get(id), name, ' ', make('code.soft', id))),
+      );
+    return rows;
+  }
+
+  /** @param {() => Promise<HTMLElement[]>} extend */
+  more(extend) {
+    const button = make('button.button.small', t('topics.more'));
+    const row = make('li', button);
+    const onclick = async () => {
+      const [first] = await extend();
+      row.remove();
+      /** @type {HTMLElement} */ (first?.querySelector('summary, button') ?? this.root).focus();
+    };
+    button.addEventListener('click', () => onclick().catch((error) => this.fail(row, error)), { once: true });
+    return row;
+  }
+
+  /**
+   * @param {HTMLElement} place
+   * @param {Error} error
+   */
+  fail(place, error) {
+    if (!this.signal.aborted) fill(place, failure(error));
+  }
+
+  /**
+   * @param {HTMLElement} title
+   * @param {string} prefix
+   */
+  branch(title, prefix) {
+    const list = make('ul');
+    const details = make('details', title, list);
+    const row = make('li', details);
+    // `a/#` would take `a` too, which is a row of its own.
+    const onclick = () => this.remove(`${prefix}+/#`, t('topics.delete_all_text', { topic: prefix }), row);
+    const open = async () => {
+      const rows = await this.extend(list, prefix, '', new Set());
+      if (rows.length === 1) rows[0].querySelector('details')?.setAttribute('open', '');
+      else details.append(make('button.quiet.hint', { onclick }, t('topics.delete_all', { topic: prefix })));
+    };
+    details.addEventListener('toggle', () => open().catch((error) => this.fail(list, error)), { once: true });
+    return row;
+  }
+
+  /**
+   * @param {string} level
+   * @param {Message} message
+   */
+  leaf(level, message) {
+    const { topic } = message;
+    const parts = [make('span.strong', level || '""'), make('span.preview', preview(message))];
+    const button = make('button.leaf', parts, make('span.hint', when(message.at)));
+    const row = make('li', button);
+    const onclick = () => this.remove(topic, t('topics.delete_text', { topic }), row);
+    button.addEventListener('click', () => {
+      this.root.querySelector('[aria-current]')?.removeAttribute('aria-current');
+      button.setAttribute('aria-current', 'true');
+      const remove = make('button.button.small', { onclick }, t('delete'));
+      fill(this.detail, make('div.head', make('code.strong', topic), remove), messageDetails(message));
+      this.detail.scrollIntoView({ block: 'nearest' });
+    });
+    return row;
+  }
+
+  /**
+   * @param {string} filter
+   * @param {string} text
+   * @param {HTMLElement} row
+   */
+  remove(filter, text, row) {
+    const act = async () => {
+      let [n, more] = [0, true];
+      while (more && !this.signal.aborted) {
+        const answer = await change('DELETE', PATH, undefined, { spaceId: this.spaceId, filter });
+        [n, more] = [n + Number(answer.deleted), answer.more];
+      }
+      row.remove();
+      fill(this.detail, make('p.soft', t('topics.choose')));
+      // When the dialog is gone.
+      setTimeout(() => {
+        say(t('topics.deleted', { n }));
+        this.root.focus({ preventScroll: true });
+      });
+    };
+    ask({ title: t('topics.delete_title'), text, action: t('delete'), act });
+  }
+}

@@ -1,0 +1,125 @@
+// The CAs of a registry, whose devices are let in as they connect.
+
+import { change, get } from '../api.js';
+import { mayAdminister, mayEdit } from '../caller.js';
+import { fill, make } from '../dom.js';
+import { t } from '../i18n.js';
+import { certificateField, certificatesOf } from './certificate.js';
+import { certificateFacts } from './certificate_facts.js';
+import { ask, openDialog } from './dialog.js';
+import { choice, field, form, mistake } from './form.js';
+import { say } from './notice.js';
+import { labels, pairs } from './pairs.js';
+import { serverAuthorityButton } from './server_authority.js';
+
+/**
+ * @typedef {object} Authority
+ * @property {string} name
+ * @property {string} admit
+ * @property {Record<string, string>} labels
+ * @property {number} perMinute
+ * @property {import('./certificate_facts.js').Details} details
+ */
+
+/** @param {string} registryId */
+const pathOf = (registryId) => `/rookery/v1/registries/${encodeURIComponent(registryId)}/authorities`;
+
+/**
+ * Lets the name of a deleted device be onboarded again.
+ * @param {string} registryId
+ * @param {string} name
+ */
+export async function unblock(registryId, name) {
+  await change('POST', `${pathOf(registryId)}:unblock`, { name });
+  // When the dialog is gone.
+  setTimeout(() => say(t('unblock.done', { name })));
+}
+
+/**
+ * @param {string} registryId
+ * @param {AbortSignal} signal
+ */
+export async function authoritiesCard(registryId, signal) {
+  const [path, list] = [pathOf(registryId), make('ul.rows')];
+  const read = async () => {
+    /** @type {{authorities: Authority[]}} */
+    const { authorities } = await get(path, {}, signal);
+    fill(list, authorities.map(row), !authorities.length && make('li.soft', t('authorities.none')));
+  };
+  /** @param {Authority} authority */
+  const row = ({ name, admit, labels: given, perMinute, details }) => {
+    const remove = () =>
+      ask({
+        title: t('authority.remove_title', { name }),
+        text: t('authority.remove_text'),
+        action: t('remove'),
+        act: () => change('DELETE', `${path}/${encodeURIComponent(name)}`).then(read),
+      });
+    const more = [
+      [t('authority.admit'), `${t(`admit.${admit}`)}; ${t('authority.rate', { n: perMinute })}`],
+      [t('labels'), Object.keys(given ?? {}).length > 0 && labels(given)],
+    ];
+    return make(
+      'li.tall',
+      make('div', make('span.strong', name), certificateFacts(details, more)),
+      mayEdit() && make('button.button.small', { onclick: remove, 'data-key': name }, t('remove')),
+    );
+  };
+  /** @param {() => void} close */
+  const unblocking = (close) =>
+    form(
+      {
+        action: t('unblock'),
+        cancel: close,
+        act: (/** @type {{name: string}} */ { name }) => unblock(registryId, name.trim()).then(close),
+      },
+      make('p', t('unblock.text')),
+      field({ label: t('name'), name: 'name' }),
+    );
+  await read();
+  const actions = make(
+    'div.actions.start',
+    mayAdminister() && make('button.button.small', { onclick: () => add(path, read) }, t('authority.add')),
+    mayEdit() &&
+      make('button.button.small', { onclick: () => openDialog(t('unblock.title'), unblocking) }, t('unblock.title')),
+    serverAuthorityButton(),
+  );
+  const hint = mayEdit() && !mayAdminister() && make('p.hint', t('authority.admin_only'));
+  return make('section.card', make('h2', t('authorities')), list, hint, actions);
+}
+
+/**
+ * @param {string} path
+ * @param {() => Promise<void>} added
+ */
+function add(path, added) {
+  const given = pairs({
+    legend: t('labels'),
+    name: 'labels',
+    hint: t('authority.labels_hint'),
+    names: t('label.key'),
+    values: t('label.value'),
+    entries: {},
+    add: t('label.add'),
+  });
+  const admits = ['listed', 'any'].map((key) => [key, t(`admit.${key}`)]);
+  /** @param {() => void} close */
+  const build = (close) => {
+    /** @param {Record<string, string>} values */
+    const act = async ({ name, admit, certificate }) => {
+      if (!certificate.trim()) throw mistake('certificate', t('authority.missing'));
+      await change('POST', path, { name, admit, certificate: certificatesOf(certificate), labels: given.checked() });
+      close();
+      await added();
+    };
+    return form(
+      { action: t('add'), cancel: close, act },
+      make('p.soft', t('authority.text')),
+      field({ label: t('name'), name: 'name', value: 'factory', maxlength: '50' }),
+      certificateField(),
+      field({ label: t('authority.admit'), name: 'admit', control: choice(admits, 'listed'), hint: t('admit.hint') }),
+      given.node,
+    );
+  };
+  openDialog(t('authority.add'), build, { wide: true });
+}

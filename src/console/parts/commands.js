@@ -1,0 +1,166 @@
+// Commands of a device: sending one, and what has become of each.
+
+import { change, get } from '../api.js';
+import { decoded, encodedText, textOf } from '../bytes.js';
+import { fill, make } from '../dom.js';
+import { duration, when } from '../format.js';
+import { knows, pieces, t } from '../i18n.js';
+import { openDialog } from './dialog.js';
+import { choice, field, form } from './form.js';
+import { failure } from './notice.js';
+import { preview } from './payload.js';
+import { keepingFocus, poll } from './poll.js';
+
+/**
+ * @typedef {object} Command
+ * @property {string} id
+ * @property {string} status
+ * @property {boolean} done
+ * @property {number} attempts
+ * @property {string} createdTime
+ * @property {string} [deliveredTime]
+ * @property {string} expiresTime
+ * @property {string} payload
+ * @property {string} reply
+ * @property {string} replacedBy
+ * @property {string} subtopic
+ * @property {string} key
+ * @property {boolean} expectReply
+ */
+
+const EVERY_S = 2;
+const SHOWN = 8;
+const DEADLINES_S = [60, 600, 3600, 6 * 3600, 86400, 7 * 86400, 30 * 86400];
+const TONES = new Map([
+  ['waiting', '.warn'],
+  ['delivered', '.good'],
+  ['succeeded', '.good'],
+  ['failed', '.bad'],
+  ['expired', '.bad'],
+]);
+
+/** @param {string} id of the device */
+export const commandsOf = (id) => `/rookery/v1/devices/${encodeURIComponent(id)}/commands`;
+
+/** The fields of a form for a command. */
+export function commandFields() {
+  const deadlines = DEADLINES_S.map((seconds) => [seconds, duration(seconds)]);
+  return [
+    field({ label: t('payload'), name: 'payload', control: make('textarea', { rows: '4', spellcheck: 'false' }) }),
+    make(
+      'div.amounts',
+      field({ label: t('command.subtopic'), name: 'subtopic', hint: t('command.subtopic_hint') }),
+      field({ label: t('command.deadline'), name: 'expiresInS', control: choice(deadlines, 3600) }),
+    ),
+    field({ label: t('command.key'), name: 'key', hint: t('command.key_hint'), maxlength: '128' }),
+    make('label.check', make('input', { type: 'checkbox', name: 'expectReply' }), t('command.expect')),
+    make('p.hint', t('command.expect_hint')),
+  ];
+}
+
+/**
+ * The request for what was typed into these fields.
+ * @param {Record<string, string>} values
+ */
+export const commandRequest = ({ payload, subtopic, expiresInS, key, expectReply }) => ({
+  payload: encodedText(payload),
+  subtopic: subtopic.trim(),
+  expiresInS: Number(expiresInS),
+  key,
+  expectReply: Boolean(expectReply),
+});
+
+/**
+ * @param {{id: string}} device
+ * @param {AbortSignal} signal
+ */
+export async function commandsCard({ id }, signal) {
+  const [list, trouble] = [make('div'), make('div')];
+  const heading = make('h2', { tabindex: '-1' }, t('commands'));
+  let [shown, showsAll, reads] = ['', false, 0];
+  const read = async () => {
+    const mine = ++reads;
+    /** @type {{commands: Command[]}} */
+    const { commands } = await get(commandsOf(id), {}, signal);
+    const text = JSON.stringify([commands, showsAll]);
+    if (mine !== reads || text === shown) return;
+    shown = text;
+    const rows = commands.slice(0, showsAll ? undefined : SHOWN).map((command) => row(command, cancel));
+    const more = t(showsAll ? 'commands.fewer' : 'commands.all', { n: commands.length });
+    const hadFocus = list.contains(document.activeElement);
+    keepingFocus(() =>
+      fill(
+        list,
+        rows.length ? make('ol.rows.commands', rows) : make('p.soft', t('commands.none')),
+        commands.length > SHOWN && make('button.button.small', { onclick: toggle }, more),
+      ),
+    );
+    if (hadFocus && !list.contains(document.activeElement)) heading.focus({ preventScroll: true });
+  };
+  /** @param {Error} error */
+  const fail = (error) => signal.aborted || fill(trouble, failure(error));
+  const toggle = () => {
+    showsAll = !showsAll;
+    read().catch(fail);
+  };
+  /** @param {Command} command */
+  const cancel = (command) => {
+    trouble.replaceChildren();
+    change('POST', `${commandsOf(id)}/${command.id}:cancel`)
+      .then(read)
+      .catch(fail);
+  };
+  /** @param {() => void} close */
+  const build = (close) => {
+    /** @param {Record<string, string>} values */
+    const act = async (values) => {
+      await change('POST', commandsOf(id), commandRequest(values));
+      close();
+      await read().catch(fail);
+      list.scrollIntoView({ block: 'nearest' });
+    };
+    return form({ action: t('command.submit'), cancel: close, act }, commandFields());
+  };
+  await read();
+  poll(EVERY_S, signal, read);
+  const send = make('button.button.small', { onclick: () => openDialog(t('command.send'), build) }, t('command.send'));
+  return make('section.card', make('header.head', heading, send), trouble, list);
+}
+
+/**
+ * @param {Command} command
+ * @param {(command: Command) => void} cancel
+ */
+function row(command, cancel) {
+  const { id, status, done, attempts, reply } = command;
+  const details = [
+    when(command.createdTime),
+    command.subtopic && make('code', `commands/${command.subtopic}`),
+    command.key && t('command.with_key', { key: command.key }),
+    command.deliveredTime && pieces('command.delivered_at', { time: when(command.deliveredTime) }),
+    !done && command.expectReply && attempts > 0 && t('command.no_reply_yet'),
+    !done && pieces('command.expires_at', { time: when(command.expiresTime) }),
+    done && !attempts && t('command.never_seen'),
+    attempts > 1 && t('refused.attempts', { n: attempts }),
+    command.replacedBy && t('command.replaced', { id: command.replacedBy }),
+    make('code', id),
+  ].filter(Boolean);
+  const word = knows(`command.status.${status}`) ? t(`command.status.${status}`) : status;
+  return make(
+    'li',
+    make(
+      'div',
+      make('p', make(`span.label${TONES.get(status) ?? ''}`, word), ' ', make('code', preview(command))),
+      make(
+        'p.hint',
+        details.map((detail, place) => [place > 0 && ' · ', detail]),
+      ),
+      reply && make('p.reply', make('span.soft', t('command.reply')), ' ', make('code', replyText(reply))),
+    ),
+    status === 'waiting' &&
+      make('button.button.small', { onclick: () => cancel(command), 'data-key': id }, t('command.cancel')),
+  );
+}
+
+/** @param {string} payload */
+const replyText = (payload) => textOf(decoded(payload)) ?? preview({ payload });

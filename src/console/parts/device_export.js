@@ -1,0 +1,56 @@
+// All devices that match a search, and the file of them.
+
+import { get } from '../api.js';
+import { writeTable } from '../csv.js';
+import { download } from './download.js';
+
+/**
+ * @typedef {object} Summary
+ * @property {string} id
+ * @property {string} name
+ * @property {string} description
+ * @property {string} registryId
+ * @property {string} registryName
+ * @property {Record<string, string>} labels
+ * @property {boolean} online
+ * @property {boolean} presenceUnknown
+ * @property {boolean} disabled
+ * @property {string} [since]
+ */
+
+/**
+ * @param {object} conditions
+ * @param {AbortSignal} signal
+ * @param {(count: number) => void} progress
+ */
+export async function allMatching(conditions, signal, progress) {
+  /** @type {Map<string, Summary>} */
+  const found = new Map();
+  let pageToken = '';
+  do {
+    // Not in the order of the list: one that comes online meanwhile would change its place, and be missed.
+    const query = { ...conditions, order: 'NATURAL', descending: '', pageSize: 1000, pageToken };
+    const answer = await get('/rookery/v1/devices', query, signal);
+    for (const device of answer.devices) found.set(device.id, device);
+    progress(found.size);
+    pageToken = answer.nextPageToken;
+  } while (pageToken);
+  return [...found.values()];
+}
+
+/** @param {Summary[]} devices */
+export function exportDevices(devices) {
+  const keys = [...new Set(devices.flatMap(({ labels }) => Object.keys(labels)))].sort();
+  const head = ['id', 'name', 'description', 'registry', 'online', 'since', 'disabled'];
+  const rows = devices.map((device) => [
+    device.id,
+    device.name,
+    device.description,
+    device.registryName || device.registryId,
+    device.presenceUnknown ? '' : String(device.online),
+    device.since ?? '',
+    String(device.disabled),
+    ...keys.map((key) => (Object.hasOwn(device.labels, key) ? device.labels[key] : '')),
+  ]);
+  download('devices.csv', writeTable([[...head, ...keys.map((key) => `label.${key}`)], ...rows]));
+}
