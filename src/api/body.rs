@@ -27,3 +27,17 @@ pub async fn collect(mut body: Body, bytes_max: usize) -> Result<Bytes, Status> 
         Err(error) => Err(Status::from_error(error)),
     }
 }
+
+/// Larger messages are converted on a blocking thread, because the threads of this runtime renew leases.
+const CONVERTED_AT_ONCE_MAX: usize = 32 * 1024;
+
+/// Works on a message of this size, on a thread of its own if that may take long.
+pub async fn convert<T: Send + 'static>(
+    bytes: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
+    if bytes <= CONVERTED_AT_ONCE_MAX {
+        return Ok(work());
+    }
+    tokio::task::spawn_blocking(work).await.map_err(|_| Status::internal("the conversion failed"))
+}

@@ -49,6 +49,7 @@ impl Consistency {
                 | "rookery.admin.v1.QueueService"
                 | "rookery.admin.v1.SpaceService"
                 | "rookery.admin.v1.BackupService"
+                | "rookery.fleet.v1.HistoryService"
                 | "rookery.outputs.v1.OutputService",
                 _,
             ) => Self::BestEffort,

@@ -44,11 +44,14 @@ pub enum ApiError {
         /// The folder that it is in.
         folder: String,
     },
+    /// A patch has nothing to be merged into.
+    #[error("the stored config is no JSON object: replace it")]
+    NoDocument,
     /// The caller's roles do not allow it.
     #[error("{0}")]
     Denied(String),
     /// The caller's token was revoked during the call.
-    #[error("the token was revoked")]
+    #[error("the token was revoked, or has ended")]
     Revoked,
     /// The node has yet to join or found its cluster, for this reason.
     #[error("this node waits for its cluster: {0}")]
@@ -106,7 +109,7 @@ impl ApiError {
             Self::Invalid(_) => Code::InvalidArgument,
             Self::Rejected(rejection) => code_of_rejection(rejection),
             Self::Publish(error) => code_of_publish_error(error),
-            Self::OperationDone { .. } => Code::FailedPrecondition,
+            Self::OperationDone { .. } | Self::NoDocument => Code::FailedPrecondition,
             Self::OtherFolder { .. } => Code::AlreadyExists,
             Self::Denied(_) => Code::PermissionDenied,
             Self::Revoked => Code::Unauthenticated,
@@ -131,6 +134,8 @@ fn code_of_rejection(rejection: &Rejection) -> Code {
         | Rejection::AliasConflict { .. }
         | Rejection::AliasHidesRule { .. }
         | Rejection::RuleHidden { .. }
+        | Rejection::AuthorityNameTaken { .. }
+        | Rejection::AuthorityTaken { .. }
         | Rejection::TokenTaken => Code::AlreadyExists,
         Rejection::InvalidAlias(_)
         | Rejection::TooManyAliases { .. }
@@ -142,8 +147,13 @@ fn code_of_rejection(rejection: &Rejection) -> Code {
         | Rejection::HasOutput { .. }
         | Rejection::LastAdministrator { .. }
         | Rejection::NotAdmitted(_)
+        | Rejection::NotWaiting { .. }
+        | Rejection::NotOnboarded(_)
         | Rejection::SessionOver { .. } => Code::FailedPrecondition,
-        Rejection::OldRevision { .. } | Rejection::OutputChangedMeanwhile { .. } => Code::Aborted,
+        Rejection::AuthorityDenied { .. } => Code::PermissionDenied,
+        Rejection::OldRevision { .. }
+        | Rejection::OtherVersion { .. }
+        | Rejection::OutputChangedMeanwhile { .. } => Code::Aborted,
         Rejection::EpochOver { .. } | Rejection::PartMissing | Rejection::SpoolFull => Code::Unavailable,
     }
 }
@@ -154,9 +164,13 @@ fn code_of_publish_error(error: &PublishError) -> Code {
         | PublishError::TooLarge { .. }
         | PublishError::PropertiesTooLarge { .. } => Code::InvalidArgument,
         PublishError::NotAllowed { .. } => Code::PermissionDenied,
-        PublishError::RegistryDisabled { .. } | PublishError::OldFormat(_) => Code::FailedPrecondition,
+        PublishError::RegistryDisabled { .. }
+        | PublishError::OldFormat(_)
+        | PublishError::DeviceDisabled { .. } => Code::FailedPrecondition,
         PublishError::NotFound { .. } => Code::NotFound,
-        PublishError::StorageFull { .. } | PublishError::Overloaded => Code::ResourceExhausted,
+        PublishError::StorageFull { .. } | PublishError::Overloaded | PublishError::MailboxFull(_) => {
+            Code::ResourceExhausted
+        }
         PublishError::Unavailable => Code::Unavailable,
     }
 }

@@ -41,6 +41,9 @@ pub trait Publisher: Send + Sync {
         principal: Principal,
         message: ApiMessage<'a>,
     ) -> BoxFuture<'a, Result<PublishReceipt, PublishError>>;
+
+    /// The largest payload that it takes, in bytes.
+    fn payload_bytes_max(&self) -> usize;
 }
 
 /// Why a message was not accepted.
@@ -82,6 +85,12 @@ pub enum PublishError {
         /// The registry.
         registry_id: String,
     },
+    /// The device that would publish is disabled.
+    #[error("device {id} is disabled")]
+    DeviceDisabled {
+        /// Its id.
+        id: String,
+    },
     /// The principal was deleted meanwhile.
     #[error("{id} does not exist")]
     NotFound {
@@ -94,6 +103,9 @@ pub enum PublishError {
         /// Which limit is reached.
         limit: String,
     },
+    /// It would become a command, and there is no room for that.
+    #[error("mailbox: {0}")]
+    MailboxFull(rookery_engine::domain::catalog::Rejection),
     /// The cluster does not write the format that the message needs.
     #[error(transparent)]
     OldFormat(rookery_engine::store::StoreError),

@@ -44,18 +44,22 @@ use tower::ServiceBuilder;
 use super::access::{ANONYMOUS_REQUEST_BYTES_MAX, AccessLayer};
 use super::grpc::access::AccessApi;
 use super::grpc::audit::AuditApi;
+use super::grpc::authority::AuthorityApi;
 use super::grpc::backup::BackupApi;
 use super::grpc::broker::BrokerApi;
 use super::grpc::broker_data::BrokerDataApi;
 use super::grpc::call::Backend;
 use super::grpc::cluster::ClusterApi;
+use super::grpc::command::CommandApi;
 use super::grpc::connection_log::ConnectionLogApi;
+use super::grpc::credential::CredentialApi;
 use super::grpc::device::DeviceApi;
 use super::grpc::device_data::DeviceDataApi;
 use super::grpc::endpoint::EndpointApi;
 use super::grpc::fleet::FleetApi;
 use super::grpc::group::GroupApi;
 use super::grpc::health::HealthApi;
+use super::grpc::history::HistoryApi;
 use super::grpc::iam_token::IamTokenApi;
 use super::grpc::message::MessageApi;
 use super::grpc::node::NodeApi;
@@ -72,11 +76,17 @@ use super::grpc::settings::SettingsApi;
 use super::grpc::space::SpaceApi;
 use super::grpc::status::StatusApi;
 use super::grpc::token::TokenApi;
+use super::grpc::twin::TwinApi;
 use super::headers::HeadersLayer;
 use super::iam::Bearers;
 use super::rest::RestLayer;
 use super::tracing::TraceLayer;
 use super::validate::descriptors;
+use rookery_proto::rookery::devices::v1::authority_service_server::AuthorityServiceServer;
+use rookery_proto::rookery::devices::v1::command_service_server::CommandServiceServer;
+use rookery_proto::rookery::devices::v1::credential_service_server::CredentialServiceServer;
+use rookery_proto::rookery::devices::v1::twin_service_server::TwinServiceServer;
+use rookery_proto::rookery::fleet::v1::history_service_server::HistoryServiceServer;
 
 /// Limits of the API server. Connections as such are limited where they are accepted.
 #[derive(Debug, Clone)]
@@ -231,6 +241,11 @@ fn services(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Resu
         .with(limited!(BackupServiceServer, BackupApi::new(backend.clone())))
         .with(limited!(ConnectionLogServiceServer, ConnectionLogApi::new(backend.clone())))
         .with(limited!(StatusServiceServer, StatusApi::new(backend.clone())))
+        .with(limited!(HistoryServiceServer, HistoryApi::new(backend.clone())))
+        .with(limited!(CommandServiceServer, CommandApi::new(backend.clone())))
+        .with(limited!(TwinServiceServer, TwinApi::new(backend.clone())))
+        .with(limited!(AuthorityServiceServer, AuthorityApi::new(backend.clone())))
+        .with(limited!(CredentialServiceServer, CredentialApi::new(backend.clone())))
         .with(limited!(FleetServiceServer, FleetApi::new(backend.clone())));
     Ok(services)
 }

@@ -43,6 +43,9 @@ impl SessionOpener for ApiSessions {
     ) -> BoxFuture<'_, Result<DuplexStream, ApiError>> {
         Box::pin(async move {
             self.environment.catalog.until_token_sessions().await?;
+            if principal.device().is_some() {
+                self.environment.catalog.until_device_views().await?;
+            }
             let (near, far) = tokio::io::duplex(BUFFER_BYTES);
             let environment = Arc::clone(&self.environment);
             let arbiter = &self.arbiters[self.next.fetch_add(1, Ordering::Relaxed) % self.arbiters.len()];

@@ -112,6 +112,7 @@ fn converted(client: &RefusedClient, with_certificate: bool) -> pb::RefusedClien
             problem: client.cause.problem.to_owned(),
             remedy: client.cause.remedy.to_owned(),
             entity_id: client.entity.clone(),
+            ..fleet::RefusedClient::default()
         }),
         code: client.cause.code.to_owned(),
     }

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use rookery_engine::actors::environment::Environment;
 use rookery_engine::actors::publisher::{self, PublisherError};
-use rookery_engine::domain::catalog::{Refused, Rejection};
+use rookery_engine::domain::catalog::{Limit, Refused, Rejection};
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::store::StoreError;
 
 use crate::api::publish::{ApiMessage, PublishError, PublishReceipt, Publisher};
+use rookery_engine::domain::device_command;
 
 /// The payload size that the published API accepts regardless of the configuration, in bytes.
 const PUBLISHED_BYTES_MAX: usize = 262_144;
@@ -18,6 +19,10 @@ const PUBLISHED_BYTES_MAX: usize = 262_144;
 pub struct MessagePath(pub Arc<Environment>);
 
 impl Publisher for MessagePath {
+    fn payload_bytes_max(&self) -> usize {
+        self.0.settings.payload_bytes_max.max(PUBLISHED_BYTES_MAX)
+    }
+
     fn publish<'a>(
         &'a self,
         principal: Principal,
@@ -30,12 +35,15 @@ impl Publisher for MessagePath {
                     let registry_id = principal.space().as_str().to_owned();
                     return Err(PublishError::RegistryDisabled { registry_id });
                 }
+                Err(Refused::DeviceDisabled) => {
+                    return Err(PublishError::DeviceDisabled { id: principal.id().to_owned() });
+                }
                 Err(Refused::Deleted) => {
                     return Err(PublishError::NotFound { id: principal.id().to_owned() });
                 }
             }
             let ApiMessage { topic, payload, properties, qos, retain } = message;
-            let (bytes, max) = (payload.len(), self.0.settings.payload_bytes_max.max(PUBLISHED_BYTES_MAX));
+            let (bytes, max) = (payload.len(), self.payload_bytes_max());
             if bytes > max {
                 return Err(PublishError::TooLarge { bytes, max });
             }
@@ -61,6 +69,9 @@ fn refused(error: PublisherError, topic: &str) -> PublishError {
         }
         PublisherError::Refused(_) => PublishError::NotAllowed { topic },
         PublisherError::NotStored(error) => not_stored(&error),
+        PublisherError::CommandTooLarge(bytes) => {
+            PublishError::TooLarge { bytes, max: device_command::PAYLOAD_BYTES_MAX }
+        }
         PublisherError::Congested => PublishError::Overloaded,
         PublisherError::QueuesFull => PublishError::StorageFull { limit: error.to_string() },
         PublisherError::Fenced | PublisherError::NotTaken | PublisherError::Closing => {
@@ -74,6 +85,9 @@ fn not_stored(error: &StoreError) -> PublishError {
         StoreError::Overloaded { .. } => PublishError::Overloaded,
         StoreError::OldFormat { .. } => PublishError::OldFormat(error.clone()),
         StoreError::Rejected(Rejection::NotFound { id, .. }) => PublishError::NotFound { id: id.to_string() },
+        StoreError::Rejected(
+            rejection @ Rejection::TooMany { limit: Limit::CommandsPerDevice | Limit::CommandBytes, .. },
+        ) => PublishError::MailboxFull(rejection.clone()),
         StoreError::StorageFull { .. } | StoreError::Rejected(_) => {
             PublishError::StorageFull { limit: error.to_string() }
         }

@@ -195,6 +195,10 @@ settings! {
         outputs_max: u64 = CatalogLimits::default().outputs_max, ANY;
         /// The most that an output may give as the size of its queue.
         output_queue_bytes_max: u64 = CatalogLimits::default().output_queue_bytes_max, QUEUE_BYTES;
+        /// Commands of one device that are not done.
+        commands_per_device_max: u64 = CatalogLimits::default().commands_per_device_max, 0..=10_000;
+        /// Bytes of all commands.
+        command_bytes_max: u64 = CatalogLimits::default().command_bytes_max, ANY;
         /// Bytes of all stored messages.
         permanent_bytes_max: u64 = CatalogLimits::default().permanent_bytes_max, ANY;
         /// API tokens.

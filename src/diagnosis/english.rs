@@ -4,7 +4,7 @@ use rookery_engine::domain::connection_event::{End, MessageFault, Refusal};
 use rookery_engine::domain::timestamp::Timestamp;
 
 use super::message::RefusedMessage;
-use super::sessions::KeptSession;
+use super::sessions::{KeptSession, WaitingCommands};
 use super::words::{Words, minute, short};
 use super::{Finding, Permission, Resemblance, Rival};
 
@@ -40,6 +40,10 @@ pub(super) fn say(finding: &Finding) -> Words {
             ),
             "Have it subscribe to its own topics, such as $me/device/commands/#, or add a topic rule that lets it read \
              this one. Then it must subscribe again.",
+        ),
+        Finding::DeviceDisabled => Words::new(
+            "The device is disabled, so it cannot connect.",
+            "Enable it with `rookery device enable`.",
         ),
         Finding::NoCredential => Words::new(
             "The device has neither a password nor a certificate, so it cannot log in.",
@@ -91,6 +95,17 @@ pub(super) fn kept_session(session: &KeptSession) -> Words {
         format!("{its}, and {waiting} in it; {dropped} {verb} dropped, the last at {}.", time(at)),
         "If more should wait for it, raise device_queue of its registry.",
     )
+}
+
+pub(super) fn waiting_commands(WaitingCommands { count, unsubscribed }: &WaitingCommands) -> Words {
+    let waiting = if *count == 1 { "1 command waits".to_owned() } else { format!("{count} commands wait") };
+    match unsubscribed {
+        None => Words::new(format!("{waiting} for it."), ""),
+        Some(topic) => Words::new(
+            format!("{waiting} because it has no subscription to {}.", short(topic)),
+            "Have it subscribe to $me/device/commands/# with QoS 1.",
+        ),
+    }
 }
 
 pub(super) fn more_sessions(count: usize) -> Words {
@@ -315,6 +330,39 @@ pub(super) fn refusal(refusal: Refusal) -> Option<(&'static str, &'static str)> 
             "the server and its load balancer disagree about the PROXY header",
             "Compare listen.proxies with the settings of the load balancer.",
         ),
-        Refusal::Unnamed => return None,
+        _ => return refused_onboarding(refusal),
+    })
+}
+
+fn refused_onboarding(refusal: Refusal) -> Option<(&'static str, &'static str)> {
+    Some(match refusal {
+        Refusal::DeviceDisabled => {
+            ("the device was disabled", "Enable it. If it is enabled by now, it should come back by itself.")
+        }
+        Refusal::NotListed => (
+            "its CA admits only listed devices, and none has the name in its certificate",
+            "Create a device of that name without a credential, or let the authority admit any.",
+        ),
+        Refusal::NameTaken => (
+            "the device with the name in its certificate has or had another credential",
+            "Give it a certificate that begins later than its last one, or add this one to the device.",
+        ),
+        Refusal::Blocked => (
+            "a device with the name in its certificate was deleted",
+            "If it may come back, run `rookery registry unblock` with that name, and give it a new certificate.",
+        ),
+        Refusal::CertificateDates => (
+            "its certificate has ended, or not begun",
+            "Give it a new certificate, or check the clocks of the server and the CA.",
+        ),
+        Refusal::CertificateName => (
+            "its certificate has no common name that a device can have",
+            "Give it one with a common name of at most 50 letters, digits and . _ : @ -",
+        ),
+        Refusal::OnboardingLimit => (
+            "its authority onboards too many devices at once, or a quota is reached",
+            "It should try again by itself. Otherwise raise per_minute of the authority, or the quota.",
+        ),
+        _ => return None,
     })
 }

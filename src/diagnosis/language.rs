@@ -3,7 +3,7 @@
 use rookery_engine::domain::connection_event::Refusal;
 
 use super::message::RefusedMessage;
-use super::sessions::{KeptSession, notable};
+use super::sessions::{KeptSession, WaitingCommands, notable};
 use super::words::Words;
 use super::{Finding, english, russian};
 
@@ -61,6 +61,17 @@ pub fn with_sessions(mut words: Words, sessions: &[KeptSession], language: Langu
         }
     }
     words
+}
+
+/// Adds the commands that wait for a device, and why.
+pub fn with_commands(words: Words, commands: Option<&WaitingCommands>, language: Language) -> Words {
+    let more = match (commands, language) {
+        (None, _) => return words,
+        (Some(commands), Language::English) => english::waiting_commands(commands),
+        (Some(commands), Language::Russian) => russian::waiting_commands(commands),
+    };
+    let advice = format!("{} {}", words.advice, more.advice);
+    Words::new(format!("{} {}", words.sentence, more.sentence), advice.trim())
 }
 
 /// What is wrong with a refused client, as the rest of a sentence about it, and what to do. `None` if the refusal is

@@ -56,8 +56,12 @@ pub struct DeviceFacts {
     pub registry: String,
     /// Whether the registry is disabled.
     pub is_disabled: bool,
+    /// Whether the device is disabled.
+    pub is_device_disabled: bool,
     /// Whether it has a password or certificate.
     pub has_credential: bool,
+    /// Whether its registry has an authority, which may give it one.
+    pub may_be_onboarded: bool,
     /// Since when it has a session.
     pub online_since: Option<Timestamp>,
     /// The filters that its sessions have.
@@ -89,6 +93,8 @@ pub enum Finding {
         /// What the registry is called.
         registry: String,
     },
+    /// It is disabled.
+    DeviceDisabled,
     /// It has no way to log in.
     NoCredential,
     /// It is online.
@@ -177,7 +183,12 @@ pub fn diagnose(known: &DeviceFacts) -> Finding {
     if known.is_disabled {
         return Finding::RegistryDisabled { registry: known.registry.clone() };
     }
-    if !known.has_credential {
+    if known.is_device_disabled {
+        return Finding::DeviceDisabled;
+    }
+    // A listed device has none until it first connects, which may have been refused.
+    let awaits_onboarding = known.may_be_onboarded && last_heard(&known.monitoring).is_none();
+    if !known.has_credential && !awaits_onboarding {
         return Finding::NoCredential;
     }
     if let Some(since) = known.online_since {

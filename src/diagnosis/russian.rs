@@ -4,7 +4,7 @@ use rookery_engine::domain::connection_event::{End, MessageFault, Refusal};
 use rookery_engine::domain::timestamp::Timestamp;
 
 use super::message::RefusedMessage;
-use super::sessions::KeptSession;
+use super::sessions::{KeptSession, WaitingCommands};
 use super::words::{Words, minute, short};
 use super::{Finding, Permission, Resemblance, Rival};
 
@@ -50,6 +50,10 @@ pub(super) fn say(finding: &Finding) -> Words {
             "Подпишите его на собственные топики, например $me/device/commands/#, или добавьте правило, которое \
              разрешит читать этот. После этого устройство должно подписаться заново.",
         ),
+        Finding::DeviceDisabled => Words::new(
+            "Устройство отключено, поэтому не может подключиться.",
+            "Включите его командой `rookery device enable`.",
+        ),
         Finding::NoCredential => Words::new(
             "У устройства нет ни пароля, ни сертификата, поэтому войти оно не может.",
             "Добавьте пароль или сертификат и задайте его в самом устройстве.",
@@ -93,6 +97,16 @@ pub(super) fn kept_session(session: &KeptSession) -> Words {
         Some((dropped, at)) => Words::new(
             format!("{waiting}, отброшено: {dropped}, последнее — {}.", Moment::new(at).at),
             "Если в очереди должно помещаться больше, увеличьте device_queue реестра.",
+        ),
+    }
+}
+
+pub(super) fn waiting_commands(WaitingCommands { count, unsubscribed }: &WaitingCommands) -> Words {
+    match unsubscribed {
+        None => Words::new(format!("Его ждут команды: {count}."), ""),
+        Some(topic) => Words::new(
+            format!("Команды ждут (всего {count}), потому что у него нет подписки на {}.", short(topic)),
+            "Подпишите его на $me/device/commands/# с QoS 1.",
         ),
     }
 }
@@ -332,6 +346,39 @@ pub(super) fn refusal(refusal: Refusal) -> Option<(&'static str, &'static str)> 
             "сервер и балансировщик по-разному настроены на заголовок PROXY",
             "Сверьте listen.proxies с настройками балансировщика.",
         ),
-        Refusal::Unnamed => return None,
+        _ => return refused_onboarding(refusal),
+    })
+}
+
+fn refused_onboarding(refusal: Refusal) -> Option<(&'static str, &'static str)> {
+    Some(match refusal {
+        Refusal::DeviceDisabled => {
+            ("устройство было отключено", "Включите его. Если оно уже включено, оно должно вернуться само.")
+        }
+        Refusal::NotListed => (
+            "его центр сертификации допускает только устройства из списка, а такого имени там нет",
+            "Создайте устройство с именем из сертификата, без пароля и сертификата, или разрешите центру допускать всех.",
+        ),
+        Refusal::NameTaken => (
+            "у устройства с именем из его сертификата есть или были другие учётные данные",
+            "Выдайте ему сертификат, который начинается позже прежнего, или добавьте устройству этот.",
+        ),
+        Refusal::Blocked => (
+            "устройство с именем из его сертификата было удалено",
+            "Если ему можно вернуться, выполните `rookery registry unblock` с этим именем и выдайте новый сертификат.",
+        ),
+        Refusal::CertificateDates => (
+            "срок его сертификата истёк или ещё не начался",
+            "Выдайте ему новый сертификат или проверьте часы сервера и центра сертификации.",
+        ),
+        Refusal::CertificateName => (
+            "в его сертификате нет общего имени (CN), которое подходит устройству",
+            "Выдайте ему сертификат с именем не длиннее 50 латинских букв, цифр и знаков . _ : @ -",
+        ),
+        Refusal::OnboardingLimit => (
+            "его центр сертификации подключает слишком много устройств сразу, или исчерпана квота",
+            "Оно должно повторить попытку само. Иначе увеличьте per_minute центра или квоту.",
+        ),
+        _ => return None,
     })
 }

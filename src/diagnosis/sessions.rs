@@ -1,4 +1,4 @@
-//! The persistent sessions of a device, of which something is to be said beside a finding.
+//! The persistent sessions and the commands of a device, of which something is to be said beside a finding.
 
 use std::cmp::Reverse;
 
@@ -18,6 +18,15 @@ pub struct KeptSession {
     pub expires_at: Option<Timestamp>,
     /// `None` if its partition does not answer.
     pub queue: Option<QueueFacts>,
+}
+
+/// The commands that wait for a device.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WaitingCommands {
+    /// How many.
+    pub count: usize,
+    /// If the device is online: the topic of the first, to which it has not subscribed.
+    pub unsubscribed: Option<String>,
 }
 
 /// What is known of a queue.

@@ -19,13 +19,13 @@ const SOURCE_BYTES_MAX: usize = 1024;
 /// Deepest nesting, which bounds the stack.
 const DEPTH_MAX: u16 = 48;
 /// The stack of a thread that compiles or evaluates. The parser recurses through each level of its grammar.
-pub(crate) const STACK_BYTES: usize = 32 << 20;
+pub const STACK_BYTES: usize = 32 << 20;
 /// Longest text or list that `+` makes.
 const JOINED_MAX: usize = 1 << 20;
 /// Fractions are exact integers up to here.
 const EXACT_MAX: f64 = (1_u64 << 53) as f64;
 
-const VARIABLES: [&str; 12] = [
+const MESSAGE_VARIABLES: [&str; 12] = [
     "id",
     "time",
     "topic",
@@ -39,6 +39,7 @@ const VARIABLES: [&str; 12] = [
     "device",
     "item",
 ];
+const DEVICE_VARIABLES: [&str; 6] = ["device", "online", "offline_s", "config", "state", "in_sync"];
 const DEVICE_KEYS: [&str; 3] = ["id", "name", "labels"];
 /// They may stand alone, as in `type(json.t) == string`.
 const TYPES: [&str; 10] =
@@ -76,10 +77,21 @@ static FUNCTIONS_CONTEXT: LazyLock<Context<'static, 'static>> = LazyLock::new(||
     context
 });
 
+/// What an expression is about, which says what it may name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Vocabulary {
+    /// A message.
+    Message,
+    /// One `item` of a message.
+    Item,
+    /// A device with its twin.
+    Device,
+}
+
 /// Why a text is no expression.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column}: {rule}")]
-pub(crate) struct ExpressionError {
+pub struct ExpressionError {
     line: usize,
     column: usize,
     rule: String,
@@ -87,7 +99,7 @@ pub(crate) struct ExpressionError {
 
 /// Why an expression has no value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NoValue {
+pub enum NoValue {
     /// A map lacks this key, which is no fault of the message.
     #[error("no key {0:?}")]
     MissingKey(String),
@@ -97,22 +109,28 @@ pub(crate) enum NoValue {
 
 /// A compiled expression.
 #[derive(Debug)]
-pub(crate) struct Expression {
+pub struct Expression {
     tree: IdedExpr,
     /// The variables that it reads.
     pub variables: BTreeSet<&'static str>,
+    /// The parts of a twin that it reads.
+    pub parts: BTreeSet<String>,
 }
 
 /// Checks and rewrites a tree.
 struct Rewriter<'a> {
     places: &'a SourceInfo,
-    has_item: bool,
+    vocabulary: Vocabulary,
     variables: BTreeSet<&'static str>,
+    parts: BTreeSet<String>,
 }
 
 impl Expression {
-    /// `has_item` says whether the variable `item` is there.
-    pub fn compile(source: &str, has_item: bool) -> Result<Self, ExpressionError> {
+    /// Needs a stack of [`STACK_BYTES`].
+    ///
+    /// # Errors
+    /// [`ExpressionError`].
+    pub fn compile(source: &str, vocabulary: Vocabulary) -> Result<Self, ExpressionError> {
         let at_start = |rule| ExpressionError { line: 1, column: 1, rule };
         if source.len() > SOURCE_BYTES_MAX {
             return Err(at_start(format!(
@@ -140,9 +158,10 @@ impl Expression {
                 },
             )
         })?;
-        let mut rewriter = Rewriter { places: &places, has_item, variables: BTreeSet::new() };
+        let mut rewriter =
+            Rewriter { places: &places, vocabulary, variables: BTreeSet::new(), parts: BTreeSet::new() };
         rewriter.visit(&mut tree, 0)?;
-        Ok(Self { tree, variables: rewriter.variables })
+        Ok(Self { tree, variables: rewriter.variables, parts: rewriter.parts })
     }
 }
 
@@ -157,6 +176,10 @@ impl Rewriter<'_> {
 
     fn visit(&mut self, node: &mut IdedExpr, depth: u16) -> Result<(), ExpressionError> {
         let id = node.id;
+        if matches!(&node.expr, Expr::Call(call) if call.func_name == "part" && self.vocabulary == Vocabulary::Device)
+        {
+            return self.part(node).map_err(|rule| self.refuse(id, rule.to_owned()));
+        }
         let children: Result<Vec<&mut IdedExpr>, String> = match &mut node.expr {
             _ if depth > DEPTH_MAX => Err(format!("must be nested at most {DEPTH_MAX} deep")),
             Expr::Literal(_) => Ok(Vec::new()),
@@ -189,9 +212,30 @@ impl Rewriter<'_> {
             .try_for_each(|child| self.visit(child, depth + 1))
     }
 
+    /// Makes a variable of `part("NAME")`, so that only the parts that are named have to be read.
+    fn part(&mut self, node: &mut IdedExpr) -> Result<(), &'static str> {
+        let arguments = if let Expr::Call(call) = &node.expr
+            && call.target.is_none()
+        {
+            &call.args[..]
+        } else {
+            &[]
+        };
+        let name = match arguments {
+            [literal @ IdedExpr { expr: Expr::Literal(_), .. }] => FUNCTIONS_CONTEXT.resolve(literal).ok(),
+            _ => None,
+        };
+        let Some(Value::String(name)) = name else { return Err("part needs one name in quotes") };
+        node.expr = Expr::Ident(part_variable(&name));
+        self.parts.insert(name.to_string());
+        Ok(())
+    }
+
     fn name(&mut self, name: &str) -> Result<(), String> {
-        match VARIABLES.into_iter().find(|known| *known == name) {
-            Some("item") if !self.has_item => {
+        let all: &[&'static str] =
+            if self.vocabulary == Vocabulary::Device { &DEVICE_VARIABLES } else { &MESSAGE_VARIABLES };
+        match all.iter().copied().find(|known| *known == name) {
+            Some("item") if self.vocabulary != Vocabulary::Item => {
                 return Err("item needs `each`, and is not known within it".to_owned());
             }
             Some(known) => drop(self.variables.insert(known)),
@@ -199,12 +243,17 @@ impl Rewriter<'_> {
             None => {
                 return Err(format!(
                     "unknown variable {name}; a text needs quotes, and known are {}",
-                    VARIABLES.join(", ")
+                    all.join(", ")
                 ));
             }
         }
         Ok(())
     }
+}
+
+/// The variable that stands for a part of a twin. Nobody can write its name.
+pub fn part_variable(part: &str) -> String {
+    format!("part {part}")
 }
 
 fn function(name: &mut String) -> Result<(), String> {
@@ -277,18 +326,25 @@ fn from_unix(seconds: Value) -> Result<Value, ExecutionError> {
     time.map(|time| time.rfc3339().into()).ok_or_else(failed)
 }
 
-/// The variables of one message.
-pub(crate) struct Variables(Context<'static, 'static>);
+/// The variables of one message or device.
+pub struct Variables(Context<'static, 'static>);
 
-impl Variables {
-    pub fn new() -> Self {
+impl Default for Variables {
+    fn default() -> Self {
         Self(FUNCTIONS_CONTEXT.new_inner_scope())
     }
+}
 
-    pub fn set(&mut self, name: &'static str, value: &Json) {
+impl Variables {
+    /// Gives one a value.
+    pub fn set(&mut self, name: &str, value: &Json) {
         self.0.add_variable_from_value(name, from_json(value));
     }
 
+    /// The value of an expression.
+    ///
+    /// # Errors
+    /// [`NoValue`].
     pub fn evaluate(&self, expression: &Expression) -> Result<Json, NoValue> {
         match self.0.resolve(&expression.tree) {
             Ok(value) => to_json(&value).map_err(|why| NoValue::Failed(why.to_owned())),
@@ -367,12 +423,16 @@ mod tests {
     fn compile(source: &str) -> Result<Expression, ExpressionError> {
         let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
         std::thread::scope(|scope| {
-            thread.spawn_scoped(scope, || Expression::compile(source, false)).unwrap().join().unwrap()
+            thread
+                .spawn_scoped(scope, || Expression::compile(source, Vocabulary::Message))
+                .unwrap()
+                .join()
+                .unwrap()
         })
     }
 
     fn evaluate(source: &str) -> Result<Json, NoValue> {
-        let mut variables = Variables::new();
+        let mut variables = Variables::default();
         variables
             .set("json", &json!({ "t": 21, "f": 21.5, "big": u64::MAX, "s": "a", "n": { "l": [1, 2] } }));
         variables.evaluate(&compile(source).unwrap())

@@ -17,7 +17,7 @@ pub mod dead_letters;
 pub mod definition;
 mod dial;
 pub mod error;
-mod expression;
+pub mod expression;
 mod failure;
 pub mod health;
 pub mod host;

@@ -196,7 +196,7 @@ impl Renderer {
 
     fn attempt(&self, subject: &Subject<'_>) -> Result<Rendering, RenderError> {
         let (Definition { when, each, .. }, id) = (&*self.definition, subject.message.id());
-        let mut run = Evaluation { subject, variables: Variables::new(), made: Rendering::default() };
+        let mut run = Evaluation { subject, variables: Variables::default(), made: Rendering::default() };
         for name in &self.needed {
             match *name {
                 "json" => subject.json().into_iter().for_each(|json| run.variables.set(name, json)),

@@ -35,8 +35,9 @@ const MESSAGES_WITH_SECRETS: [&str; 17] = [
 ];
 
 /// The product uses no typed client of these packages.
-const CLIENTS_OF_TESTS: [&str; 8] = [
+const CLIENTS_OF_TESTS: [&str; 9] = [
     "rookery.admin.v1",
+    "rookery.devices.v1",
     "rookery.messages.v1",
     "rookery.outputs.v1",
     "yandex.cloud.endpoint",

@@ -18,6 +18,11 @@ pub mod rookery {
             include!("rookery.cluster.v1.rs");
         }
     }
+    pub mod devices {
+        pub mod v1 {
+            include!("rookery.devices.v1.rs");
+        }
+    }
     pub mod fleet {
         pub mod v1 {
             include!("rookery.fleet.v1.rs");

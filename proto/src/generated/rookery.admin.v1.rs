@@ -24,6 +24,12 @@ pub struct Token {
     /// Of a key: the service account that its signatures must name as their issuer (`iss`). Empty: any.
     #[prost(string, tag = "8")]
     pub service_account_id: ::prost::alloc::string::String,
+    /// When it ends; absent if never.
+    #[prost(message, optional, tag = "9")]
+    pub expires_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// Its last call, up to ten minutes too early; absent if there was none since the cluster writes format 3.
+    #[prost(message, optional, tag = "10")]
+    pub last_used_at: ::core::option::Option<::prost_types::Timestamp>,
 }
 /// Nested message and enum types in `Token`.
 pub mod token {
@@ -124,6 +130,9 @@ pub struct CreateTokenRequest {
     pub name: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "3")]
     pub grants: ::prost::alloc::vec::Vec<Grant>,
+    /// It ends after this many seconds; 0: never.
+    #[prost(uint32, tag = "4")]
+    pub expires_in_s: u32,
 }
 impl ::prost::Name for CreateTokenRequest {
     const NAME: &'static str = "CreateTokenRequest";
@@ -174,6 +183,9 @@ pub struct AddKeyRequest {
     /// answer shows.
     #[prost(string, tag = "6")]
     pub service_account_id: ::prost::alloc::string::String,
+    /// It ends after this many seconds; 0: never.
+    #[prost(uint32, tag = "7")]
+    pub expires_in_s: u32,
 }
 impl ::prost::Name for AddKeyRequest {
     const NAME: &'static str = "AddKeyRequest";
@@ -619,6 +631,36 @@ impl ::prost::Name for GetCallerRequest {
         "type.googleapis.com/rookery.admin.v1.GetCallerRequest".into()
     }
 }
+/// Needs nothing but a token.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetServerAuthorityRequest {}
+impl ::prost::Name for GetServerAuthorityRequest {
+    const NAME: &'static str = "GetServerAuthorityRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.GetServerAuthorityRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.GetServerAuthorityRequest".into()
+    }
+}
+/// The CA of the server's certificate.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServerAuthority {
+    /// PEM, as in `pki/ca.pem`; empty if the operator brings the server's certificate.
+    #[prost(string, tag = "1")]
+    pub certificate: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ServerAuthority {
+    const NAME: &'static str = "ServerAuthority";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.ServerAuthority".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.ServerAuthority".into()
+    }
+}
 /// Whose token it is.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CallerDetails {
@@ -660,6 +702,15 @@ pub struct ListAuditRecordsRequest {
     /// The header `x-request-id` of the answer to the call.
     #[prost(string, tag = "6")]
     pub request_id: ::prost::alloc::string::String,
+    /// A part of the event type, such as `DeleteDevice`. Upper and lower case are the same.
+    #[prost(string, tag = "7")]
+    pub event_type: ::prost::alloc::string::String,
+    /// Only calls that were refused or failed.
+    #[prost(bool, tag = "8")]
+    pub failed: bool,
+    /// `next_page_token` of the previous page; empty for the first.
+    #[prost(string, tag = "9")]
+    pub page_token: ::prost::alloc::string::String,
 }
 impl ::prost::Name for ListAuditRecordsRequest {
     const NAME: &'static str = "ListAuditRecordsRequest";
@@ -679,6 +730,9 @@ pub struct ListAuditRecordsResponse {
     /// Nodes that did not answer: what they did is missing.
     #[prost(string, repeated, tag = "2")]
     pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Empty on the last page.
+    #[prost(string, tag = "3")]
+    pub next_page_token: ::prost::alloc::string::String,
 }
 impl ::prost::Name for ListAuditRecordsResponse {
     const NAME: &'static str = "ListAuditRecordsResponse";
@@ -855,6 +909,36 @@ pub mod access_service_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.AccessService", "GetCaller"));
             self.inner.unary(req, path, codec).await
         }
+        /// What clients must trust to connect to the answering node.
+        pub async fn get_server_authority(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetServerAuthorityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ServerAuthority>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.AccessService/GetServerAuthority",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "rookery.admin.v1.AccessService",
+                        "GetServerAuthority",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 pub mod access_service_server {
@@ -872,6 +956,13 @@ pub mod access_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
+    #[inline(never)]
+    fn get_server_authority_codec() -> crate::server::UnaryCodec<
+        super::GetServerAuthorityRequest,
+        super::ServerAuthority,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Every caller may ask about itself.
     pub trait AccessService: Send + Sync + 'static {
         /// What the token of this call is and may do.
@@ -879,6 +970,13 @@ pub mod access_service_server {
             &self,
             request: Request<super::GetCallerRequest>,
         ) -> impl Future<Output = Result<Response<super::CallerDetails>, Status>> + Send;
+        /// What clients must trust to connect to the answering node.
+        fn get_server_authority(
+            &self,
+            request: Request<super::GetServerAuthorityRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ServerAuthority>, Status>,
+        > + Send;
     }
     pub struct AccessServiceServer<T> {
         service: Arc<T>,
@@ -931,6 +1029,14 @@ pub mod access_service_server {
                     call.unary(
                         get_caller_codec(),
                         |it, request| async move { it.get_caller(request).await },
+                    )
+                }
+                "/rookery.admin.v1.AccessService/GetServerAuthority" => {
+                    call.unary(
+                        get_server_authority_codec(),
+                        |it, request| async move {
+                            it.get_server_authority(request).await
+                        },
                     )
                 }
                 _ => unknown_method(),
@@ -4171,6 +4277,17 @@ pub struct NodeDetails {
     /// Whether it was removed from its cluster, as far as it was told. It never serves again.
     #[prost(bool, tag = "10")]
     pub removed: bool,
+    /// Of its process: the cores that it has lately kept busy, those that it may use, and its resident memory. 0 if the node
+    /// does not say.
+    #[prost(double, tag = "11")]
+    pub cpu_cores_used: f64,
+    #[prost(uint32, tag = "12")]
+    pub cpu_cores: u32,
+    #[prost(uint64, tag = "13")]
+    pub memory_bytes: u64,
+    /// Of the file system of its data directory.
+    #[prost(uint64, tag = "14")]
+    pub disk_size_bytes: u64,
 }
 impl ::prost::Name for NodeDetails {
     const NAME: &'static str = "NodeDetails";

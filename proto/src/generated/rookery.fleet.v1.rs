@@ -472,6 +472,10 @@ pub struct Settings {
     /// For each persistent session of a registry's own login.
     #[prost(message, optional, tag = "5")]
     pub backend_queue: ::core::option::Option<QueueLimits>,
+    /// Of a registry: every publish with QoS 1 to the `commands` of a device becomes a command with this deadline. 0, the
+    /// default, turns that off. At most 30 days.
+    #[prost(uint32, optional, tag = "6")]
+    pub mailbox_s: ::core::option::Option<u32>,
 }
 impl ::prost::Name for Settings {
     const NAME: &'static str = "Settings";
@@ -810,7 +814,8 @@ pub struct ApplyOptions {
     #[prost(bool, tag = "1")]
     pub dry_run: bool,
     /// Removes credentials that an object does not have and, after the last object, the devices and outputs that a registry
-    /// or broker does not have. An output that holds messages ends the call with FAILED_PRECONDITION.
+    /// or broker does not have. Devices and certificates that an authority has made stay. An output that holds messages
+    /// ends the call with FAILED_PRECONDITION.
     #[prost(bool, tag = "2")]
     pub prune: bool,
     /// Most devices, outputs and credentials to remove; beyond it the call ends with FAILED_PRECONDITION.
@@ -930,9 +935,14 @@ pub struct Registry {
     pub device_queue: ::core::option::Option<QueueLimits>,
     #[prost(message, optional, tag = "16")]
     pub backend_queue: ::core::option::Option<QueueLimits>,
+    #[prost(uint32, optional, tag = "17")]
+    pub mailbox_s: ::core::option::Option<u32>,
     /// All its topic rules.
     #[prost(message, optional, tag = "20")]
     pub rules: ::core::option::Option<RuleList>,
+    /// All its authorities. Adding or changing one needs the role ADMIN for all folders.
+    #[prost(message, optional, tag = "21")]
+    pub authorities: ::core::option::Option<AuthorityList>,
 }
 impl ::prost::Name for Registry {
     const NAME: &'static str = "Registry";
@@ -942,6 +952,52 @@ impl ::prost::Name for Registry {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.fleet.v1.Registry".into()
+    }
+}
+/// Authorities that replace all others if they are there.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AuthorityList {
+    #[prost(message, repeated, tag = "1")]
+    pub authorities: ::prost::alloc::vec::Vec<authority_list::Entry>,
+}
+/// Nested message and enum types in `AuthorityList`.
+pub mod authority_list {
+    /// As in `rookery.devices.v1.AddAuthorityRequest`.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Entry {
+        #[prost(string, tag = "1")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(string, tag = "2")]
+        pub certificate: ::prost::alloc::string::String,
+        #[prost(string, tag = "3")]
+        pub admit: ::prost::alloc::string::String,
+        #[prost(map = "string, string", tag = "4")]
+        pub labels: ::std::collections::HashMap<
+            ::prost::alloc::string::String,
+            ::prost::alloc::string::String,
+        >,
+        #[prost(uint32, tag = "5")]
+        pub per_minute: u32,
+    }
+    impl ::prost::Name for Entry {
+        const NAME: &'static str = "Entry";
+        const PACKAGE: &'static str = "rookery.fleet.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.fleet.v1.AuthorityList.Entry".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.fleet.v1.AuthorityList.Entry".into()
+        }
+    }
+}
+impl ::prost::Name for AuthorityList {
+    const NAME: &'static str = "AuthorityList";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.AuthorityList".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.AuthorityList".into()
     }
 }
 /// A device. It is known by its id or, without one, by its name in its registry. Absent fields stay as they are.
@@ -967,6 +1023,8 @@ pub struct Device {
     pub passwords: ::prost::alloc::vec::Vec<Password>,
     #[prost(message, optional, tag = "9")]
     pub created_at: ::core::option::Option<::prost_types::Timestamp>,
+    #[prost(bool, optional, tag = "10")]
+    pub disabled: ::core::option::Option<bool>,
 }
 impl ::prost::Name for Device {
     const NAME: &'static str = "Device";
@@ -1458,6 +1516,324 @@ pub mod fleet_service_server {
         }
     }
 }
+/// Selects the figures.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetHistoryRequest {
+    /// Id of a registry or broker; empty for all.
+    #[prost(string, tag = "1")]
+    pub space_id: ::prost::alloc::string::String,
+    #[prost(enumeration = "get_history_request::Range", tag = "2")]
+    pub range: i32,
+}
+/// Nested message and enum types in `GetHistoryRequest`.
+pub mod get_history_request {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Range {
+        /// An hour.
+        Unspecified = 0,
+        Hour = 1,
+        Day = 2,
+        Week = 3,
+    }
+    impl Range {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "RANGE_UNSPECIFIED",
+                Self::Hour => "HOUR",
+                Self::Day => "DAY",
+                Self::Week => "WEEK",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "RANGE_UNSPECIFIED" => Some(Self::Unspecified),
+                "HOUR" => Some(Self::Hour),
+                "DAY" => Some(Self::Day),
+                "WEEK" => Some(Self::Week),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for GetHistoryRequest {
+    const NAME: &'static str = "GetHistoryRequest";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.GetHistoryRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.GetHistoryRequest".into()
+    }
+}
+/// Figures over time.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct History {
+    /// The time between two points.
+    #[prost(uint32, tag = "1")]
+    pub step_s: u32,
+    /// The oldest first. A step in which no node recorded anything has no point.
+    #[prost(message, repeated, tag = "2")]
+    pub points: ::prost::alloc::vec::Vec<HistoryPoint>,
+    /// Nodes that did not answer: what happened on them is missing.
+    #[prost(string, repeated, tag = "3")]
+    pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for History {
+    const NAME: &'static str = "History";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.History".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.History".into()
+    }
+}
+/// One step.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct HistoryPoint {
+    /// When it began.
+    #[prost(message, optional, tag = "1")]
+    pub time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Averages over the step.
+    #[prost(double, tag = "2")]
+    pub devices: f64,
+    #[prost(double, tag = "3")]
+    pub devices_online: f64,
+    /// Messages that wait in the queues of sessions, groups and outputs.
+    #[prost(double, tag = "4")]
+    pub backlog: f64,
+    /// Messages that clients published.
+    #[prost(double, tag = "5")]
+    pub messages_per_second: f64,
+    /// Refused CONNECTs and messages.
+    #[prost(double, tag = "6")]
+    pub refusals_per_second: f64,
+}
+impl ::prost::Name for HistoryPoint {
+    const NAME: &'static str = "HistoryPoint";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.HistoryPoint".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.HistoryPoint".into()
+    }
+}
+/// Generated client implementations.
+pub mod history_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Needs the role VIEWER. Each node keeps what happened on it, also across restarts; any node answers for all.
+    #[derive(Debug, Clone)]
+    pub struct HistoryServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl HistoryServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> HistoryServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> HistoryServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            HistoryServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// The figures of one registry or broker, or the sums over all that the caller may see.
+        pub async fn get_history(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetHistoryRequest>,
+        ) -> std::result::Result<tonic::Response<super::History>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.fleet.v1.HistoryService/GetHistory",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("rookery.fleet.v1.HistoryService", "GetHistory"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+pub mod history_service_server {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use tonic::codegen::{Service, http};
+    use tonic::{Request, Response, Status};
+    use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn get_history_codec() -> crate::server::UnaryCodec<
+        super::GetHistoryRequest,
+        super::History,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    /// Needs the role VIEWER. Each node keeps what happened on it, also across restarts; any node answers for all.
+    pub trait HistoryService: Send + Sync + 'static {
+        /// The figures of one registry or broker, or the sums over all that the caller may see.
+        fn get_history(
+            &self,
+            request: Request<super::GetHistoryRequest>,
+        ) -> impl Future<Output = Result<Response<super::History>, Status>> + Send;
+    }
+    pub struct HistoryServiceServer<T> {
+        service: Arc<T>,
+        limits: MessageLimits,
+    }
+    impl<T> HistoryServiceServer<T> {
+        pub fn new(service: T) -> Self {
+            Self {
+                service: Arc::new(service),
+                limits: MessageLimits::default(),
+            }
+        }
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.decoding = Some(bytes);
+            self
+        }
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.limits.encoding = Some(bytes);
+            self
+        }
+    }
+    impl<T> Clone for HistoryServiceServer<T> {
+        fn clone(&self) -> Self {
+            Self {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+            }
+        }
+    }
+    impl<T> tonic::server::NamedService for HistoryServiceServer<T> {
+        const NAME: &str = "rookery.fleet.v1.HistoryService";
+    }
+    impl<T: HistoryService> Service<http::Request<Body>> for HistoryServiceServer<T> {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = HttpAnswer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<Body>) -> HttpAnswer {
+            let call = ServiceCall {
+                service: Arc::clone(&self.service),
+                limits: self.limits,
+                request,
+            };
+            match call.request.uri().path() {
+                "/rookery.fleet.v1.HistoryService/GetHistory" => {
+                    call.unary(
+                        get_history_codec(),
+                        |it, request| async move { it.get_history(request).await },
+                    )
+                }
+                _ => unknown_method(),
+            }
+        }
+    }
+}
 /// Names the broker.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetRetainedRequest {
@@ -1754,6 +2130,16 @@ pub struct ListDeviceSummariesRequest {
     pub page_token: ::prost::alloc::string::String,
     #[prost(enumeration = "list_device_summaries_request::Order", tag = "6")]
     pub order: i32,
+    /// An expression in CEL that must be true, over `device.id`, `device.name`, `device.labels`, `online` and `offline_s`
+    /// and, for editors, `config`, `state`, `in_sync` and `part("NAME")`, which has these three.
+    #[prost(string, tag = "7")]
+    pub r#where: ::prost::alloc::string::String,
+    /// An expression by whose value the devices are counted. The answer then has `counts`, and no `devices`.
+    #[prost(string, tag = "8")]
+    pub count_by: ::prost::alloc::string::String,
+    /// Reverses NATURAL, REGISTRY and PRESENCE.
+    #[prost(bool, tag = "9")]
+    pub descending: bool,
 }
 /// Nested message and enum types in `ListDeviceSummariesRequest`.
 pub mod list_device_summaries_request {
@@ -1813,6 +2199,12 @@ pub mod list_device_summaries_request {
         Unspecified = 0,
         /// Those that came or went last first. There is one page only.
         Latest = 1,
+        /// By name as people count: meter-2 before meter-10.
+        Natural = 2,
+        /// By the name of the registry, then as NATURAL.
+        Registry = 3,
+        /// Those that are online first, then by `since`, the latest first.
+        Presence = 4,
     }
     impl Order {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1823,6 +2215,9 @@ pub mod list_device_summaries_request {
             match self {
                 Self::Unspecified => "ORDER_UNSPECIFIED",
                 Self::Latest => "LATEST",
+                Self::Natural => "NATURAL",
+                Self::Registry => "REGISTRY",
+                Self::Presence => "PRESENCE",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1830,6 +2225,9 @@ pub mod list_device_summaries_request {
             match value {
                 "ORDER_UNSPECIFIED" => Some(Self::Unspecified),
                 "LATEST" => Some(Self::Latest),
+                "NATURAL" => Some(Self::Natural),
+                "REGISTRY" => Some(Self::Registry),
+                "PRESENCE" => Some(Self::Presence),
                 _ => None,
             }
         }
@@ -1856,6 +2254,18 @@ pub struct ListDeviceSummariesResponse {
     /// Devices on all pages.
     #[prost(uint64, tag = "3")]
     pub total: u64,
+    /// With `count_by`: at most 1000 values, the largest number first.
+    #[prost(message, repeated, tag = "4")]
+    pub counts: ::prost::alloc::vec::Vec<DeviceCount>,
+    /// Devices with further values.
+    #[prost(uint64, tag = "5")]
+    pub others: u64,
+    /// Devices for which an expression failed, but for a missing key. They do not match.
+    #[prost(uint64, tag = "6")]
+    pub errors: u64,
+    /// The first failure.
+    #[prost(string, tag = "7")]
+    pub error: ::prost::alloc::string::String,
 }
 impl ::prost::Name for ListDeviceSummariesResponse {
     const NAME: &'static str = "ListDeviceSummariesResponse";
@@ -1865,6 +2275,25 @@ impl ::prost::Name for ListDeviceSummariesResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.fleet.v1.ListDeviceSummariesResponse".into()
+    }
+}
+/// How many devices have one value.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeviceCount {
+    /// A text as it is, anything else as JSON.
+    #[prost(string, tag = "1")]
+    pub value: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub devices: u64,
+}
+impl ::prost::Name for DeviceCount {
+    const NAME: &'static str = "DeviceCount";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.DeviceCount".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.DeviceCount".into()
     }
 }
 /// A device in a list.
@@ -1893,6 +2322,10 @@ pub struct DeviceSummary {
     /// The answering node does not serve, so it does not know. Then `online` is false, and `since` absent.
     #[prost(bool, tag = "8")]
     pub presence_unknown: bool,
+    #[prost(bool, tag = "9")]
+    pub disabled: bool,
+    #[prost(string, tag = "10")]
+    pub description: ::prost::alloc::string::String,
 }
 impl ::prost::Name for DeviceSummary {
     const NAME: &'static str = "DeviceSummary";
@@ -1981,6 +2414,8 @@ pub mod device_status {
         NeverSeen = 6,
         /// The answering node has no contact with a majority of its cluster, so it does not know. Comes before all others.
         NoMajority = 7,
+        /// It is disabled. Comes after REGISTRY_DISABLED.
+        DeviceDisabled = 8,
     }
     impl Reason {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1997,6 +2432,7 @@ pub mod device_status {
                 Self::Disconnected => "DISCONNECTED",
                 Self::NeverSeen => "NEVER_SEEN",
                 Self::NoMajority => "NO_MAJORITY",
+                Self::DeviceDisabled => "DEVICE_DISABLED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2010,6 +2446,7 @@ pub mod device_status {
                 "DISCONNECTED" => Some(Self::Disconnected),
                 "NEVER_SEEN" => Some(Self::NeverSeen),
                 "NO_MAJORITY" => Some(Self::NoMajority),
+                "DEVICE_DISABLED" => Some(Self::DeviceDisabled),
                 _ => None,
             }
         }
@@ -2119,6 +2556,18 @@ pub struct RefusedClient {
     /// Id of the registry, device or broker that the login belongs to; empty if none.
     #[prost(string, tag = "12")]
     pub entity_id: ::prost::alloc::string::String,
+    /// Why, as a word that never changes, such as `refused-not-listed`.
+    #[prost(string, tag = "13")]
+    pub code: ::prost::alloc::string::String,
+    /// What its certificate says.
+    #[prost(message, optional, tag = "14")]
+    pub details: ::core::option::Option<super::super::devices::v1::CertificateDetails>,
+    /// The common name of its certificate, which onboarding takes for the name of the device.
+    #[prost(string, tag = "15")]
+    pub common_name: ::prost::alloc::string::String,
+    /// The registry whose authority has signed its certificate; empty if none has.
+    #[prost(string, tag = "16")]
+    pub registry_id: ::prost::alloc::string::String,
 }
 impl ::prost::Name for RefusedClient {
     const NAME: &'static str = "RefusedClient";

@@ -115,6 +115,10 @@ pub struct FollowRequest {
     /// Further filters of the same view.
     #[prost(string, repeated, tag = "3")]
     pub more_filters: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A device of the registry. The view then reads as that device, and so shows its `commands` and `config`. The device
+    /// does not count as online, and no command counts as received.
+    #[prost(string, tag = "4")]
+    pub device_id: ::prost::alloc::string::String,
 }
 impl ::prost::Name for FollowRequest {
     const NAME: &'static str = "FollowRequest";

@@ -4,7 +4,7 @@
 pub struct Question {
     #[prost(
         oneof = "question::Question",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 35"
     )]
     pub question: ::core::option::Option<question::Question>,
 }
@@ -61,6 +61,8 @@ pub mod question {
         /// Those that the asking node has.
         #[prost(message, tag = "34")]
         SecretKeys(super::SecretKeys),
+        #[prost(message, tag = "35")]
+        History(super::AskHistory),
     }
 }
 impl ::prost::Name for Question {
@@ -71,6 +73,31 @@ impl ::prost::Name for Question {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.node.v1.Question".into()
+    }
+}
+/// Asks for the figures that the node has recorded.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AskHistory {
+    #[prost(
+        enumeration = "super::super::fleet::v1::get_history_request::Range",
+        tag = "1"
+    )]
+    pub range: i32,
+    /// Whether the node's totals are meant, in place of `space_ids`.
+    #[prost(bool, tag = "2")]
+    pub is_total: bool,
+    /// The registries and brokers whose figures are added up.
+    #[prost(string, repeated, tag = "3")]
+    pub space_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for AskHistory {
+    const NAME: &'static str = "AskHistory";
+    const PACKAGE: &'static str = "rookery.node.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.node.v1.AskHistory".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.node.v1.AskHistory".into()
     }
 }
 /// Asks what waits for the clients of some sessions. The answer is `backlogs`, without those that have ended.
@@ -179,7 +206,7 @@ pub struct Answer {
     pub refused_code: i32,
     #[prost(
         oneof = "answer::Answer",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 20, 21, 22, 23, 30, 31, 32, 34"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 20, 21, 22, 23, 30, 31, 32, 34, 35"
     )]
     pub answer: ::core::option::Option<answer::Answer>,
 }
@@ -224,6 +251,8 @@ pub mod answer {
         TestOutput(super::super::super::outputs::v1::NodeTest),
         #[prost(message, tag = "34")]
         SecretKeys(super::SecretKeys),
+        #[prost(message, tag = "35")]
+        History(super::super::super::fleet::v1::History),
     }
 }
 impl ::prost::Name for Answer {

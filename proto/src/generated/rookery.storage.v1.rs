@@ -127,6 +127,8 @@ pub struct SessionSettings {
     pub device_queue: ::core::option::Option<session_settings::Queue>,
     #[prost(message, optional, tag = "3")]
     pub backend_queue: ::core::option::Option<session_settings::Queue>,
+    #[prost(uint32, optional, tag = "4")]
+    pub mailbox_s: ::core::option::Option<u32>,
 }
 /// Nested message and enum types in `SessionSettings`.
 pub mod session_settings {
@@ -216,6 +218,9 @@ pub struct Device {
     pub labels: ::prost::alloc::vec::Vec<Pair>,
     #[prost(message, repeated, tag = "7")]
     pub topic_aliases: ::prost::alloc::vec::Vec<Pair>,
+    /// From format 3 on.
+    #[prost(bool, tag = "8")]
+    pub disabled: bool,
 }
 impl ::prost::Name for Device {
     const NAME: &'static str = "Device";
@@ -274,6 +279,9 @@ pub struct Certificate {
     pub certificate_data: ::prost::alloc::string::String,
     #[prost(fixed64, tag = "4")]
     pub created_at: u64,
+    /// From format 3 on.
+    #[prost(fixed64, optional, tag = "5")]
+    pub last_used_at: ::core::option::Option<u64>,
 }
 impl ::prost::Name for Certificate {
     const NAME: &'static str = "Certificate";
@@ -407,6 +415,11 @@ pub struct ApiToken {
     /// The issuer that signatures of the key must name; empty: any. From format 3 on.
     #[prost(string, tag = "9")]
     pub service_account_id: ::prost::alloc::string::String,
+    /// Both from format 3 on.
+    #[prost(fixed64, optional, tag = "10")]
+    pub expires_at: ::core::option::Option<u64>,
+    #[prost(fixed64, optional, tag = "11")]
+    pub last_used_at: ::core::option::Option<u64>,
 }
 /// Nested message and enum types in `ApiToken`.
 pub mod api_token {
@@ -603,6 +616,10 @@ pub struct Limits {
     pub outputs_max: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "20")]
     pub output_queue_bytes_max: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "21")]
+    pub commands_per_device_max: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "22")]
+    pub command_bytes_max: ::core::option::Option<u64>,
 }
 impl ::prost::Name for Limits {
     const NAME: &'static str = "Limits";
@@ -935,6 +952,309 @@ impl RefusedPublish {
         }
     }
 }
+/// A command for a device.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeviceCommand {
+    #[prost(string, tag = "1")]
+    pub device_id: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub id: u64,
+    #[prost(string, optional, tag = "3")]
+    pub subtopic: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, tag = "4")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub payload: ::prost::bytes::Bytes,
+    /// As MQTT 5 encodes them, without an expiry.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub properties: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "7")]
+    pub expects_reply: bool,
+    #[prost(fixed64, tag = "8")]
+    pub created_at: u64,
+    #[prost(fixed64, tag = "9")]
+    pub expires_at: u64,
+    /// As the API names it.
+    #[prost(string, tag = "10")]
+    pub status: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "11")]
+    pub attempts: u32,
+    #[prost(message, optional, tag = "12")]
+    pub carrier: ::core::option::Option<device_command::Carrier>,
+    #[prost(fixed64, optional, tag = "13")]
+    pub delivered_at: ::core::option::Option<u64>,
+    #[prost(fixed64, optional, tag = "14")]
+    pub done_at: ::core::option::Option<u64>,
+    #[prost(bytes = "bytes", tag = "15")]
+    pub reply: ::prost::bytes::Bytes,
+    #[prost(fixed64, optional, tag = "16")]
+    pub replaced_by: ::core::option::Option<u64>,
+}
+/// Nested message and enum types in `DeviceCommand`.
+pub mod device_command {
+    /// The connection that it was handed to.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Carrier {
+        #[prost(message, optional, tag = "1")]
+        pub connection: ::core::option::Option<super::SessionId>,
+        #[prost(uint32, tag = "2")]
+        pub qos: u32,
+    }
+    impl ::prost::Name for Carrier {
+        const NAME: &'static str = "Carrier";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.DeviceCommand.Carrier".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.DeviceCommand.Carrier".into()
+        }
+    }
+}
+impl ::prost::Name for DeviceCommand {
+    const NAME: &'static str = "DeviceCommand";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.DeviceCommand".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.DeviceCommand".into()
+    }
+}
+/// A change of the commands of one device.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MailboxChange {
+    #[prost(string, tag = "1")]
+    pub device_id: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub command_id: u64,
+    #[prost(fixed64, tag = "3")]
+    pub at: u64,
+    #[prost(oneof = "mailbox_change::Step", tags = "4, 5, 6, 7, 8, 9")]
+    pub step: ::core::option::Option<mailbox_change::Step>,
+}
+/// Nested message and enum types in `MailboxChange`.
+pub mod mailbox_change {
+    /// What a device has answered.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Reply {
+        #[prost(bytes = "bytes", tag = "1")]
+        pub payload: ::prost::bytes::Bytes,
+        #[prost(bool, tag = "2")]
+        pub has_failed: bool,
+    }
+    impl ::prost::Name for Reply {
+        const NAME: &'static str = "Reply";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.MailboxChange.Reply".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.MailboxChange.Reply".into()
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Step {
+        #[prost(message, tag = "4")]
+        Send(super::DeviceCommand),
+        #[prost(bool, tag = "5")]
+        Cancel(bool),
+        /// The connection has written it with QoS 0.
+        #[prost(message, tag = "6")]
+        Written(super::SessionId),
+        /// The connection has not sent it, and will not.
+        #[prost(message, tag = "7")]
+        Skipped(super::SessionId),
+        #[prost(bool, tag = "8")]
+        Acknowledged(bool),
+        #[prost(message, tag = "9")]
+        Replied(Reply),
+    }
+}
+impl ::prost::Name for MailboxChange {
+    const NAME: &'static str = "MailboxChange";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.MailboxChange".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.MailboxChange".into()
+    }
+}
+/// A CA whose devices are onboarded.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Authority {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub certificate: ::core::option::Option<Certificate>,
+    /// SHA-256 of its subject and of its public key, in DER.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub subject_digest: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub key_digest: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "5")]
+    pub admits_any: bool,
+    #[prost(message, repeated, tag = "6")]
+    pub labels: ::prost::alloc::vec::Vec<Pair>,
+    #[prost(uint32, tag = "7")]
+    pub per_minute: u32,
+    /// From when it may onboard at full speed again.
+    #[prost(fixed64, tag = "8")]
+    pub rested_at: u64,
+}
+impl ::prost::Name for Authority {
+    const NAME: &'static str = "Authority";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.Authority".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.Authority".into()
+    }
+}
+/// Authorities that replace all others.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AuthorityList {
+    #[prost(message, repeated, tag = "1")]
+    pub authorities: ::prost::alloc::vec::Vec<Authority>,
+    /// Whether the caller may add and change them.
+    #[prost(bool, tag = "2")]
+    pub may_add: bool,
+}
+impl ::prost::Name for AuthorityList {
+    const NAME: &'static str = "AuthorityList";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.AuthorityList".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.AuthorityList".into()
+    }
+}
+/// A client that an authority has signed for.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Applicant {
+    /// Of the authority.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key_digest: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub certificate: ::core::option::Option<Certificate>,
+    /// Seconds since 1970.
+    #[prost(int64, tag = "3")]
+    pub not_before_s: i64,
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
+    /// The id of its device, if that is created.
+    #[prost(string, tag = "5")]
+    pub fresh_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for Applicant {
+    const NAME: &'static str = "Applicant";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.Applicant".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.Applicant".into()
+    }
+}
+/// A change of how a registry onboards devices.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OnboardingChange {
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(oneof = "onboarding_change::Step", tags = "2, 3, 4, 5")]
+    pub step: ::core::option::Option<onboarding_change::Step>,
+}
+/// Nested message and enum types in `OnboardingChange`.
+pub mod onboarding_change {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Step {
+        #[prost(message, tag = "2")]
+        Add(super::Authority),
+        /// The name of an authority.
+        #[prost(string, tag = "3")]
+        Remove(::prost::alloc::string::String),
+        /// The name of a device.
+        #[prost(string, tag = "4")]
+        Unblock(::prost::alloc::string::String),
+        #[prost(message, tag = "5")]
+        Admit(super::Applicant),
+    }
+}
+impl ::prost::Name for OnboardingChange {
+    const NAME: &'static str = "OnboardingChange";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.OnboardingChange".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.OnboardingChange".into()
+    }
+}
+/// A part of what a registry remembers for onboarding.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OnboardingItem {
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(oneof = "onboarding_item::Item", tags = "2, 3, 4, 5")]
+    pub item: ::core::option::Option<onboarding_item::Item>,
+}
+/// Nested message and enum types in `OnboardingItem`.
+pub mod onboarding_item {
+    /// What has become of a common name.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Name {
+        #[prost(string, tag = "1")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(int64, optional, tag = "2")]
+        pub not_before_s: ::core::option::Option<i64>,
+        /// Empty if it has none.
+        #[prost(string, tag = "3")]
+        pub device_id: ::prost::alloc::string::String,
+        #[prost(bytes = "bytes", tag = "4")]
+        pub certificate_digest: ::prost::bytes::Bytes,
+        #[prost(bool, tag = "5")]
+        pub is_created: bool,
+        #[prost(bool, tag = "6")]
+        pub is_blocked: bool,
+    }
+    impl ::prost::Name for Name {
+        const NAME: &'static str = "Name";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.OnboardingItem.Name".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.OnboardingItem.Name".into()
+        }
+    }
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Item {
+        /// The first item of a registry.
+        #[prost(message, tag = "2")]
+        Authorities(super::AuthorityList),
+        #[prost(message, tag = "3")]
+        Name(Name),
+        /// Identifies a certificate that was removed.
+        #[prost(bytes, tag = "4")]
+        Retired(::prost::bytes::Bytes),
+        /// A device that has lost a credential.
+        #[prost(string, tag = "5")]
+        Stripped(::prost::alloc::string::String),
+    }
+}
+impl ::prost::Name for OnboardingItem {
+    const NAME: &'static str = "OnboardingItem";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.OnboardingItem".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.OnboardingItem".into()
+    }
+}
 /// An output of a registry or broker.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Output {
@@ -1127,6 +1447,9 @@ pub struct LifecycleEvent {
     pub client_id: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, tag = "10")]
     pub address: ::prost::alloc::string::String,
+    /// That is done.
+    #[prost(message, optional, tag = "11")]
+    pub command: ::core::option::Option<DeviceCommand>,
 }
 impl ::prost::Name for LifecycleEvent {
     const NAME: &'static str = "LifecycleEvent";
@@ -1665,7 +1988,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Body",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 28, 40"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -1715,6 +2038,14 @@ pub mod command {
         Evacuate(super::Evacuation),
         #[prost(message, tag = "28")]
         ChangeOutput(super::OutputChange),
+        #[prost(message, tag = "29")]
+        ChangeMailbox(super::MailboxChange),
+        #[prost(message, tag = "30")]
+        ChangeOnboarding(super::OnboardingChange),
+        #[prost(message, tag = "31")]
+        ReplaceStored(super::ReplaceStored),
+        #[prost(message, tag = "32")]
+        TokenUsed(super::TokenUse),
         #[prost(message, tag = "40")]
         SetStorage(super::NodeStorage),
     }
@@ -1727,6 +2058,43 @@ impl ::prost::Name for Command {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.Command".into()
+    }
+}
+/// Stores a message unless its topic has changed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplaceStored {
+    #[prost(message, optional, tag = "1")]
+    pub message: ::core::option::Option<SetPermanent>,
+    /// The index of the stored message; 0 for none.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+}
+impl ::prost::Name for ReplaceStored {
+    const NAME: &'static str = "ReplaceStored";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.ReplaceStored".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.ReplaceStored".into()
+    }
+}
+/// A call was made with a token.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TokenUse {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub at: u64,
+}
+impl ::prost::Name for TokenUse {
+    const NAME: &'static str = "TokenUse";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.TokenUse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.TokenUse".into()
     }
 }
 /// A change made through the management API.
@@ -2090,6 +2458,9 @@ pub struct UpdateDevice {
     /// Absent means no change.
     #[prost(message, optional, tag = "3")]
     pub topic_aliases: ::core::option::Option<Pairs>,
+    /// Likewise. From format 3 on.
+    #[prost(bool, optional, tag = "4")]
+    pub disabled: ::core::option::Option<bool>,
 }
 impl ::prost::Name for UpdateDevice {
     const NAME: &'static str = "UpdateDevice";
@@ -2410,6 +2781,9 @@ pub struct OpenSession {
     /// From format 3 on.
     #[prost(message, optional, tag = "3")]
     pub will: ::core::option::Option<Will>,
+    /// Whether it counts as a use of its certificate. From format 3 on.
+    #[prost(bool, tag = "4")]
+    pub notes_use: bool,
 }
 impl ::prost::Name for OpenSession {
     const NAME: &'static str = "OpenSession";
@@ -2651,6 +3025,9 @@ pub struct PutRegistry {
     pub log_options: ::core::option::Option<LogOptions>,
     #[prost(message, optional, tag = "4")]
     pub rules: ::core::option::Option<put_registry::RuleList>,
+    /// From format 3 on.
+    #[prost(message, optional, tag = "5")]
+    pub authorities: ::core::option::Option<AuthorityList>,
 }
 /// Nested message and enum types in `PutRegistry`.
 pub mod put_registry {
@@ -2686,6 +3063,9 @@ impl ::prost::Name for PutRegistry {
 pub struct PutDevice {
     #[prost(message, optional, tag = "3")]
     pub topic_aliases: ::core::option::Option<Pairs>,
+    /// From format 3 on.
+    #[prost(bool, optional, tag = "4")]
+    pub disabled: ::core::option::Option<bool>,
     #[prost(oneof = "put_device::Registry", tags = "1, 2")]
     pub registry: ::core::option::Option<put_device::Registry>,
 }
@@ -3522,7 +3902,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -3588,6 +3968,10 @@ pub mod snapshot_item {
         Group(super::Group),
         #[prost(message, tag = "27")]
         Output(super::Output),
+        #[prost(message, tag = "28")]
+        DeviceCommand(super::DeviceCommand),
+        #[prost(message, tag = "29")]
+        Onboarding(super::OnboardingItem),
         #[prost(message, tag = "40")]
         Storage(super::NodeStorage),
     }

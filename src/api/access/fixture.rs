@@ -41,6 +41,7 @@ pub fn fleet() -> Catalog {
             description: "".into(),
             labels: Default::default(),
             topic_aliases: Default::default(),
+            is_disabled: false,
         };
         let broker = Broker { id: BrokerId::new(format!("b{number}")), attributes, retained: true };
         let operation = Operation {
@@ -88,5 +89,7 @@ pub fn token(role: Option<Role>, grants: &[(&str, Role)]) -> ApiToken {
         proof: TokenProof::Secret([0; 32]),
         created_at: Timestamp::default(),
         created_by: "".into(),
+        expires_at: None,
+        last_used_at: None,
     }
 }

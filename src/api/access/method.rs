@@ -129,7 +129,11 @@ impl Method {
                 | "rookery.outputs.v1.OutputService",
                 "List",
             )
-            | ("rookery.fleet.v1.StatusService", "ListDevices") => FolderScope::Filtered,
+            | ("rookery.fleet.v1.StatusService", "ListDevices")
+            | ("rookery.fleet.v1.HistoryService", _)
+            | ("rookery.devices.v1.CredentialService", "ListCertificates") => FolderScope::Filtered,
+            // Otherwise one folder could capture the devices of another.
+            ("rookery.devices.v1.AuthorityService", "Add") => FolderScope::Cluster,
             _ if method.is_client_streaming() || !names_anything(&method.input()) => FolderScope::Cluster,
             _ => FolderScope::Named,
         };
@@ -185,9 +189,8 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
         ("yandex.cloud.endpoint.ApiEndpointService", _)
         | ("yandex.cloud.iam.v1.IamTokenService", "Create") => Needed::Nothing,
         ("rookery.admin.v1.AccessService", _) => Needed::Token,
-        ("rookery.admin.v1.TokenService" | "rookery.admin.v1.AuditService", _) => {
-            Needed::Action(ApiAction::Administer)
-        }
+        ("rookery.admin.v1.TokenService" | "rookery.admin.v1.AuditService", _)
+        | ("rookery.devices.v1.AuthorityService", "Add") => Needed::Action(ApiAction::Administer),
         ("yandex.cloud.iot.devices.v1.DeviceDataService", _) => Needed::Action(ApiAction::PublishAsDevice),
         ("yandex.cloud.iot.devices.v1.RegistryDataService", _) => {
             Needed::Action(ApiAction::PublishAsRegistry)
@@ -197,6 +200,7 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
         }
         // Contents of messages are for editors, here as in a live view.
         ("rookery.admin.v1.QueueService", "Peek")
+        | ("rookery.devices.v1.CommandService" | "rookery.devices.v1.TwinService", _)
         | ("rookery.outputs.v1.OutputService", "ListDeadLetters") => Needed::Action(ApiAction::Change),
         _ if service.starts_with("yandex.") && INSPECTIONS.contains(&method) => {
             if request.get_field_by_name(VIEW.0).is_some() {

@@ -38,11 +38,12 @@ use tower::{Layer, Service};
 
 use self::decision::{AccessRefusal, Verdict};
 use self::method::{Method, Needed};
-use self::named::{names_of, output_of, resource_of};
+use self::named::{member_of, names_of, resource_of};
 use super::audit::{AffectedResource, AuditedCall, Auditor};
 use super::consistency::Consistency;
 use super::error::ApiError;
 use super::peer::Peer;
+use rookery_engine::clock;
 
 /// Longest secret that is checked, in bytes; longer ones are refused unread.
 pub const SECRET_BYTES_MAX: usize = 4096;
@@ -79,6 +80,9 @@ pub trait Tokens: Send + Sync + 'static {
     /// The caller that a secret belongs to, as far as this node knows.
     fn find(&self, secret: &[u8]) -> Option<Caller>;
 
+    /// A call is made with this token.
+    fn note_use(&self, _token: &ApiToken) {}
+
     /// What this node knows of the fleet.
     fn catalog(&self) -> Catalog;
 
@@ -96,6 +100,19 @@ pub trait Tokens: Send + Sync + 'static {
 /// What a token is looked up by.
 pub fn hash_secret(secret: &[u8]) -> TokenHash {
     Sha256::digest(secret).into()
+}
+
+/// Refuses a token whose time is over.
+///
+/// # Errors
+/// UNAUTHENTICATED.
+pub fn check_not_expired(token: &ApiToken) -> Result<(), Status> {
+    match token.expires_at.filter(|_| token.has_expired(clock::now())) {
+        Some(end) => {
+            Err(Status::unauthenticated(format!("authorization: the token ended at {}", end.rfc3339())))
+        }
+        None => Ok(()),
+    }
 }
 
 /// Whether a call needs a token at all, from its path `/package.Service/Method`.
@@ -181,7 +198,10 @@ impl AccessGate {
                 caught_up?;
             }
         }
-        self.tokens.find(secret).ok_or_else(unauthenticated)
+        let caller = self.tokens.find(secret).ok_or_else(unauthenticated)?;
+        check_not_expired(&caller.token)?;
+        self.tokens.note_use(&caller.token);
+        Ok(caller)
     }
 
     /// Reads the request only if the decision depends on it, or the audit log needs it.
@@ -203,8 +223,8 @@ impl AccessGate {
             let (names, catalog) = (names_of(message), self.tokens.catalog());
             let folder = names.iter().find_map(|name| name.folder(&catalog));
             call.set_resource(&resource_of(message), &catalog);
-            if let Some(output) = output_of(message) {
-                call.resource_name = format!("{}/{output}", call.resource_name);
+            if let Some(member) = member_of(message) {
+                call.resource_name = format!("{}/{member}", call.resource_name);
             }
             call.folder_id = folder.map(|folder| folder.to_string()).unwrap_or_default();
         }

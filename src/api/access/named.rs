@@ -152,10 +152,11 @@ pub fn resource_of(request: &DynamicMessage) -> String {
     text.unwrap_or_default()
 }
 
-/// The output that a request is about, within its registry or broker.
-pub fn output_of(request: &DynamicMessage) -> Option<String> {
-    let is_about_output = request.descriptor().package_name() == "rookery.outputs.v1";
-    let name = request.get_field_by_name("name").filter(|_| is_about_output)?;
+/// The output, authority or blocked name that a request is about, within its registry or broker.
+pub fn member_of(request: &DynamicMessage) -> Option<String> {
+    let has_members =
+        matches!(request.descriptor().package_name(), "rookery.outputs.v1" | "rookery.devices.v1");
+    let name = request.get_field_by_name("name").filter(|_| has_members)?;
     name.as_str().filter(|name| !name.is_empty()).map(shortened)
 }
 

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use pb::fleet_object::Object;
 use rookery_engine::domain::catalog::{
-    Broker, Device, NewCertificate, NewPassword, PutAttributes, PutCredentials, PutEntity, Registry,
-    RegistryReference, RegistryStatus, SessionSettingsPatch,
+    Broker, Device, NewCertificate, NewPassword, PutAttributes, PutAuthorities, PutCredentials, PutEntity,
+    Registry, RegistryReference, RegistryStatus, SessionSettingsPatch,
 };
 use rookery_engine::domain::credential::{Certificate, CertificateDigest, Fingerprint, Password};
 use rookery_engine::domain::id::{self, FolderId, PasswordId, RegistryId};
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::log_options::{LogDestination, LogLevel, LogOptions};
-use rookery_engine::domain::name::{check_description, check_name};
+use rookery_engine::domain::name::{NAME_CHARACTERS_MAX, check_description, check_name};
 use rookery_engine::domain::refused_publish::RefusedPublish;
 use rookery_engine::domain::rule::{Rule, check_rules};
 use rookery_engine::domain::timestamp::Timestamp;
@@ -21,11 +21,15 @@ use rookery_proto::rookery::fleet::v1 as pb;
 use smol_str::SmolStr;
 
 use super::attributes::{labels, labels_to_pb, topic_aliases, topic_aliases_to_pb};
+use super::authority::{authority, entry_to_pb};
 use super::rule::{rule, rules_of_request};
-use super::settings::{limits_to_pb, refused_publish, refused_publish_to_pb, sessions_patch};
+use super::settings::{limits_to_pb, mailbox, refused_publish, refused_publish_to_pb, sessions_patch};
 use super::timestamp;
 use crate::api::credential::read_certificate;
 use crate::api::validate::FieldViolation;
+use pb::authority_list::Entry;
+use rookery_engine::clock;
+use rookery_engine::domain::authority::{AUTHORITIES_MAX, Authority};
 
 /// Stands for the hash of a password in a dry run, where clients need not compute it. Nothing matches it.
 const HASH_OF_DRY_RUN: &str = "-";
@@ -41,6 +45,8 @@ pub struct Context {
     pub is_dry_run: bool,
     /// Whether credentials that are not named are removed.
     pub is_prune: bool,
+    /// Whether the caller may add authorities.
+    pub is_administrator: bool,
     /// The id of the next object if it is created and has none; empty for any.
     pub new_id: String,
 }
@@ -87,6 +93,7 @@ impl Context {
             id => RegistryReference::Id(RegistryId::new(id)),
         });
         let log_options = registry.log.map(|log| log_options(log, &folder_id)).transpose()?;
+        let authorities = registry.authorities.map(|list| self.authorities(&list)).transpose()?;
         let rules = registry.rules.map(|list| rules_of_request(&list.rules));
         if let Some(mistake) = check_rules(rules.as_deref().unwrap_or_default()).into_iter().next() {
             return Err(FieldViolation::new(mistake.position, mistake.error));
@@ -100,17 +107,36 @@ impl Context {
             certificates: registry.certificates,
             passwords: registry.passwords,
             refused_publish: refused_publish(registry.refused_publish)?,
-            sessions: sessions_patch(
-                registry.session_expiry_s,
-                registry.device_queue,
-                registry.backend_queue,
-            )?,
+            sessions: SessionSettingsPatch {
+                mailbox_s: mailbox(registry.mailbox_s)?,
+                ..sessions_patch(registry.session_expiry_s, registry.device_queue, registry.backend_queue)?
+            },
         })?;
         Ok((
             attributes,
             credentials,
-            PutEntity::Registry { folder_id, disabled: registry.disabled, log_options, rules },
+            PutEntity::Registry { folder_id, disabled: registry.disabled, log_options, rules, authorities },
         ))
+    }
+
+    fn authorities(&self, list: &pb::AuthorityList) -> Result<PutAuthorities, FieldViolation> {
+        let read = |entry: &Entry| {
+            authority(entry, clock::now()).map_err(|violation| {
+                FieldViolation::new(
+                    "authorities",
+                    format!(
+                        "{:?}: {violation}",
+                        entry.name.chars().take(NAME_CHARACTERS_MAX).collect::<String>()
+                    ),
+                )
+            })
+        };
+        // One too many is enough for the catalog to refuse them.
+        let entries = list.authorities.iter().take(AUTHORITIES_MAX + 1);
+        Ok(PutAuthorities {
+            list: entries.map(read).collect::<Result<_, _>>()?,
+            may_add: self.is_administrator,
+        })
     }
 
     fn device(&self, device: pb::Device) -> Result<Parts, FieldViolation> {
@@ -133,7 +159,11 @@ impl Context {
             sessions: SessionSettingsPatch::default(),
         })?;
         let topic_aliases = device.topic_aliases.map(|aliases| topic_aliases(aliases.pairs));
-        Ok((attributes, credentials, PutEntity::Device { registry, topic_aliases }))
+        Ok((
+            attributes,
+            credentials,
+            PutEntity::Device { registry, topic_aliases, disabled: device.disabled },
+        ))
     }
 
     fn broker(&self, broker: pb::Broker) -> Result<Parts, FieldViolation> {
@@ -272,7 +302,12 @@ fn log_options(log: pb::LogOptions, folder_id: &FolderId) -> Result<LogOptions, 
 }
 
 /// A registry as a fleet file has it.
-pub fn registry_to_pb(registry: &Registry, rules: &[Rule], credentials: Credentials) -> pb::FleetObject {
+pub fn registry_to_pb(
+    registry: &Registry,
+    rules: &[Rule],
+    authorities: &[Authority],
+    credentials: Credentials,
+) -> pb::FleetObject {
     let (certificates, passwords) = credentials;
     let registry = pb::Registry {
         id: registry.id.to_string(),
@@ -289,6 +324,9 @@ pub fn registry_to_pb(registry: &Registry, rules: &[Rule], credentials: Credenti
         session_expiry_s: Some(registry.attributes.sessions.expiry_s),
         device_queue: Some(limits_to_pb(registry.attributes.sessions.device_queue)),
         backend_queue: Some(limits_to_pb(registry.attributes.sessions.backend_queue)),
+        mailbox_s: Some(registry.attributes.sessions.mailbox_s).filter(|seconds| *seconds > 0),
+        authorities: (!authorities.is_empty())
+            .then(|| pb::AuthorityList { authorities: authorities.iter().map(entry_to_pb).collect() }),
         rules: (!rules.is_empty()).then(|| pb::RuleList { rules: rules.iter().map(rule).collect() }),
     };
     pb::FleetObject { object: Some(Object::Registry(registry)) }
@@ -308,6 +346,7 @@ pub fn device_to_pb(device: &Device, credentials: Credentials) -> pb::FleetObjec
         certificates,
         passwords,
         created_at: Some(timestamp(device.created_at)),
+        disabled: device.is_disabled.then_some(true),
     };
     pb::FleetObject { object: Some(Object::Device(device)) }
 }

@@ -1,10 +1,11 @@
 //! Between wire types and domain types. Wire types are written `pb::…`, domain types by name.
 //!
 //! Reading order: [`attributes`] and [`credential`] are what the resources share; [`registry`], [`device`], [`broker`],
-//! [`settings`], [`rule`] and [`token`] convert one resource each; [`operation`] wraps results; [`message`],
-//! [`session`], [`group`] and [`fleet`] convert messages, sessions, groups and the objects of fleet files.
+//! [`settings`], [`rule`], [`authority`] and [`token`] convert one resource each; [`operation`] wraps results;
+//! [`message`], [`session`], [`group`] and [`fleet`] convert what their names say.
 
 pub mod attributes;
+pub mod authority;
 pub mod broker;
 pub mod credential;
 pub mod device;

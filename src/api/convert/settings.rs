@@ -6,6 +6,7 @@ use rookery_engine::domain::refused_publish::RefusedPublish;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use crate::api::validate::FieldViolation;
+use rookery_engine::domain::device_command::LIFETIME_MAX_S;
 
 /// The choice in a request; `None` if it makes none.
 ///
@@ -43,7 +44,22 @@ pub fn sessions_patch(
         expiry_s,
         device_queue: limits_patch("device_queue", device_queue.unwrap_or_default())?,
         backend_queue: limits_patch("backend_queue", backend_queue.unwrap_or_default())?,
+        mailbox_s: None,
     })
+}
+
+/// The deadline of a mailbox that a request gives.
+///
+/// # Errors
+/// A violation of `mailbox_s`.
+pub fn mailbox(seconds: Option<u32>) -> Result<Option<u32>, FieldViolation> {
+    match seconds {
+        Some(seconds) if seconds > LIFETIME_MAX_S => Err(FieldViolation::new(
+            "mailbox_s",
+            format!("must be at most {LIFETIME_MAX_S}, 30 days (got {seconds})"),
+        )),
+        _ => Ok(seconds),
+    }
 }
 
 fn limits_patch(field: &str, limits: pb::QueueLimits) -> Result<QueueLimitsPatch, FieldViolation> {

@@ -73,5 +73,7 @@ pub fn token(token: &ApiToken) -> pb::Token {
         service_account_id: token.service_account_id().to_owned(),
         key_sha256: token.public_key().map(|key| digits(&sha256(key))).unwrap_or_default(),
         grants: token.grants.iter().map(grant).collect(),
+        expires_at: token.expires_at.map(timestamp),
+        last_used_at: token.last_used_at.map(timestamp),
     }
 }

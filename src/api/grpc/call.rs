@@ -15,7 +15,7 @@ use smol_str::SmolStr;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
-use crate::api::access::{CalledMethod, Caller};
+use crate::api::access::{CalledMethod, Caller, hash_secret};
 use crate::api::audit::{AffectedResource, Auditor};
 use crate::api::consistency::deadline;
 use crate::api::convert;
@@ -91,6 +91,15 @@ pub fn accept_for<M: prost::Message + Name>(
     Ok((Call { caller: caller.clone(), idempotency_key, timeout: deadline(metadata.as_ref()) }, message))
 }
 
+impl Call {
+    /// A random number, or with an idempotency key one that is the same when the call about `resource` is repeated.
+    pub fn repeatable_number(&self, resource: &str) -> u64 {
+        let Some(IdempotencyKey { method, key }) = &self.idempotency_key else { return rand::random() };
+        let hash = hash_secret(format!("{}\n{method}\n{resource}\n{key}", self.caller.token.id).as_bytes());
+        u64::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
+    }
+}
+
 /// The client's key that keeps a retry from taking effect twice (U-P9).
 fn idempotency_key(
     metadata: &MetadataMap,
@@ -142,14 +151,19 @@ impl Backend {
         })
     }
 
+    /// The catalog, where a change waits for a leader as long as this caller does.
+    pub fn catalog_for(&self, call: &Call) -> CatalogHandle {
+        self.catalog.waiting(call.timeout)
+    }
+
     /// Makes a change on behalf of the caller and answers with its operation, done (U-P1).
     ///
     /// # Errors
     /// The status of the catalog's rejection (U-P2), or UNAVAILABLE and the like if nothing can be stored.
     pub async fn mutate(&self, call: Call, change: Change) -> Result<Response<pb::Operation>, Status> {
         let subject = SmolStr::new(call.caller.token.id.as_str());
+        let catalog = self.catalog_for(&call);
         let context = MutationContext { subject, idempotency_key: call.idempotency_key };
-        let catalog = self.catalog.waiting(call.timeout);
         let operation = catalog.mutate(change, context).await.map_err(ApiError::from)?;
         let resource = operation.metadata.listed_under();
         let mut response = Response::new(convert::operation::operation(&operation));
@@ -169,8 +183,11 @@ impl Backend {
     ) -> Result<PublishReceipt, ApiError> {
         match self.publish_as_known(&find, message.clone()).await {
             Err(ApiError::Rejected(_) | ApiError::Publish(PublishError::NotAllowed { .. })) => {}
-            Err(ApiError::Publish(PublishError::NotFound { .. } | PublishError::RegistryDisabled { .. })) => {
-            }
+            Err(ApiError::Publish(
+                PublishError::NotFound { .. }
+                | PublishError::RegistryDisabled { .. }
+                | PublishError::DeviceDisabled { .. },
+            )) => {}
             outcome => return outcome,
         }
         self.catalog.catch_up(None).await?;

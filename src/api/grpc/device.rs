@@ -131,7 +131,8 @@ impl DeviceService for DeviceApi {
         attributes.entries.topic_aliases = edits(&mask, "topic_aliases", &request.topic_aliases);
         let aliases = mask.covers("topic_aliases").then(|| topic_aliases(request.topic_aliases));
         let id = DeviceId::new(request.device_id);
-        let change = Change::UpdateDevice(UpdateDevice { id, attributes, topic_aliases: aliases });
+        let change =
+            Change::UpdateDevice(UpdateDevice { id, attributes, topic_aliases: aliases, disabled: None });
         self.backend.mutate(call, change).await
     }
 

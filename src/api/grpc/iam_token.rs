@@ -12,7 +12,7 @@ use rookery_proto::yandex::cloud::iam::v1::{self as pb, iam_token_service_server
 use tonic::{Request, Response, Status};
 
 use super::call::Backend;
-use crate::api::access::hash_secret;
+use crate::api::access::{check_not_expired, hash_secret};
 use crate::api::convert::timestamp;
 use crate::api::error::ApiError;
 use crate::api::iam::jwt::{Jwt, JwtError};
@@ -54,6 +54,7 @@ impl IamTokenApi {
         };
         let account = account.filter(has_signed).ok_or_else(|| refused(JwtError::Signature))?;
         jwt.check(account.service_account_id(), clock::now()).map_err(refused)?;
+        check_not_expired(&account)?;
         let token = signed::sign(&self.backend.operators.token_key(), &account, expires_at);
         token.ok_or_else(|| refused(JwtError::Signature))
     }
@@ -73,7 +74,8 @@ impl IamTokenService for IamTokenApi {
                 let hash = hash_secret(secret.as_bytes());
                 let known = self.find(|catalog| catalog.token_by_hash(&hash).cloned()).await?;
                 let refused = "yandex_passport_oauth_token: must be a token of `rookery token create`";
-                known.map(|_| secret).ok_or_else(|| Status::unauthenticated(refused))?
+                check_not_expired(&*known.ok_or_else(|| Status::unauthenticated(refused))?)?;
+                secret
             }
             None => return Err(Status::invalid_argument("identity: must be set")),
         };

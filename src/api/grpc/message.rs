@@ -3,6 +3,7 @@
 use std::iter::once;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
@@ -14,14 +15,14 @@ use rookery_engine::domain::id::TokenId;
 use rookery_engine::domain::principal::{Principal, SpaceId};
 use rookery_engine::domain::resolve;
 use rookery_engine::mqtt::topic::validate_topic_filter;
-use rookery_engine::store::{CatalogHandle, StoreError};
+use rookery_engine::store::{CatalogHandle, StoreError, fresh_id};
 use rookery_proto::rookery::messages::v1::{self as pb, message_service_server::MessageService};
 use smol_str::SmolStr;
 use tokio::sync::Semaphore;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
+use super::call::{Backend, accept, not_found};
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::follow::{StoredTimes, ViewSender, Viewer};
@@ -57,6 +58,18 @@ impl MessageApi {
         let found = self.backend.catalog.read(|catalog| catalog.principal(id));
         let space = found.filter(|principal| principal.device().is_none());
         space.ok_or_else(|| Status::not_found(format!("space_id: there is no registry or broker {id:?}")))
+    }
+
+    /// As whom a live view reads.
+    fn reader(&self, request: &pb::FollowRequest) -> Result<Principal, Status> {
+        let (space, id) = (self.space(&request.space_id)?, request.device_id.as_str());
+        if id.is_empty() {
+            return Ok(space);
+        }
+        let device = self.backend.catalog.read(|catalog| catalog.principal(id));
+        device
+            .filter(|it| it.device().is_some() && it.space() == space.space())
+            .ok_or_else(|| not_found(Resource::Device, id).into())
     }
 
     async fn stored(
@@ -139,7 +152,7 @@ impl MessageService for MessageApi {
     ) -> Result<Response<Self::FollowStream>, Status> {
         let peer = Peer::of(request.extensions()).ok_or_else(|| Status::internal("no address"))?;
         let (call, request) = accept(request)?;
-        let principal = self.space(&request.space_id)?;
+        let principal = self.reader(&request)?;
         let options = self.backend.operators.topic_options();
         let filters: Vec<&str> =
             once(&request.filter).chain(&request.more_filters).map(String::as_str).collect();
@@ -154,13 +167,22 @@ impl MessageService for MessageApi {
             return Err(Status::resource_exhausted(text));
         };
         let token = call.caller.token.id.clone();
-        let client_id = self.backend.catalog.read(|catalog| client_id(catalog, &token));
+        let mut client_id = self.backend.catalog.read(|catalog| client_id(catalog, &token));
+        if principal.device().is_some() {
+            // Sessions of a device with one client identifier take over from each other.
+            client_id = format!("{client_id} ({})", fresh_id());
+        }
+        let left =
+            call.caller.token.expires_at.map(|end| end.nanoseconds.saturating_sub(clock::now().nanoseconds));
         let times = StoredTimes::new(self.backend.catalog.clone(), principal.clone());
         let stream = self.backend.sessions.connect(principal, token, peer.0).await?;
         let viewer = Viewer::subscribe(stream, &client_id, &filters).await?;
         let (caller, answers) = ViewSender::new();
         tokio::spawn(async move {
-            viewer.run(caller, move |message| times.corrected(message)).await;
+            let running = viewer.run(caller, move |message| times.corrected(message));
+            // The view ends with its token.
+            let _has_ended =
+                tokio::time::timeout(left.map_or(Duration::MAX, Duration::from_nanos), running).await;
             drop(view);
         });
         let answers = ReceiverStream::new(answers).map(|answer| answer.map(|(answer, _room)| answer));

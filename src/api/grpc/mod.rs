@@ -5,24 +5,29 @@
 //! * the published API: [`registry`], [`device`] and [`broker`], with what they share in [`owned`]; [`registry_data`],
 //!   [`device_data`] and [`broker_data`] publish; [`operation`] and [`operation_filter`]; [`endpoint`] and
 //!   [`iam_token`], which official clients call first;
-//! * our additions for fleets: [`rule`], [`settings`], [`retained`], [`fleet`], [`message`], [`status`], [`output`];
+//! * our additions for fleets: [`rule`], [`settings`], [`retained`], [`fleet`], [`message`], [`status`], [`output`],
+//!   [`history`]; for their devices: [`command`], [`twin`], [`authority`], [`credential`];
 //! * for operators: [`cluster`], [`node`], [`session`], [`group`], [`queue`], [`partition`], [`space`],
 //!   [`connection_log`], [`backup`], [`token`], [`access`], [`audit`], [`health`].
 
 pub mod access;
 pub mod audit;
+pub mod authority;
 pub mod backup;
 pub mod broker;
 pub mod broker_data;
 pub mod call;
 pub mod cluster;
+pub mod command;
 pub mod connection_log;
+pub mod credential;
 pub mod device;
 pub mod device_data;
 pub mod endpoint;
 pub mod fleet;
 pub mod group;
 pub mod health;
+pub mod history;
 pub mod iam_token;
 pub mod message;
 pub mod node;
@@ -41,3 +46,4 @@ pub mod settings;
 pub mod space;
 pub mod status;
 pub mod token;
+pub mod twin;

@@ -1,13 +1,18 @@
 //! `rookery.fleet.v1.SettingsService`.
 
-use rookery_engine::domain::catalog::{AttributesPatch, Change, UpdateBroker, UpdateRegistry};
+use rookery_engine::domain::catalog::{
+    AttributesPatch, Change, SessionSettingsPatch, UpdateBroker, UpdateRegistry,
+};
 use rookery_engine::domain::principal::SpaceId;
 use rookery_proto::rookery::fleet::v1::{self as pb, settings_service_server::SettingsService};
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
-use crate::api::convert::settings::{limits_to_pb, refused_publish, refused_publish_to_pb, sessions_patch};
+use crate::api::convert::settings::{
+    limits_to_pb, mailbox, refused_publish, refused_publish_to_pb, sessions_patch,
+};
 use crate::api::error::ApiError;
+use crate::api::validate::FieldViolation;
 
 /// The service.
 pub struct SettingsApi {
@@ -30,6 +35,7 @@ impl SettingsApi {
                 session_expiry_s: Some(sessions.expiry_s),
                 device_queue: Some(limits_to_pb(sessions.device_queue)),
                 backend_queue: Some(limits_to_pb(sessions.backend_queue)),
+                mailbox_s: Some(sessions.mailbox_s).filter(|_| matches!(space, SpaceId::Registry(_))),
             };
             Some((space, settings))
         });
@@ -54,6 +60,10 @@ impl SettingsService for SettingsApi {
         let wanted = refused_publish(request.refused_publish).map_err(ApiError::from)?;
         let sessions = sessions_patch(request.session_expiry_s, request.device_queue, request.backend_queue)
             .map_err(ApiError::from)?;
+        let sessions = SessionSettingsPatch {
+            mailbox_s: mailbox(request.mailbox_s).map_err(ApiError::from)?,
+            ..sessions
+        };
         if self.find(&request.space_id).is_err() {
             // Another node may just have created it.
             self.backend.catalog.catch_up(None).await.map_err(ApiError::from)?;
@@ -62,6 +72,10 @@ impl SettingsService for SettingsApi {
         let change = match self.find(&request.space_id)?.0 {
             SpaceId::Registry(id) => {
                 Change::UpdateRegistry(UpdateRegistry { id, attributes, log_options: None })
+            }
+            SpaceId::Broker(_) if request.mailbox_s.is_some_and(|seconds| seconds > 0) => {
+                let rule = "is for registries: a broker has no devices";
+                return Err(ApiError::from(FieldViolation::new("mailbox_s", rule)).into());
             }
             SpaceId::Broker(id) => {
                 Change::UpdateBroker(UpdateBroker { id, attributes, log_options: None, retained: None })

@@ -18,6 +18,7 @@ use crate::api::audit::AffectedResource;
 use crate::api::convert::token::{roles, token};
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
+use rookery_engine::domain::timestamp::Timestamp;
 
 /// Most entries of one page of tokens.
 const TOKENS_PAGE_SIZE_MAX: usize = 1000;
@@ -40,6 +41,10 @@ impl TokenApi {
     pub fn new(backend: Backend) -> Self {
         Self { backend }
     }
+}
+
+fn end(expires_in_s: u32) -> Option<Timestamp> {
+    (expires_in_s > 0).then(|| clock::now().plus_seconds(expires_in_s.into()))
 }
 
 /// An answer about a new token, whose id the request did not have.
@@ -65,6 +70,8 @@ impl TokenService for TokenApi {
             proof: TokenProof::Secret(hash_secret(secret.as_bytes())),
             created_at: clock::now(),
             created_by: SmolStr::new(call.caller.token.id.as_str()),
+            expires_at: end(request.expires_in_s),
+            last_used_at: None,
         };
         let made = self.backend.catalog.create_token(new).await.map_err(ApiError::from)?;
         tracing::info!(token = %made.id, roles = made.roles(), subject = %made.created_by, "Create token");
@@ -92,6 +99,8 @@ impl TokenService for TokenApi {
             proof: TokenProof::Key { public_key: public_key.into(), service_account_id },
             created_at: clock::now(),
             created_by: SmolStr::new(call.caller.token.id.as_str()),
+            expires_at: end(request.expires_in_s),
+            last_used_at: None,
         };
         let added = self.backend.catalog.create_token(key).await.map_err(ApiError::from)?;
         tracing::info!(token = %added.id, roles = added.roles(), subject = %added.created_by, "Add key");

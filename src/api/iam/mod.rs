@@ -24,6 +24,7 @@ use self::signed::SignedToken;
 use super::access::{Caller, Tokens, hash_secret};
 use super::error::ApiError;
 use super::operators::Operators;
+use rookery_engine::domain::token::ApiToken;
 
 /// All callers that the API can identify.
 pub struct Bearers {
@@ -50,6 +51,10 @@ impl Tokens for Bearers {
             let token = catalog.token_by_hash(&hash).or_else(by_key)?;
             Some(Caller { token: Arc::clone(token) })
         })
+    }
+
+    fn note_use(&self, token: &ApiToken) {
+        self.catalog.note_token_use(token);
     }
 
     fn catalog(&self) -> Catalog {

@@ -75,6 +75,8 @@ mod tests {
             proof: TokenProof::Key { public_key: b"a key".as_slice().into(), service_account_id: "".into() },
             created_at: Timestamp::from_nanoseconds(5),
             created_by: "".into(),
+            expires_at: None,
+            last_used_at: None,
         }
     }
 

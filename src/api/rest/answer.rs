@@ -12,6 +12,7 @@ use tonic::codegen::http::header::{CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_O
 use tonic::codegen::http::{HeaderValue, Response, StatusCode};
 
 use super::convert;
+use super::documents;
 use super::failure;
 use super::routes::RestRoute;
 
@@ -48,6 +49,9 @@ impl JsonStyle {
         let written = message.serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options);
         written.map_err(|error| unreadable(&error))?;
         let text = String::from_utf8(text).map_err(|error| unreadable(&error))?;
+        if let Some(text) = documents::unquoted(&self.descriptor, &text) {
+            return Ok(text);
+        }
         Ok(if text.contains(EMPTY_WITH_VALUE) { text.replace(EMPTY_WITH_VALUE, EMPTY) } else { text })
     }
 }

@@ -3,9 +3,10 @@
 //!
 //! In reading order: `routes` (which method a path means), `request` (path, query and body become its message),
 //! `mask` (the mask of an update), `answer` (its answer becomes JSON), `failure` (so do errors), `openapi` (all of it
-//! described), `pages` (the console).
+//! described), `pages` (the console), `documents` (fields that are JSON themselves).
 
 mod answer;
+mod documents;
 mod failure;
 mod mask;
 mod openapi;
@@ -33,11 +34,8 @@ use tower::{Layer, Service};
 
 use self::routes::{ROUTES, RouteMatch};
 use super::access::{ANONYMOUS_REQUEST_BYTES_MAX, needs_token};
-use super::body::collect;
+use super::body::{collect, convert};
 use super::error::ApiError;
-
-/// Larger messages are converted on a blocking thread, because the threads of this runtime renew leases.
-const CONVERTED_AT_ONCE_MAX: usize = 32 * 1024;
 
 /// Puts REST in front of the services of the API.
 #[derive(Debug, Clone)]
@@ -137,17 +135,6 @@ where
     let call = Request::from_parts(parts, Body::new(StreamBody::new(stream::once(message))));
     let Ok(answer) = inner.call(call).await;
     answer::response(route, answer).await
-}
-
-/// Works on a message of this size, on a thread of its own if that may take long.
-async fn convert<T: Send + 'static>(
-    bytes: usize,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Status> {
-    if bytes <= CONVERTED_AT_ONCE_MAX {
-        return Ok(work());
-    }
-    tokio::task::spawn_blocking(work).await.map_err(|_| Status::internal("the conversion failed"))
 }
 
 /// The host stays: discovery answers with it.

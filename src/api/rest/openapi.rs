@@ -11,6 +11,7 @@ use tonic::body::Body;
 use tonic::codegen::http::{Response, StatusCode};
 
 use super::answer::json_response;
+use super::documents;
 use super::routes::{ROUTES, RestRoute};
 use crate::api::access;
 use crate::api::validate::{self, FieldRules, Range};
@@ -189,6 +190,7 @@ impl SchemaWriter {
         match field.kind() {
             Kind::Bool => json!({ "type": "boolean" }),
             Kind::Double | Kind::Float => json!({ "type": "number" }),
+            Kind::String if documents::is_document(field) => json!({ "type": ["object", "null"] }),
             Kind::String => json!({ "type": "string" }),
             Kind::Bytes => json!({ "type": "string", "contentEncoding": "base64" }),
             Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 | Kind::Uint64 | Kind::Fixed64

@@ -9,6 +9,7 @@ use serde::Deserializer;
 use serde_json::{Map, Value as Json};
 use serde_path_to_error::Track;
 
+use super::documents;
 use super::mask;
 use super::routes::{Captured, RestRoute};
 use crate::api::validate::FieldViolation;
@@ -18,19 +19,27 @@ const BODY: &str = "body";
 /// The field of an update that says what it changes.
 const MASK: &str = "update_mask";
 
+/// The one field that may be in the query of a request with a body.
+const TWIN_PART: &str = "rookery.devices.v1.UpdateTwinRequest.part";
+
 /// Reads a request.
 ///
 /// # Errors
 /// What cannot be understood, by the name that the caller has used. Values are not repeated: they may be secret.
 pub fn message(
     route: &RestRoute,
-    captured: Captured,
+    mut captured: Captured,
     query: &str,
     body: &[u8],
 ) -> Result<DynamicMessage, FieldViolation> {
     let descriptor = route.method.input();
     let mut fields = Map::new();
     for (name, value) in pairs(query) {
+        // A twin has one address for reading and changing, and the part belongs to that.
+        if let Some(field) = descriptor.get_field_by_name(&name).filter(|it| it.full_name() == TWIN_PART) {
+            captured.push((field, value?));
+            continue;
+        }
         if route.has_body {
             return Err(FieldViolation::new(name, "must be in the body"));
         }
@@ -38,7 +47,8 @@ pub fn message(
     }
     let body = text::decode(body).map_err(|error| FieldViolation::new(BODY, error))?;
     let mut message = if route.has_body {
-        from_json(descriptor, &body)?
+        let quoted = documents::quoted(&descriptor, &body);
+        from_json(descriptor, quoted.as_deref().unwrap_or(&body))?
     } else if matches!(body.trim(), "" | "{}") {
         read(descriptor, Json::Object(fields))?
     } else {

@@ -14,6 +14,8 @@ use std::fmt;
 pub use alphabet::Alphabet;
 use prost::{Message, Name};
 use prost_reflect::{DescriptorPool, DynamicMessage, MapKey, MessageDescriptor, ReflectMessage, Value};
+use rookery_engine::mqtt::characters::is_sendable;
+use rookery_engine::mqtt::topic::validate_topic_name;
 pub use rules::{FieldRules, Range};
 use rules::{MessageRules, RULES};
 
@@ -195,6 +197,20 @@ fn check_range(
 /// The beginning of a value, short enough for an error message.
 fn echo(text: &str) -> &str {
     text.char_indices().nth(ECHO_CHARACTERS_MAX).map_or(text, |(end, _)| &text[..end])
+}
+
+/// What follows the kind of a topic; `None` if the text is empty.
+///
+/// # Errors
+/// A violation of `field` if no client could publish or receive such a topic.
+pub fn subtopic<'a>(field: &str, text: &'a str) -> Result<Option<&'a str>, FieldViolation> {
+    // With the most levels that can come with it.
+    let topic = format!("$devices/d/commands/{text}/id");
+    validate_topic_name(&topic).map_err(|error| FieldViolation::new(field, error))?;
+    if !is_sendable(text) {
+        return Err(FieldViolation::new(field, "must have no control character and no non-character"));
+    }
+    Ok(Some(text).filter(|text| !text.is_empty()))
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use crate::actors::forward::Forwarding;
 use crate::actors::observer::Observer;
 use crate::actors::queues::NodeDirectory;
 use crate::actors::routing::dispatcher::Dispatcher;
-use crate::actors::session::authenticator::Authenticator;
+use crate::actors::session::authenticator::{Authenticator, LoginRefusal};
 use crate::actors::session::event_log::EventLog;
 use crate::actors::session::gate::ConnectGate;
 use crate::actors::session::lease::SessionLeases;
@@ -211,6 +211,14 @@ impl Environment {
             subscribe_times: Histogram::default(),
             event_log,
             ids: IdMint::default(),
+        }
+    }
+
+    /// Counts a refused CONNECT for its registry or broker, if that is known.
+    pub fn note_refused_login(&self, refusal: &LoginRefusal) {
+        let entity = refusal.known_entity.as_deref().and_then(|id| self.catalog.read(|it| it.principal(id)));
+        if let Some(entity) = entity {
+            self.spaces.space(&entity.space()).traffic.note_refusal();
         }
     }
 

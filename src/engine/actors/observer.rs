@@ -35,6 +35,7 @@ use crate::clock;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::{Catalog, PendingWill, WillFate};
+use crate::domain::device_command::Handover;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::interest::Interest;
 use crate::domain::lifecycle::LifecycleEvent;
@@ -88,20 +89,12 @@ impl ApplyObserver for Observer {
                     &OutgoingMessage { retain: topic.is_free(), publisher, ..message },
                 );
             }
-            Event::NamesChanged { registry } => {
-                if let Some(space) = self.spaces.find(&SpaceId::Registry(registry.clone())) {
-                    space.names_changed();
-                }
-            }
+            Event::NamesChanged { registry } => self.forget_routes(&SpaceId::Registry(registry.clone())),
             Event::RightsChanged { registry, device } => {
                 self.rights_changed(catalog, registry, device.as_ref());
             }
-            Event::RetainedChanged { broker } => {
-                if let Some(space) = self.spaces.find(&SpaceId::Broker(broker.clone())) {
-                    // Routes remember whether RETAIN counts.
-                    space.names_changed();
-                }
-            }
+            // Routes remember whether RETAIN counts.
+            Event::RetainedChanged { broker } => self.forget_routes(&SpaceId::Broker(broker.clone())),
             Event::SubscriptionsChanged { session, added, removed } => {
                 self.subscriptions_changed(catalog, session, added, removed);
             }
@@ -141,10 +134,16 @@ impl ApplyObserver for Observer {
             Event::Lifecycle { event, misses_queues } => self.lifecycle(catalog, event, *misses_queues),
             Event::PlacementChanged => self.queues.placement_changed(),
             Event::Spooled => self.queues.spool_grew(),
-            Event::SessionSettingsChanged { .. } => self.queues.limits_changed(),
+            Event::SessionSettingsChanged { space } => {
+                // Routes remember the mailbox.
+                self.spaces.space(space).names_changed();
+                self.queues.limits_changed();
+            }
+            Event::CommandSent(handover) => self.command_sent(handover),
             Event::SpaceCreated { .. }
             | Event::CredentialRemoved { .. }
             | Event::RegistryDisabled { .. }
+            | Event::CommandDone { .. }
             | Event::SpoolTaken => {}
         }
     }
@@ -210,6 +209,21 @@ impl Observer {
         let payload = event.payload(clock::now());
         let message = OutgoingMessage::new(&payload, Properties::default(), QoS::AtLeastOnce);
         self.deliver(catalog, &SpaceId::Registry(event.registry.clone()), (&event.topic(), false), &message);
+    }
+
+    fn command_sent(&self, handover: &Arc<Handover>) {
+        let connection = handover.carrier.connection;
+        if self.is_own(connection)
+            && let Some(shard) = self.shards.get(usize::from(connection.shard))
+        {
+            shard.control(Control::Command(Arc::clone(handover)));
+        }
+    }
+
+    fn forget_routes(&self, space: &SpaceId) {
+        if let Some(space) = self.spaces.find(space) {
+            space.names_changed();
+        }
     }
 
     fn group_changed(&self, catalog: &Catalog, id: QueueId) {
@@ -394,7 +408,7 @@ impl Observer {
         };
         let own = catalog.all_sessions().filter(|session| session.id.node == own_node);
         let kept: BTreeMap<OutboxSlot, u64> = own
-            .filter(|session| is_kept(session))
+            .filter(|session| is_kept(session) && !catalog.carries_commands(session))
             .map(|session| (OutboxSlot::from(session.id), session.epoch))
             .collect();
         let kept = Arc::new(kept);

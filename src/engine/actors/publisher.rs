@@ -15,6 +15,10 @@ use crate::actors::message::route::{QueuedRoute, Route};
 use crate::actors::routing::dispatcher::OwnedMessage;
 use crate::actors::routing::lookup;
 use crate::clock;
+use crate::domain::address::CanonicalTopic;
+use crate::domain::catalog::{Catalog, Command, MailboxChange};
+use crate::domain::device_command::{CommandId, MailboxCommand, MailboxUse, PAYLOAD_BYTES_MAX};
+use crate::domain::kind::Kind;
 use crate::domain::placement::home_of_message;
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueuedMessage;
@@ -59,6 +63,9 @@ pub enum PublisherError {
     /// The topic is permanent and the message could not be stored.
     #[error("message could not be stored: {0}")]
     NotStored(StoreError),
+    /// It would become a command, and is too large for one.
+    #[error("a command must have at most {PAYLOAD_BYTES_MAX} bytes (got {0})")]
+    CommandTooLarge(usize),
     /// Too much is already in flight to another node with subscribers, or the broker exceeds its rate.
     #[error("too many messages wait for another node, or come at once")]
     Congested,
@@ -104,10 +111,24 @@ pub async fn publish(
     {
         return Err(PublisherError::Congested);
     }
+    if let Some(receipt) =
+        to_mailbox(environment, (&route.topic, route.mailbox), &payload, &properties, qos).await?
+    {
+        return Ok(receipt);
+    }
     let is_stored = route.is_stored(retain);
     let is_queued =
         route.queued.as_ref().is_some_and(|it| is_stored || qos != QoS::AtMostOnce || it.has_outputs());
-    let receipt = PublishReceipt { is_delivered: is_queued || !route.is_empty(), is_stored };
+    // Who only watches the commands of a device has not received them for it.
+    let is_only_watched = |catalog: &Catalog| {
+        let found = space.matches(&route.topic, catalog);
+        let mut sessions = found.groups.iter().flat_map(|group| &group.targets);
+        sessions.all(|(id, _)| catalog.session(*id).is_some_and(|session| session.is_view()))
+    };
+    let is_command = route.topic.kind() == Some(Kind::Commands);
+    let is_delivered =
+        is_queued || !(route.is_empty() || is_command && environment.catalog.read(is_only_watched));
+    let receipt = PublishReceipt { is_delivered, is_stored };
     if !receipt.is_stored {
         let message = OutgoingMessage::new(&payload, Properties::from_checked(&properties), qos);
         deliver(environment, principal, route, &message, epoch).await?;
@@ -124,6 +145,61 @@ pub async fn publish(
     match receiver.await {
         Ok(result) => result.map(|()| receipt).map_err(PublisherError::NotStored),
         Err(_) => Err(PublisherError::Closing),
+    }
+}
+
+/// The command that a publish to the `commands` of a device becomes. Its Message Expiry may shorten its life.
+pub(super) fn command_of(
+    topic: &CanonicalTopic,
+    payload: &[u8],
+    properties: Properties<'_>,
+    lifetime_s: u32,
+) -> Option<MailboxChange> {
+    let lifetime_s = properties.expiry_s().map_or(lifetime_s, |expiry_s| expiry_s.max(1).min(lifetime_s));
+    let command = MailboxCommand {
+        subtopic: topic.suffix().split_once('/').map(|(_, subtopic)| subtopic.into()),
+        properties: properties.to_vec().into(),
+        ..MailboxCommand::new(
+            CommandId(rand::random()),
+            Bytes::copy_from_slice(payload),
+            clock::now(),
+            lifetime_s,
+        )
+    };
+    Some(MailboxChange::send(topic.device()?.clone(), command))
+}
+
+/// Makes a command of a message, or records a reply. `None` if the message takes the ordinary way now.
+async fn to_mailbox(
+    environment: &Environment,
+    (topic, used): (&CanonicalTopic, Option<MailboxUse>),
+    payload: &[u8],
+    properties: &[u8],
+    qos: QoS,
+) -> Result<Option<PublishReceipt>, PublisherError> {
+    match (used, topic.device()) {
+        (Some(MailboxUse::Command(lifetime_s)), _) if qos == QoS::AtLeastOnce => {
+            if payload.len() > PAYLOAD_BYTES_MAX {
+                return Err(PublisherError::CommandTooLarge(payload.len()));
+            }
+            let Some(change) = command_of(topic, payload, Properties::from_checked(properties), lifetime_s)
+            else {
+                return Ok(None);
+            };
+            let command =
+                environment.catalog.change_command(change).await.map_err(PublisherError::NotStored)?;
+            Ok(Some(PublishReceipt { is_delivered: command.attempts > 0, is_stored: true }))
+        }
+        (Some(MailboxUse::Reply(id, has_failed)), Some(device)) if environment.catalog.writes_sessions() => {
+            let change = MailboxChange::reply(device.clone(), (id, has_failed), payload, clock::now());
+            environment
+                .catalog
+                .make(&Command::ChangeMailbox(change))
+                .await
+                .map_err(PublisherError::NotStored)?;
+            Ok(None)
+        }
+        _ => Ok(None),
     }
 }
 

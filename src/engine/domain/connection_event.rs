@@ -158,6 +158,20 @@ coded!(
         CredentialRemoved = "refused-credential-removed",
         /// The registry is disabled.
         RegistryDisabled = "refused-registry-disabled",
+        /// The device is disabled.
+        DeviceDisabled = "refused-device-disabled",
+        /// An authority that admits only listed devices has signed for a name that none has.
+        NotListed = "refused-not-listed",
+        /// An authority has signed for the name of a device that has or had another credential.
+        NameTaken = "refused-name-taken",
+        /// An authority has signed for the name of a device that was deleted.
+        Blocked = "refused-blocked",
+        /// An authority has signed the certificate, but it has ended or not begun.
+        CertificateDates = "refused-certificate-dates",
+        /// An authority has signed the certificate, but its common name cannot be that of a device.
+        CertificateName = "refused-certificate-name",
+        /// An authority has signed the certificate, but a quota or its rate is reached.
+        OnboardingLimit = "refused-onboarding-limit",
         /// A web page whose origin is not trusted presented a certificate only.
         ForeignPage = "refused-foreign-page",
         /// Clients with one identity and client identifier take over from each other too often.

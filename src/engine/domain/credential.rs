@@ -89,6 +89,8 @@ pub struct Certificate {
     pub certificate_data: Arc<str>,
     /// When it was added.
     pub created_at: Timestamp,
+    /// When a CONNECT with it was last accepted. From format 3 on.
+    pub last_used_at: Option<Timestamp>,
 }
 
 /// A password of an entity, as its salted hash only.

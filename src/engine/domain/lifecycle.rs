@@ -1,13 +1,17 @@
 //! Lifecycle events: what the server publishes to `$lifecycle/DEVICE/TYPE` when something happens to a device.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::Serialize;
 use smol_str::SmolStr;
 
 use super::address::CanonicalTopic;
 use super::connection_event::End;
+use super::device_command::MailboxCommand;
 use super::id::{DeviceId, RegistryId};
 use super::stamp::Stamp;
 use super::timestamp::Timestamp;
@@ -29,6 +33,8 @@ pub enum LifecycleKind {
     Updated,
     /// It was deleted.
     Deleted,
+    /// One of its commands is done.
+    Command,
 }
 
 impl LifecycleKind {
@@ -40,6 +46,7 @@ impl LifecycleKind {
             Self::Created => "created",
             Self::Updated => "updated",
             Self::Deleted => "deleted",
+            Self::Command => "command",
         }
     }
 
@@ -50,7 +57,7 @@ impl LifecycleKind {
 
     /// Reads [`Self::as_str`] and [`Self::reason`].
     pub fn parse(text: &str, reason: Option<End>) -> Option<Self> {
-        let others = [Self::Connected, Self::Created, Self::Updated, Self::Deleted];
+        let others = [Self::Connected, Self::Created, Self::Updated, Self::Deleted, Self::Command];
         reason.map(Self::Disconnected).into_iter().chain(others).find(|kind| kind.as_str() == text)
     }
 }
@@ -74,6 +81,8 @@ pub struct LifecycleEvent {
     pub is_online: bool,
     /// The client identifier and the address of the connection, if it is about one.
     pub client: Option<(SmolStr, Option<IpAddr>)>,
+    /// The command, if it is about one.
+    pub command: Option<Arc<MailboxCommand>>,
 }
 
 #[derive(Serialize)]
@@ -90,6 +99,43 @@ struct Payload<'a> {
     address: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    command: Option<CommandFields<'a>>,
+}
+
+/// A command as the API has it, without its payload.
+#[derive(Serialize)]
+struct CommandFields<'a> {
+    id: String,
+    status: &'static str,
+    done: bool,
+    attempts: u32,
+    created_time: String,
+    delivered_time: Option<String>,
+    expires_time: String,
+    /// In base64.
+    reply: String,
+    replaced_by: String,
+    subtopic: &'a str,
+    key: &'a str,
+}
+
+impl<'a> CommandFields<'a> {
+    fn of(command: &'a MailboxCommand) -> Self {
+        Self {
+            id: command.id.to_string(),
+            status: command.status.as_str(),
+            done: command.is_done(),
+            attempts: command.attempts,
+            created_time: command.created_at.rfc3339(),
+            delivered_time: command.delivered_at.map(Timestamp::rfc3339),
+            expires_time: command.expires_at.rfc3339(),
+            reply: STANDARD.encode(&command.reply),
+            replaced_by: command.replaced_by.map(|id| id.to_string()).unwrap_or_default(),
+            subtopic: command.subtopic.as_deref().unwrap_or_default(),
+            key: &command.key,
+        }
+    }
 }
 
 impl LifecycleEvent {
@@ -116,6 +162,7 @@ impl LifecycleEvent {
             client_id: self.client.as_ref().map(|(client_id, _)| client_id.as_str()),
             address: self.client.as_ref().and_then(|(_, address)| address.map(|it| it.to_string())),
             reason: self.kind.reason().map(End::code),
+            command: self.command.as_deref().map(CommandFields::of),
         };
         serde_json::to_vec(&payload).expect("texts and numbers are JSON").into()
     }

@@ -10,6 +10,8 @@
 //! * remembering: the [`queue`] of a persistent session, and the [`placement`] of its partition;
 //! * resources: [`name`], [`labels`], [`credential`], [`log_options`], [`token`], [`output`], [`quota`], and the
 //!   [`catalog`] that holds them;
+//! * running a fleet: a [`device_command`] waits for its device, a [`twin`] compares its config and state, an
+//!   [`authority`] lets it in;
 //! * what people are told: [`monitoring`], [`lifecycle`], [`connection_event`], [`missing_rule`], [`plain_text`],
 //!   [`amount`].
 //!
@@ -45,7 +47,9 @@ pub mod rule;
 pub mod session;
 pub mod subscription;
 
+pub mod authority;
 pub mod credential;
+pub mod device_command;
 pub mod labels;
 pub mod log_options;
 pub mod name;
@@ -54,6 +58,7 @@ pub mod quota;
 pub mod rate;
 pub mod refused_publish;
 pub mod token;
+pub mod twin;
 
 pub mod catalog;
 

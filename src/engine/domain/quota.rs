@@ -24,6 +24,10 @@ pub struct CatalogLimits {
     pub outputs_max: u64,
     /// The most that an output may give as the size of its queue; 16 GiB by default.
     pub output_queue_bytes_max: u64,
+    /// Commands of one device that are not done; 100 by default.
+    pub commands_per_device_max: u64,
+    /// Bytes of all commands; 256 MiB by default. At the limit those that are done are forgotten first.
+    pub command_bytes_max: u64,
     /// Certificates of one registry, device or broker; 5 by default (U-D8).
     pub certificates_per_entity_max: u64,
     /// Passwords of one registry, device or broker; 5 by default (U-D8).
@@ -60,6 +64,8 @@ impl Default for CatalogLimits {
             outputs_per_space_max: 16,
             outputs_max: 1_000,
             output_queue_bytes_max: 16 << 30,
+            commands_per_device_max: 100,
+            command_bytes_max: 256 << 20,
             certificates_per_entity_max: 5,
             passwords_per_entity_max: 5,
             permanent_topics_per_entity_max: 1_000,

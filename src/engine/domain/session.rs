@@ -103,6 +103,11 @@ pub struct Session {
 }
 
 impl Session {
+    /// Whether an API token has opened it to look on. It is not the client whose rights it has.
+    pub fn is_view(&self) -> bool {
+        matches!(self.credential, CredentialReference::Token(_))
+    }
+
     /// What it was granted with each of its filters.
     pub fn grants(&self) -> impl Iterator<Item = (&str, Grant)> {
         self.subscriptions.iter().map(|(filter, options)| (filter, Grant::new(options, self.version)))

@@ -126,9 +126,18 @@ pub struct ApiToken {
     pub created_at: Timestamp,
     /// Id of the token that made this one; empty for the first.
     pub created_by: SmolStr,
+    /// From when on it is of no use. From format 3 on.
+    pub expires_at: Option<Timestamp>,
+    /// When it was last used, roughly. From format 3 on.
+    pub last_used_at: Option<Timestamp>,
 }
 
 impl ApiToken {
+    /// Whether it has ended.
+    pub fn has_expired(&self, now: Timestamp) -> bool {
+        self.expires_at.is_some_and(|end| end <= now)
+    }
+
     /// Whether it allows an action in all folders, and on what is in none.
     pub fn allows(&self, action: ApiAction) -> bool {
         self.role.is_some_and(|role| role.allows(action))
@@ -214,6 +223,8 @@ mod tests {
             proof: TokenProof::Secret([0; 32]),
             created_at: Timestamp::default(),
             created_by: "".into(),
+            expires_at: None,
+            last_used_at: None,
         }
     }
 

@@ -34,8 +34,8 @@ pub trait WindowMessage {
     /// Whether it is sent with QoS 2, so that the client answers with PUBREC and PUBCOMP instead of PUBACK.
     fn is_exactly_once(&self) -> bool;
 
-    /// Whether it is sent with RETAIN.
-    fn is_retained(&self) -> bool;
+    /// Whether a second copy would do harm: it is a retained value, or a command with a deadline.
+    fn is_sent_once(&self) -> bool;
 
     /// Whether it has waited for too long to be sent at this tick (MQTT5-3.3.2-5).
     fn is_expired(&self, tick: u32) -> bool;
@@ -288,7 +288,7 @@ impl<F: WindowMessage> Window<F> {
         self.in_flight.iter_mut().filter_map(move |entry| {
             let Stage::Sent(frame, _) = &entry.stage else { return None };
             if frame.is_exactly_once()
-                || frame.is_retained()
+                || frame.is_sent_once()
                 || tick.wrapping_sub(entry.sent_tick) < age_ticks
             {
                 return None;
@@ -317,7 +317,7 @@ mod tests {
             self.is_uppercase()
         }
 
-        fn is_retained(&self) -> bool {
+        fn is_sent_once(&self) -> bool {
             *self == 'r'
         }
 

@@ -149,7 +149,12 @@ impl CatalogHandle {
 
     /// As [`Self::view`], but never in the middle of a log entry: equal on all nodes at an equal index.
     pub fn comparable_view(&self) -> Catalog {
-        self.replica.between_entries()
+        self.read_between_entries(Catalog::clone)
+    }
+
+    /// As [`Self::read`], but never in the middle of a log entry.
+    pub fn read_between_entries<T>(&self, read: impl FnOnce(&Catalog) -> T) -> T {
+        self.replica.between_entries(read)
     }
 
     /// The hash of the state and the index of the last command in it. Takes long for a large state.
@@ -304,7 +309,7 @@ impl CatalogHandle {
             writable.retained_topics_per_device_max = usual.retained_topics_per_device_max;
         }
         let (what, needed) = match writable == limits {
-            true => ("limits of persistent sessions and outputs", wire::SESSIONS_FORMAT),
+            true => ("limits of persistent sessions, outputs and commands", wire::SESSIONS_FORMAT),
             false => ("limits of retained messages", RETAINED_FORMAT),
         };
         if written < wire::SESSIONS_FORMAT {
@@ -313,6 +318,8 @@ impl CatalogHandle {
             writable.outputs_per_space_max = usual.outputs_per_space_max;
             writable.outputs_max = usual.outputs_max;
             writable.output_queue_bytes_max = usual.output_queue_bytes_max;
+            writable.commands_per_device_max = usual.commands_per_device_max;
+            writable.command_bytes_max = usual.command_bytes_max;
         }
         if self.read(|catalog| *catalog.limits() != writable) {
             self.propose(Command::SetLimits(writable.clone())).await?;
@@ -328,11 +335,19 @@ impl CatalogHandle {
         message: SetPermanent,
         on_done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
     ) {
-        let command = Command::SetPermanent(message);
-        if let Err(error) = self.check_writable(&command) {
+        self.submit(&Command::SetPermanent(message), on_done);
+    }
+
+    /// As [`Self::set_permanent_async`], for any command.
+    pub(super) fn submit(
+        &self,
+        command: &Command,
+        on_done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
+    ) {
+        if let Err(error) = self.check_writable(command) {
             return on_done(Err(error));
         }
-        self.proposer.try_submit(self.submit_all_but_last_part(self.encode(&command)), move |response| {
+        self.proposer.try_submit(self.submit_all_but_last_part(self.encode(command)), move |response| {
             on_done(match response {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(rejection)) => Err(StoreError::of_rejection(rejection)),
@@ -381,11 +396,15 @@ impl CatalogHandle {
     /// Proposes a change that a caller waits for. While a leader is being replaced it waits for the next one.
     pub(super) async fn propose_for_people(&self, command: &Command) -> Result<Outcome, StoreError> {
         self.until_writable(command).await?;
+        let encoded = || match command {
+            Command::ReplaceStored(..) => self.submit_all_but_last_part(self.encode(command)),
+            _ => self.encode(command),
+        };
         let begun = clock::monotonic();
         loop {
             let left = self.leader_wait.saturating_sub(begun.elapsed());
             self.until_serves(left).await?;
-            match self.propose_encoded(self.encode(command)).await {
+            match self.propose_encoded(encoded()).await {
                 Err(StoreError::NoLeader { may_have_applied: false })
                     if begun.elapsed() < self.leader_wait =>
                 {
@@ -472,6 +491,8 @@ fn operator_token(hash: TokenHash, condition: TokenCondition) -> NewToken {
         proof: TokenProof::Secret(hash),
         created_at: clock::now(),
         created_by: SmolStr::default(),
+        expires_at: None,
+        last_used_at: None,
     };
     NewToken { token, condition }
 }

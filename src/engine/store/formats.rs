@@ -62,19 +62,32 @@ fn of_third_format(command: &Command, catalog: &Catalog) -> Option<&'static str>
                 of_choice(attributes.refused_publish).or(of_sessions(&attributes.sessions))
             }
             Change::SetRules(input) => of_rules(&input.rules),
+            Change::UpdateDevice(input) => of_device(input.disabled),
             _ => None,
         },
         Command::Put(put) => of_choice(put.attributes.refused_publish)
             .or(of_sessions(&put.attributes.sessions))
             .or_else(|| match &put.entity {
+                PutEntity::Registry { authorities: Some(it), .. } if !it.list.is_empty() => {
+                    Some("authorities")
+                }
                 PutEntity::Registry { rules, .. } => of_rules(rules.as_deref()?),
-                _ => None,
+                PutEntity::Device { disabled, .. } => of_device(*disabled),
+                PutEntity::Broker { .. } => None,
             }),
         Command::SetPermanent(message) => of_message(message, catalog),
         Command::DeleteSession { .. } => Some("persistent sessions"),
         Command::ChangeOutput(_) => Some("outputs"),
+        Command::ChangeMailbox(_) => Some("commands"),
+        Command::ChangeOnboarding(..) => Some("authorities"),
+        Command::ReplaceStored(..) => Some("changes of twins"),
+        Command::CreateToken(new) => new.token.expires_at.map(|_| "tokens with an end"),
         _ => None,
     }
+}
+
+fn of_device(disabled: Option<bool>) -> Option<&'static str> {
+    (disabled == Some(true)).then_some("disabled devices")
 }
 
 fn of_choice(refused_publish: Option<RefusedPublish>) -> Option<&'static str> {
@@ -85,7 +98,10 @@ fn of_choice(refused_publish: Option<RefusedPublish>) -> Option<&'static str> {
 /// In older formats everything has the default settings, so a change to these is none.
 fn of_sessions(patch: &SessionSettingsPatch) -> Option<&'static str> {
     let usual = SessionSettings::default();
-    (usual.patched(patch) != usual).then_some("session_expiry and the limits of queues")
+    match usual.patched(patch) {
+        patched if patched.mailbox_s > 0 => Some("registries with a mailbox"),
+        patched => (patched != usual).then_some("session_expiry and the limits of queues"),
+    }
 }
 
 /// Older releases grant nothing by such a pattern, and refuse the next change of a list that has it.

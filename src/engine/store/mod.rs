@@ -4,7 +4,7 @@
 //! [`CatalogHandle`], and changed by proposing commands through it; a change is visible when the call returns.
 //!
 //! Reading order: [`replica`] is the catalog as a replicated machine, [`catalog`] the handle to it, with [`sessions`],
-//! [`fleet`] and [`cluster`] as further parts, and [`error`]; [`formats`] says which commands need a newer format.
+//! [`fleet`], [`devices`] and [`cluster`] as further parts, and [`error`]; [`formats`] says what needs a newer format.
 //! [`duty`] makes the changes due after a start, such as [`limits`] and [`certificates`]. [`backup`] reads backups.
 //! [`waits`] tells of what was applied, [`leading`] proposes ticks and what the [`planner`] finds, among it the
 //! [`recovery`] of lost partitions; [`evacuation`] precedes a removal.
@@ -20,6 +20,7 @@ pub mod catalog;
 mod certificates;
 mod cluster;
 pub mod departure;
+mod devices;
 mod duty;
 pub mod error;
 mod evacuation;

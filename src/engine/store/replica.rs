@@ -53,10 +53,10 @@ impl CatalogReplica {
         read(&self.catalog.read())
     }
 
-    /// A copy of the catalog with all commands of its last entry, where [`Self::read`] may see only the first ones.
-    pub(super) fn between_entries(&self) -> Catalog {
+    /// Reads the catalog with all commands of its last entry, where [`Self::read`] may see only the first ones.
+    pub(super) fn between_entries<T>(&self, read: impl FnOnce(&Catalog) -> T) -> T {
         let _none = self.applying.lock();
-        self.read(Catalog::clone)
+        self.read(read)
     }
 
     /// Tells of what was just applied: the observer under the lock, and those who wait without it.

@@ -154,7 +154,7 @@ impl CatalogHandle {
             if !is_spooled(catalog, stamp) {
                 return Some(done);
             }
-            self.waits().spool.add(stamp, Box::new(done));
+            self.waits().spool.add(stamp, Box::new(|()| done()));
             None
         });
         if let Some(done) = is_over {

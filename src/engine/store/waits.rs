@@ -1,4 +1,4 @@
-//! Waiting for the catalog: until the spool is taken past a stamp, or a will has left.
+//! Waiting for the catalog: until the spool is taken past a stamp, a will has left, or a command is done.
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::domain::catalog::{Catalog, Event, WillKey};
+use crate::domain::device_command::{CommandId, MailboxCommand};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 
@@ -18,6 +19,7 @@ type Done = Box<dyn FnOnce() + Send>;
 pub(super) struct Waits {
     pub(super) spool: Arc<Callbacks<Stamp>>,
     pub(super) wills: Arc<Callbacks<WillKey>>,
+    pub(super) commands: Arc<Callbacks<CommandId, Arc<MailboxCommand>>>,
     /// When the next tick has work.
     pub(super) due: watch::Sender<Option<Timestamp>>,
     /// Changes when the placement may have to.
@@ -34,7 +36,10 @@ impl Waits {
             match event {
                 Event::SpoolTaken => self.take_spool(catalog, &mut over),
                 Event::WillEnded { will, .. } => {
-                    self.wills.take((will.key, 0)..=(will.key, u64::MAX), &mut over)
+                    self.wills.take((will.key, 0)..=(will.key, u64::MAX), &(), &mut over)
+                }
+                Event::CommandDone { command } => {
+                    self.commands.take((command.id, 0)..=(command.id, u64::MAX), command, &mut over)
                 }
                 Event::PlacementChanged => self.placement.send_replace(()),
                 Event::OutputChanged { .. } => self.outputs.send_replace(()),
@@ -49,7 +54,7 @@ impl Waits {
     pub(super) fn restored(&self, catalog: &Catalog) -> Vec<Done> {
         let mut over = Vec::new();
         self.take_spool(catalog, &mut over);
-        self.wills.take(.., &mut over);
+        self.wills.take(.., &(), &mut over);
         self.placement.send_replace(());
         self.outputs.send_replace(());
         self.note_due(catalog);
@@ -58,8 +63,8 @@ impl Waits {
 
     fn take_spool(&self, catalog: &Catalog, over: &mut Vec<Done>) {
         match catalog.oldest_spooled() {
-            Some(oldest) => self.spool.take(..(oldest, 0), over),
-            None => self.spool.take(.., over),
+            Some(oldest) => self.spool.take(..(oldest, 0), &(), over),
+            None => self.spool.take(.., &(), over),
         }
     }
 
@@ -72,47 +77,53 @@ impl Waits {
 }
 
 /// Callbacks by what they wait for, each with a number of its own.
-pub(super) struct Callbacks<Key>(Mutex<Numbered<Key>>);
+pub(super) struct Callbacks<Key, Value = ()>(Mutex<Numbered<Key, Value>>);
 
-struct Numbered<Key> {
+type Callback<Value> = Box<dyn FnOnce(Value) + Send>;
+
+struct Numbered<Key, Value> {
     last: u64,
-    waiting: BTreeMap<(Key, u64), Done>,
+    waiting: BTreeMap<(Key, u64), Callback<Value>>,
 }
 
-impl<Key> Default for Callbacks<Key> {
+impl<Key, Value> Default for Callbacks<Key, Value> {
     fn default() -> Self {
         Self(Mutex::new(Numbered { last: 0, waiting: BTreeMap::new() }))
     }
 }
 
-impl<Key: Ord + Copy> Callbacks<Key> {
-    pub(super) fn add(&self, key: Key, done: Done) -> (Key, u64) {
+impl<Key: Ord + Copy, Value: Clone + Send + 'static> Callbacks<Key, Value> {
+    pub(super) fn add(&self, key: Key, done: Callback<Value>) -> (Key, u64) {
         let Numbered { last, waiting } = &mut *self.0.lock();
         *last += 1;
         waiting.insert((key, *last), done);
         (key, *last)
     }
 
-    fn take(&self, range: impl RangeBounds<(Key, u64)>, over: &mut Vec<Done>) {
+    fn take(&self, range: impl RangeBounds<(Key, u64)>, value: &Value, over: &mut Vec<Done>) {
         let waiting = &mut self.0.lock().waiting;
         let keys: Vec<_> = waiting.range(range).map(|(key, _)| *key).collect();
-        over.extend(keys.iter().filter_map(|key| waiting.remove(key)));
+        for done in keys.iter().filter_map(|key| waiting.remove(key)) {
+            let value = value.clone();
+            over.push(Box::new(move || done(value)));
+        }
     }
 
     /// Enters a callback now, and returns the wait for it. Giving that up takes the callback out.
-    pub(super) fn wait(self: &Arc<Self>, key: Key) -> impl Future<Output = ()> + use<Key> {
-        let (done, called) = oneshot::channel::<()>();
-        let entered = Entered(Arc::clone(self), self.add(key, Box::new(move || drop(done))));
+    pub(super) fn wait(self: &Arc<Self>, key: Key) -> impl Future<Output = Option<Value>> + use<Key, Value> {
+        let (done, called) = oneshot::channel();
+        let entered = Entered(Arc::clone(self), self.add(key, Box::new(move |value| drop(done.send(value)))));
         async move {
-            let _is_over = called.await;
+            let value = called.await.ok();
             drop(entered);
+            value
         }
     }
 }
 
-struct Entered<Key: Ord>(Arc<Callbacks<Key>>, (Key, u64));
+struct Entered<Key: Ord, Value>(Arc<Callbacks<Key, Value>>, (Key, u64));
 
-impl<Key: Ord> Drop for Entered<Key> {
+impl<Key: Ord, Value> Drop for Entered<Key, Value> {
     fn drop(&mut self) {
         self.0.0.lock().waiting.remove(&self.1);
     }

@@ -4,10 +4,12 @@
 //! (`curve` completes its points); [`hash`] makes password hashes, [`stored`] reads them; [`pool`] computes them on its
 //! own threads, bounded; [`cache`] spares devices that reconnect the computation; [`password`] puts these together;
 //! [`throttle`] slows guessing down; [`generate`] makes passwords; [`service_key`] verifies what service accounts sign.
+//! [`authority`] says who has signed a certificate.
 //!
 //! Invariants: this module knows no entity, no catalog and no connection. It is given the stored hashes of a login and
 //! says which one matches.
 
+pub mod authority;
 pub mod cache;
 pub mod certificate;
 mod curve;

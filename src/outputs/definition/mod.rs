@@ -23,7 +23,7 @@ use serde_json::Value as Json;
 use self::keys::{Keys, RecordFormat, Size};
 use self::target::{HttpBody, TargetKeys};
 use crate::error::InvalidKey;
-use crate::expression::Expression;
+use crate::expression::{Expression, Vocabulary};
 
 /// Most filters, and the longest, in bytes.
 const FILTERS_MAX: usize = 32;
@@ -103,7 +103,8 @@ impl Definition {
         )?;
         let bytes_max = size("queue.bytes", keys.queue.bytes.as_ref(), 1 << 30, 1024..=1 << 50)?;
         let compile = |key: &str, source: &str, has_item| {
-            Expression::compile(source, has_item).map_err(|error| InvalidKey::new(key, error))
+            let vocabulary = if has_item { Vocabulary::Item } else { Vocabulary::Message };
+            Expression::compile(source, vocabulary).map_err(|error| InvalidKey::new(key, error))
         };
         let has_item = keys.each.is_some();
         check_fields(&keys.fields, &target)?;

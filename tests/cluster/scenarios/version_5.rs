@@ -83,6 +83,7 @@ fn properties_reach_every_node_the_storage_and_the_api_byte_for_byte() {
                 space_id: site.registry.id().to_owned(),
                 filter: events.clone(),
                 more_filters: Vec::new(),
+                device_id: String::new(),
             };
             let mut view = messages(&cluster.api(1)).follow(follow).await.expect("it begins").into_inner();
 

@@ -34,6 +34,7 @@ use crate::api::convert::fleet::{Context, Parts};
 use crate::api::error::ApiError;
 use crate::api::grpc::call::Backend;
 use crate::api::validate::FieldViolation;
+use rookery_engine::domain::token::ApiAction;
 
 /// Commands that wait for the disk at once.
 const UNDER_WAY_MAX: usize = 256;
@@ -209,6 +210,7 @@ impl Apply {
             registry: None,
             is_dry_run: self.options.dry_run,
             is_prune: self.options.prune,
+            is_administrator: self.shared.author.token.allows(ApiAction::Administer),
             new_id: String::new(),
         };
         self.take_objects(requests, context).await?;
@@ -377,7 +379,12 @@ impl Apply {
             let all = PageRequest::first(usize::MAX);
             let registries = self.registries.iter().map(RegistryId::new);
             let devices = registries.flat_map(|registry| catalog.devices_of_registry(&registry, &all).items);
-            devices.filter(|device| !self.devices.contains(device.id.as_str())).collect::<Vec<_>>()
+            // No fleet file knows the devices that an authority has created.
+            let is_onboarded =
+                |device: &Device| catalog.onboarded(&device.id).is_some_and(|it| it.is_created);
+            devices
+                .filter(|it| !self.devices.contains(it.id.as_str()) && !is_onboarded(it))
+                .collect::<Vec<_>>()
         });
         let outputs = self.outputs.surplus().await?;
         let count = surplus.len() + outputs.len();
@@ -463,6 +470,7 @@ fn may_be_in_the_way(error: &ApiError) -> bool {
         Some(
             Rejection::NameTaken { .. }
                 | Rejection::CertificateTaken { .. }
+                | Rejection::AuthorityTaken { .. }
                 | Rejection::AliasConflict { .. }
                 | Rejection::NotFound { resource: Resource::Registry, .. }
         )
@@ -497,6 +505,12 @@ fn field_of(error: &ApiError) -> &str {
         Some(Rejection::IdTaken { .. }) => "id",
         Some(Rejection::NameTaken { .. }) => "name",
         Some(Rejection::CertificateTaken { .. }) => "certificates",
+        Some(
+            Rejection::AuthorityNameTaken { .. }
+            | Rejection::AuthorityTaken { .. }
+            | Rejection::AuthorityDenied { .. }
+            | Rejection::TooMany { limit: Limit::Authorities, .. },
+        ) => "authorities",
         Some(
             Rejection::AliasConflict { .. }
             | Rejection::AliasHidesRule { .. }

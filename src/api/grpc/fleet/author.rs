@@ -18,6 +18,7 @@ use crate::api::access::decision::denied;
 use crate::api::audit::{AuditedCall, Auditor};
 use crate::api::error::ApiError;
 use crate::api::request_id::RequestId;
+use rookery_engine::clock;
 
 /// The caller of one call.
 #[derive(Clone)]
@@ -44,7 +45,10 @@ impl Author {
     /// PERMISSION_DENIED; NOT_FOUND for a device of a registry that the caller may not know of; UNAUTHENTICATED if the
     /// token was revoked meanwhile.
     pub fn check(&self, entity: &PutEntity, catalog: &Catalog) -> Result<(), ApiError> {
-        let token = catalog.token(&self.token.id).ok_or(ApiError::Revoked)?;
+        let token = catalog
+            .token(&self.token.id)
+            .filter(|it| !it.has_expired(clock::now()))
+            .ok_or(ApiError::Revoked)?;
         if token.allows(ApiAction::Change) {
             return Ok(());
         }

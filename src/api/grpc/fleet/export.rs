@@ -73,7 +73,12 @@ impl ExportCursor {
                 let credentials = self.credentials(&Owner::Registry(registry.id.clone()));
                 let rules = self.catalog.rules(&registry.id);
                 let rules = rules.map_or(&[][..], |known| known.rules.list());
-                self.ready.push_back(registry_to_pb(&registry, rules, credentials));
+                self.ready.push_back(registry_to_pb(
+                    &registry,
+                    rules,
+                    self.catalog.authorities_of(&registry.id),
+                    credentials,
+                ));
                 self.take_outputs(&SpaceId::Registry(registry.id.clone()));
                 self.devices = Some((registry, PageRequest::first(DEVICES_AT_ONCE)));
             } else {

@@ -23,8 +23,10 @@ use crate::api::operators::{ClusterAnswers, ask_all};
 use crate::api::queue_reports::QueueReports;
 use crate::diagnosis::language::{self, Language};
 use crate::diagnosis::message::{RefusedMessage, refused_message};
-use crate::diagnosis::sessions::{KeptSession, QueueFacts};
+use crate::diagnosis::sessions::{KeptSession, QueueFacts, WaitingCommands};
 use crate::diagnosis::{DeviceFacts, Finding, Happening, Permission, Resemblance, diagnose};
+use rookery_engine::domain::address::DEVICES;
+use rookery_engine::domain::device_command::CommandStatus;
 
 /// Most entries of the evidence.
 const EVIDENCE_MAX: usize = 20;
@@ -128,6 +130,11 @@ impl Inquiry {
             words = language::with_message(&words, refused, language);
         }
         let words = language::with_sessions(words, &self.sessions, language);
+        let words = language::with_commands(
+            words,
+            self.waiting_commands(known.online_since.is_some()).as_ref(),
+            language,
+        );
         pb::DeviceStatus {
             device_id: self.device.id.to_string(),
             device_name: self.device.name.to_string(),
@@ -152,7 +159,9 @@ impl Inquiry {
         DeviceFacts {
             registry: name.unwrap_or(device.registry_id.as_str()).to_owned(),
             is_disabled: registry.is_some_and(|registry| registry.status == RegistryStatus::Disabled),
+            is_device_disabled: device.is_disabled,
             has_credential: has_password || has_certificate,
+            may_be_onboarded: !catalog.authorities_of(&device.registry_id).is_empty(),
             online_since: catalog.online_since(device),
             subscriptions: catalog.filters_of(device),
             stale_since: self.stale_since,
@@ -161,6 +170,16 @@ impl Inquiry {
             silent_nodes,
             now: clock::now(),
         }
+    }
+
+    /// With a connection that subscribed to them they would not wait.
+    fn waiting_commands(&self, is_online: bool) -> Option<WaitingCommands> {
+        let all = self.catalog.commands_of(&self.device.id).iter().filter(|_| self.stale_since.is_none());
+        let mut waiting = all.filter(|command| command.status == CommandStatus::Waiting);
+        let first = waiting.next()?;
+        let topic =
+            first.topic(&self.device.id).replacen(&format!("{DEVICES}/{}", self.device.id), "$me/device", 1);
+        Some(WaitingCommands { count: 1 + waiting.count(), unsubscribed: is_online.then_some(topic) })
     }
 
     /// What one node knows.
@@ -260,6 +279,7 @@ fn moment(at: Option<prost_types::Timestamp>) -> Timestamp {
 fn reason(finding: &Finding) -> Reason {
     match finding {
         Finding::RegistryDisabled { .. } => Reason::RegistryDisabled,
+        Finding::DeviceDisabled => Reason::DeviceDisabled,
         Finding::NoCredential => Reason::NoCredential,
         Finding::NoMajority { .. } => Reason::NoMajority,
         Finding::Online { .. } | Finding::SubscriptionRefused { .. } => Reason::Online,

@@ -1,40 +1,41 @@
 //! `rookery.fleet.v1.StatusService`: who is online, and why not.
 //!
-//! [`device`] gathers what all nodes know of one device.
+//! [`list`] finds devices, with a [`scan`] for expressions. [`device`] gathers what all nodes know of one device.
 
 mod device;
+mod list;
+mod scan;
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_engine::domain::catalog::{
-    Catalog, Device, DeviceDirectory, DevicePosition, DeviceSearch, PageRequest,
-};
+use rookery_engine::domain::catalog::{Catalog, DeviceDirectory};
 use rookery_engine::domain::connection_event::{ConnectionEvent, Refusal};
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::verify::certificate;
-use rookery_proto::rookery::fleet::v1::list_device_summaries_request::{Order, Presence};
+
 use rookery_proto::rookery::fleet::v1::{self as pb, status_service_server::StatusService};
 use rookery_proto::rookery::node::v1::{answer, question};
-use smol_str::SmolStr;
+use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept, limit};
 use crate::api::convert;
 use crate::api::convert::session::SessionParts;
-use crate::api::error::ApiError;
+
+use self::list::DeviceListing;
 use crate::api::operators::{ClusterAnswers, ask_all};
 use crate::diagnosis::language::{self, Language};
-
-/// Most devices of a page.
-const DEVICES_PAGE_SIZE_MAX: usize = 1000;
+use rookery_engine::actors::session::onboarder::signer;
+use rookery_engine::verify::authority::CertificateFacts;
 
 /// The service.
 pub struct StatusApi {
     backend: Backend,
     /// The device directory of the last search. Locked only briefly, never during a search.
     directory: Arc<Mutex<Option<Arc<DeviceDirectory>>>>,
+    scans: Arc<Semaphore>,
 }
 
 /// The directory in which to search the devices of this catalog.
@@ -50,7 +51,7 @@ fn directory(known: &Mutex<Option<Arc<DeviceDirectory>>>, catalog: &Catalog) -> 
 impl StatusApi {
     /// Asks the catalog, and all nodes of this node's cluster.
     pub fn new(backend: Backend) -> Self {
-        Self { backend, directory: Arc::default() }
+        Self { backend, directory: Arc::default(), scans: Arc::new(Semaphore::new(scan::SCANS_MAX)) }
     }
 }
 
@@ -60,32 +61,22 @@ impl StatusService for StatusApi {
         request: Request<pb::ListDeviceSummariesRequest>,
     ) -> Result<Response<pb::ListDeviceSummariesResponse>, Status> {
         let (call, request) = accept(request)?;
-        let view = self.backend.catalog.view();
-        let mut search = DeviceSearch { reader: Some(call.caller.token), ..search(&request, &view)? };
-        // A node that does not serve knows of no device that it is online.
-        let is_stale = self.backend.operators.stale_since().is_some();
-        if is_stale && search.is_online.take() == Some(true) {
-            return Ok(Response::new(pb::ListDeviceSummariesResponse::default()));
-        }
-        let (known, order) = (Arc::clone(&self.directory), request.order());
-        // May scan all devices; the threads of this runtime also renew leases.
-        let searching = tokio::task::spawn_blocking(move || {
-            let directory = directory(&known, &view);
-            if order == Order::Latest {
-                return latest(&directory, &search, &view);
-            }
-            let found = directory.search(&search, &view);
-            pb::ListDeviceSummariesResponse {
-                devices: found.devices.iter().map(|device| summary(device, &view)).collect(),
-                next_page_token: found.next.map(|next| next.encode()).unwrap_or_default(),
-                total: found.total as u64,
-            }
-        });
-        let mut found = searching.await.map_err(|_| Status::internal("the search failed"))?;
-        for device in found.devices.iter_mut().filter(|_| is_stale) {
-            (device.online, device.since, device.presence_unknown) = (false, None, true);
-        }
-        Ok(Response::new(found))
+        let (catalog, is_stale) =
+            (self.backend.catalog.view(), self.backend.operators.stale_since().is_some());
+        let (listing, known) = (
+            DeviceListing { request, reader: call.caller.token, catalog, is_stale },
+            Arc::clone(&self.directory),
+        );
+        let has_expressions = listing.has_expressions();
+        // May look at all devices; the threads of this runtime also renew leases.
+        let search = move || listing.answer(&directory(&known, &listing.catalog));
+        let found = match has_expressions {
+            true => scan::on_own_thread(&self.scans, search).await,
+            false => tokio::task::spawn_blocking(search)
+                .await
+                .map_err(|_| Status::internal("the search failed"))?,
+        };
+        found.map(Response::new)
     }
 
     async fn get_device_status(
@@ -136,7 +127,8 @@ impl StatusService for StatusApi {
         let mut clients = Vec::new();
         for (node, refused) in told {
             let of_node = refused.into_iter().filter_map(|refused| {
-                let mut client = pb::RefusedClient { node: node.clone(), ..refused.client? };
+                let mut client =
+                    pb::RefusedClient { node: node.clone(), code: refused.code.clone(), ..refused.client? };
                 if let Some((problem, remedy)) = said(&refused.code, language) {
                     (client.problem, client.remedy) = (problem.to_owned(), remedy.to_owned());
                 }
@@ -149,7 +141,24 @@ impl StatusService for StatusApi {
         }
         clients.sort_by_key(|client| Reverse(client.at.map(|at| (at.seconds, at.nanos))));
         clients.truncate(limit);
+        // Verifies signatures; the threads of this runtime also renew leases.
+        let reading = tokio::task::spawn_blocking(move || {
+            clients.into_iter().map(|it| with_details(it, &catalog)).collect()
+        });
+        let clients = reading.await.map_err(|_| Status::internal("the certificates could not be read"))?;
         Ok(Response::new(pb::ListRefusedClientsResponse { clients, silent_nodes }))
+    }
+}
+
+/// Adds what the certificate of a client says, and the registry whose authority has signed it.
+fn with_details(client: pb::RefusedClient, catalog: &Catalog) -> pb::RefusedClient {
+    let Ok((parsed, _)) = certificate::parse_pem(&client.certificate) else { return client };
+    let Some(facts) = CertificateFacts::of_der(&parsed.der) else { return client };
+    pb::RefusedClient {
+        registry_id: signer(catalog, &facts, &parsed.der).map(|(id, _)| id.to_string()).unwrap_or_default(),
+        common_name: facts.common_name.clone().unwrap_or_default(),
+        details: Some(convert::authority::details(facts)),
+        ..client
     }
 }
 
@@ -170,61 +179,5 @@ fn said(code: &str, language: Language) -> Option<(&'static str, &'static str)> 
         Some(ConnectionEvent::Refused(Refusal::BadWebSocket)) if language == Language::English => None,
         Some(ConnectionEvent::Refused(refusal)) => language::refusal(refusal, language),
         _ => None,
-    }
-}
-
-fn search(request: &pb::ListDeviceSummariesRequest, catalog: &Catalog) -> Result<DeviceSearch, ApiError> {
-    let registry = match request.registry_id.as_str() {
-        "" => None,
-        id => Some(catalog.require_registry(id)?.id.clone()),
-    };
-    let after = match request.page_token.as_str() {
-        "" => None,
-        token => Some(DevicePosition::decode(token)?),
-    };
-    Ok(DeviceSearch {
-        registry,
-        text: SmolStr::new(&request.search),
-        is_online: match request.presence() {
-            Presence::Unspecified => None,
-            Presence::Online => Some(true),
-            Presence::Offline => Some(false),
-        },
-        size: PageRequest::parse(request.page_size, DEVICES_PAGE_SIZE_MAX, "")?.size,
-        after,
-        reader: None,
-    })
-}
-
-/// The devices that connected or disconnected most recently.
-fn latest(
-    directory: &DeviceDirectory,
-    search: &DeviceSearch,
-    catalog: &Catalog,
-) -> pb::ListDeviceSummariesResponse {
-    let found = directory.search(&DeviceSearch { size: usize::MAX - 1, ..search.clone() }, catalog);
-    let since = |device: &Arc<Device>| catalog.online_since(device).or_else(|| catalog.offline_since(device));
-    let mut devices: Vec<_> = found.devices.iter().map(|device| (Reverse(since(device)), device)).collect();
-    devices.sort_by_key(|(since, _)| *since);
-    pb::ListDeviceSummariesResponse {
-        devices: devices.into_iter().take(search.size).map(|(_, device)| summary(device, catalog)).collect(),
-        next_page_token: String::new(),
-        total: found.total as u64,
-    }
-}
-
-fn summary(device: &Arc<Device>, catalog: &Catalog) -> pb::DeviceSummary {
-    let online_since = catalog.online_since(device);
-    let since = online_since.or_else(|| catalog.offline_since(device));
-    let registry = catalog.registry(device.registry_id.as_str());
-    pb::DeviceSummary {
-        id: device.id.to_string(),
-        name: device.name.to_string(),
-        registry_id: device.registry_id.to_string(),
-        registry_name: registry.map(|registry| registry.attributes.name.to_string()).unwrap_or_default(),
-        labels: device.labels.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
-        online: online_since.is_some(),
-        since: since.map(convert::timestamp),
-        presence_unknown: false,
     }
 }

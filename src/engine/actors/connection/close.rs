@@ -82,6 +82,7 @@ impl ConnectionActor {
     fn end(&mut self, reason: &CloseReason) {
         let shard = shard::current();
         let mut shard = shard.borrow_mut();
+        shard.return_commands(self.slot.into());
         let mut after_will = None;
         match std::mem::replace(&mut self.phase, Phase::Closed) {
             Phase::Closed => return,
@@ -107,7 +108,7 @@ impl ConnectionActor {
                     None => self.leave(&session.session_lease, parting),
                 }
                 session.space.forget_snapshot(session.session_lease.id);
-                if let Some(device) = session.identity.principal.device().cloned() {
+                if let Some(device) = session.identity.device().cloned() {
                     post_always(&session.space_actor, DeviceDisconnected { device });
                 }
             }

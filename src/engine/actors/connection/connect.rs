@@ -204,6 +204,13 @@ impl ConnectionActor {
             username: username.map(Into::into),
             password: packet.password.map(|password| Zeroizing::new(password.to_vec())),
             certificate: self.certificate.clone(),
+            certificate_der: self
+                .link
+                .transport
+                .borrow()
+                .certificate()
+                .filter(|_| packet.password.is_none())
+                .map(Into::into),
             token: self.token.clone(),
             is_of_foreign_page: self.link.transport.borrow().is_of_foreign_page(),
             peer: self.peer,
@@ -500,6 +507,7 @@ impl ConnectionActor {
         let transport = self.link.transport.borrow();
         let shown = Presented { login, client_id, certificate: transport.certificate().unwrap_or_default() };
         self.environment.event_log.refused(refusal, self.peer, &shown);
+        self.environment.note_refused_login(refusal);
         self.refuse(shard, refusal.code, Some(refusal.reason))
     }
 

@@ -6,7 +6,8 @@
 //!
 //! Reading order, as a connection lives: [`accept`] begins it, [`stream`] reads, [`connect`] opens its [`session`].
 //! [`publish`] handles messages, with [`topic_aliases`], [`incoming`] (QoS 2) and [`order`] (retained before others);
-//! [`refuse`] answers those that are not taken, and [`queued`] serves persistent sessions.
+//! [`refuse`] answers those that are not taken, [`mailbox`] takes commands and replies, and [`queued`] serves
+//! persistent sessions.
 //! [`subscribe`] handles filters, [`retained`] sends what they find
 //! stored, and [`close`] ends it all.
 //!
@@ -16,6 +17,7 @@ mod accept;
 mod close;
 mod connect;
 mod incoming;
+mod mailbox;
 mod order;
 mod publish;
 mod queued;
@@ -177,6 +179,18 @@ impl ConnectionActor {
     /// closing needs the shard that is borrowed here. While the node must not serve, nothing of a live client is
     /// handled: the bytes were read before this check, and everything they act on comes after it.
     fn handle_packets(&mut self, shard: &mut ShardState, bytes: &[u8], context: &mut Context<Self>) -> usize {
+        let before = shard.handle().counters.messages_received.get();
+        let consumed = self.handle_each(shard, bytes, context);
+        // Once for each chunk: the counter of a space is shared between threads.
+        if let (Phase::Live(session), messages @ 1..) =
+            (&self.phase, shard.handle().counters.messages_received.get() - before)
+        {
+            session.space.traffic.note_messages(messages);
+        }
+        consumed
+    }
+
+    fn handle_each(&mut self, shard: &mut ShardState, bytes: &[u8], context: &mut Context<Self>) -> usize {
         if matches!(self.phase, Phase::Live(_)) && !shard.check_lease() {
             return 0;
         }
@@ -258,7 +272,7 @@ impl ConnectionActor {
         let limits = FrameLimits { packet_bytes_max: self.packet_bytes_max };
         // A header that is incomplete or wrong is dealt with as any other.
         let length = packet_bytes_needed(&first_bytes(FIXED_HEADER_BYTES_MAX), limits).ok().flatten();
-        self.handle_packets(shard, &first_bytes(length.unwrap_or(FIXED_HEADER_BYTES_MAX)), context)
+        self.handle_each(shard, &first_bytes(length.unwrap_or(FIXED_HEADER_BYTES_MAX)), context)
     }
 
     #[cold]

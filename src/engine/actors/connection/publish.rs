@@ -111,9 +111,7 @@ impl LiveSession {
         tag: Option<&PublishTag>,
     ) -> Flow {
         let settings = &environment.settings;
-        if packet.payload.len() > settings.payload_bytes_max
-            || packet.properties.len() > settings.properties_bytes_max
-        {
+        if is_too_large(environment, packet) {
             return self.refuse_size(environment, shard, slot, packet);
         }
         if !packet.properties.are_sendable() {
@@ -123,7 +121,13 @@ impl LiveSession {
             Ok(route) => route,
             Err(refusal) => return self.refuse(environment, shard, slot, packet, refusal.into()),
         };
-        let is_stored = route.is_stored(packet.retain);
+        let mut is_stored = route.may_be_logged(packet.retain);
+        if is_stored && route.mailbox.is_some() {
+            match self.publish_to_mailbox(environment, shard, slot, &route, packet) {
+                Some(flow) => return flow,
+                None => is_stored = false,
+            }
+        }
         if !is_stored {
             if !self.logged.lets_pass(shard, route.topic.as_str()) {
                 return Flow::Later;
@@ -173,9 +177,7 @@ impl LiveSession {
         };
         shard.end_sample();
         let Some(packet_identifier) = packet.packet_identifier else { return Flow::Continue };
-        let is_alone = packet.qos == QoS::AtLeastOnce && route.is_empty();
-        let reason = if is_alone { Reason::NoMatchingSubscribers } else { Reason::Success };
-        let answer = PublishAnswer::new(packet.qos, packet_identifier, reason);
+        let answer = PublishAnswer::new(packet.qos, packet_identifier, reason_for(packet.qos, &route));
         shard.answer_publish(slot, answer, missing, settings.storing_messages_max);
         Flow::Continue
     }
@@ -253,8 +255,7 @@ impl LiveSession {
         };
         let Some(pending) = shard.next_pending(slot) else { return Flow::Continue };
         let answer = PublishAnswer::new(packet.qos, packet_identifier, Reason::Success);
-        let pending_max = (STORING_BYTES_MAX / packet.payload.len().max(1)).max(2);
-        shard.answer_publish(slot, answer, 1, pending_max.min(environment.settings.storing_messages_max));
+        shard.answer_publish(slot, answer, 1, storing_max(environment, packet));
         let stored =
             self.when_stored(environment, (version(shard, slot), packet), route.topic.shared(), pending);
         dispatcher.store(&self.space, publisher, &route.topic, message, move |result| {
@@ -316,6 +317,11 @@ impl LiveSession {
     }
 }
 
+/// How many messages of this size may wait for the log.
+pub(super) fn storing_max(environment: &Environment, packet: &PublishRef<'_>) -> usize {
+    (STORING_BYTES_MAX / packet.payload.len().max(1)).max(2).min(environment.settings.storing_messages_max)
+}
+
 /// How many messages above QoS 0 a client may have in flight (MQTT5-3.2.2.3.3).
 pub(super) fn receive_maximum(environment: &Environment) -> u16 {
     u16::try_from(environment.settings.storing_messages_max).unwrap_or(u16::MAX).max(1)
@@ -324,4 +330,16 @@ pub(super) fn receive_maximum(environment: &Environment) -> u16 {
 fn violated(shard: &ShardState, violation: Violation) -> Flow {
     shard.handle().counters.protocol_violations.add(1);
     Flow::Close(CloseReason::Violation(violation))
+}
+
+#[inline]
+fn is_too_large(Environment { settings, .. }: &Environment, packet: &PublishRef<'_>) -> bool {
+    packet.payload.len() > settings.payload_bytes_max
+        || packet.properties.len() > settings.properties_bytes_max
+}
+
+/// What the acknowledgement of a message says.
+#[inline]
+fn reason_for(qos: QoS, route: &Route) -> Reason {
+    if qos == QoS::AtLeastOnce && route.is_empty() { Reason::NoMatchingSubscribers } else { Reason::Success }
 }

@@ -190,6 +190,7 @@ impl LiveSession {
         }
         shard.handle().counters.messages_received.add(1);
         shard.handle().counters.publishes_refused.add(1);
+        self.space.traffic.note_refusal();
         if self.persistent.is_none() {
             return Flow::Close(CloseReason::NotStored("the disk of a queue is full".to_owned()));
         }

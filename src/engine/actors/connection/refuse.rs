@@ -125,6 +125,7 @@ impl LiveSession {
         shard.handle().counters.messages_received.add(1);
         if !is_bridge_state {
             shard.handle().counters.publishes_refused.add(1);
+            self.space.traffic.note_refusal();
             if !stays && refusal == MessageRefusal::NotAllowed {
                 return Flow::Close(CloseReason::PublishNotAllowed { topic: packet.topic.into() });
             }
@@ -156,12 +157,14 @@ impl LiveSession {
     ) -> impl FnOnce(Result<(), StoreError>) -> Control + use<> {
         let (dispatcher, event_log) = (Arc::clone(&environment.dispatcher), environment.event_log.clone());
         let (principal, session) = (self.identity.principal.clone(), self.session_lease.id);
-        let (qos, is_repeating) = (packet.qos, self.is_repeating(packet));
+        let (qos, is_repeating, traffic) =
+            (packet.qos, self.is_repeating(packet), Arc::clone(&self.space.traffic));
         move |result| {
             let choice = || dispatcher.catalog.read(|catalog| catalog.refused_publish(&principal.space()));
             let refusal = result.as_ref().err().and_then(MessageRefusal::of_store);
             match refusal.filter(|_| is_repeating || keeps_connection(version, qos, choice)) {
                 Some(refusal) => {
+                    traffic.note_refusal();
                     event_log.message_refused(&principal, session, &topic, &refusal);
                     Control::Refused { pending, reason: refusal.reason() }
                 }

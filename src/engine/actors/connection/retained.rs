@@ -78,14 +78,19 @@ fn held_and_stored<'a>(
 }
 
 impl ConnectionActor {
-    /// Sends the next retained messages, after the last one the held messages, and then those of the queue.
+    /// Sends the next retained messages, after the last one the held messages, then commands and the queue.
     pub(super) fn send_retained(&mut self) {
         let Phase::Live(session) = &mut self.phase else { return self.link.retained.set(RetainedTurn::Over) };
         let shard = shard::current();
         let (shard, target) = (&mut shard.borrow_mut(), self.slot.into());
         let mut turn = session.continue_catch_up(&self.environment, shard, target);
-        if turn == RetainedTurn::Over && session.persistent.is_some() {
-            turn = session.send_queued(&self.environment, shard, target);
+        if turn == RetainedTurn::Over {
+            turn = shard.send_commands(target);
+            if session.persistent.is_some() {
+                turn = Some(session.send_queued(&self.environment, shard, target))
+                    .filter(|it| *it != RetainedTurn::Over)
+                    .unwrap_or(turn);
+            }
         }
         self.link.retained.set(turn);
     }

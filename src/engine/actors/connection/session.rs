@@ -54,6 +54,8 @@ pub struct LiveSession {
     pub is_to_be_kept: bool,
     /// The expiry that the client has asked for in its DISCONNECT, in seconds.
     pub(super) parting_expiry_s: Option<u32>,
+    /// Whether the log has the reply to a command that is handled next.
+    pub(super) has_reported_reply: bool,
     /// Whether it is a bridge of MQTT 3.1 or 3.1.1, which cannot ask for the options that it needs.
     pub is_bridge: bool,
     /// The route of the last publish: most clients publish to one topic.
@@ -83,8 +85,7 @@ impl LiveSession {
         space_actor: Addr<SpaceActor>,
         will: Option<Will>,
     ) -> Self {
-        let reporter =
-            identity.principal.device().map(|device| Reporter::new(device.clone(), space_actor.clone()));
+        let reporter = identity.device().map(|device| Reporter::new(device.clone(), space_actor.clone()));
         Self {
             identity,
             session_lease,
@@ -95,6 +96,7 @@ impl LiveSession {
             persistent: None,
             is_to_be_kept: false,
             parting_expiry_s: None,
+            has_reported_reply: false,
             is_bridge: false,
             last_route: None,
             logged: Logged::default(),

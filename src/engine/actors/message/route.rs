@@ -9,6 +9,7 @@ use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::space::groups::LiveGroup;
 use crate::actors::space::{Space, SpaceEpochs};
 use crate::domain::address::CanonicalTopic;
+use crate::domain::device_command::MailboxUse;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::copies::{QueueCopy, each_partition, of_outputs, partitions_of};
 use crate::domain::stamp::Stamp;
@@ -30,6 +31,10 @@ pub struct Route {
     pub topic: CanonicalTopic,
     /// Whether RETAIN counts: the topic is free, and its space keeps retained messages.
     pub(crate) retains: bool,
+    /// Whether the topic is permanent or has a `mailbox`. One flag for both, so that other messages pay for one.
+    pub(crate) is_logged: bool,
+    /// What a publish means for commands.
+    pub(crate) mailbox: Option<MailboxUse>,
     pub(crate) names: Vec<NameTargets>,
     /// The other nodes with sessions that subscribe, each once. A node is sent the canonical topic and finds the names
     /// itself.
@@ -211,6 +216,12 @@ impl Route {
         self.topic.is_permanent() || retain && self.retains
     }
 
+    /// Whether a message is stored, or may concern a command.
+    #[inline]
+    pub fn may_be_logged(&self, retain: bool) -> bool {
+        self.is_logged || retain && self.retains
+    }
+
     /// The route to the connections that get a message with this QoS without a queue.
     #[inline]
     pub fn direct(&self, qos: QoS) -> &Self {
@@ -243,7 +254,7 @@ impl Route {
         let [group] = self.names.as_slice() else { return None };
         let is_verbatim = group.takes_received(version.has_properties()) && !group.options.no_local;
         let is_verbatim = is_verbatim && self.queued.as_ref().is_none_or(|queued| !queued.has_outputs());
-        (is_verbatim && self.is_local() && !self.is_stored(false)).then_some(&group.shards)
+        (is_verbatim && self.is_local() && !self.is_logged).then_some(&group.shards)
     }
 
     /// The space of the topic.
@@ -265,6 +276,18 @@ impl Route {
         let (epochs, topic) = (SpaceEpochs { index: 0, names: 0 }, CanonicalTopic::free(topic));
         let published_as = topic.as_str().into();
         let (names, groups) = Default::default();
-        Self { published_as, space, epochs, topic, retains: false, names, remotes, groups, queued: None }
+        Self {
+            published_as,
+            space,
+            epochs,
+            topic,
+            retains: false,
+            is_logged: false,
+            mailbox: None,
+            names,
+            remotes,
+            groups,
+            queued: None,
+        }
     }
 }

@@ -89,7 +89,9 @@ pub fn compute(
     catalog.read(|catalog| {
         let canonical = resolve::publish(principal, topic, catalog)?;
         let retains = canonical.is_free() && catalog.keeps_retained(&space.id);
-        Ok(Route { retains, ..matching(space, canonical, topic, catalog) })
+        let mailbox = catalog.mailbox_use(&space.id, &canonical);
+        let is_logged = canonical.is_permanent() || mailbox.is_some();
+        Ok(Route { retains, is_logged, mailbox, ..matching(space, canonical, topic, catalog) })
     })
 }
 
@@ -199,8 +201,10 @@ fn to_connections(
         published_as,
         space: space.id.clone(),
         epochs,
+        is_logged: topic.is_permanent(),
         topic,
         retains: false,
+        mailbox: None,
         names,
         remotes,
         groups: Box::default(),

@@ -13,13 +13,15 @@ use std::time::Duration;
 
 use zeroize::Zeroizing;
 
+use crate::actors::session::onboarder::{Onboarder, OnboardingRefusal};
 use crate::clock;
 use crate::domain::catalog::admission::{self, NotAdmitted};
 use crate::domain::connection_event::Refusal;
 use crate::domain::credential::{CertificateDigest, CredentialReference, Fingerprint, Password};
-use crate::domain::id::{PasswordId, TokenId};
+use crate::domain::id::{DeviceId, PasswordId, TokenId};
 use crate::domain::principal::Principal;
 use crate::mqtt::reason::Reason;
+use crate::observe::audit_log::AuditLog;
 use crate::store::CatalogHandle;
 use crate::verify::password::PasswordVerifier;
 use crate::verify::pool::PoolError;
@@ -54,6 +56,8 @@ pub struct LoginAttempt {
     pub password: Option<Zeroizing<Vec<u8>>>,
     /// The certificate whose key it has.
     pub certificate: Option<PeerCertificate>,
+    /// That certificate itself, if it has no password: an authority may have signed it.
+    pub certificate_der: Option<Arc<[u8]>>,
     /// The token login that the API has checked; if set, nothing else counts.
     pub token: Option<TokenLogin>,
     /// Whether the client is a web page of an untrusted origin. Browsers present certificates without asking the user,
@@ -85,6 +89,13 @@ pub struct ClientIdentity {
     pub credential: CredentialReference,
 }
 
+impl ClientIdentity {
+    /// The device that is connected; `None` for a live view that only reads as one.
+    pub fn device(&self) -> Option<&DeviceId> {
+        self.principal.device().filter(|_| !matches!(self.login, LoginMethod::Token(_)))
+    }
+}
+
 /// Why a CONNECT is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoginRefusal {
@@ -110,6 +121,7 @@ impl LoginRefusal {
             NotAdmitted::RegistryDisabled => {
                 (Reason::Banned, "registry is disabled", Refusal::RegistryDisabled)
             }
+            NotAdmitted::DeviceDisabled => (Reason::Banned, "device is disabled", Refusal::DeviceDisabled),
         };
         refusal(code, reason, why, Some(identity.principal.id()))
     }
@@ -145,6 +157,7 @@ pub struct Authenticator {
     catalog: CatalogHandle,
     verifier: Arc<PasswordVerifier>,
     throttle: Arc<Throttle>,
+    onboarder: Onboarder,
 }
 
 fn refusal(code: Reason, reason: &'static str, why: Refusal, known_entity: Option<&str>) -> LoginRefusal {
@@ -159,7 +172,14 @@ fn wrong(why: Refusal, known_entity: Option<&str>) -> LoginRefusal {
 impl Authenticator {
     /// An authenticator over the catalog.
     pub fn new(catalog: CatalogHandle, verifier: Arc<PasswordVerifier>, throttle: Arc<Throttle>) -> Self {
-        Self { catalog, verifier, throttle }
+        Self { onboarder: Onboarder::new(catalog.clone()), catalog, verifier, throttle }
+    }
+
+    /// The same, with a record in this log for each device that it creates.
+    #[must_use]
+    pub fn auditing(mut self, audit_log: AuditLog) -> Self {
+        self.onboarder.audit_log = audit_log;
+        self
     }
 
     /// Decides, or starts to.
@@ -173,7 +193,19 @@ impl Authenticator {
             None => match attempt.certificate {
                 Some(certificate) => {
                     let is_trusted = !attempt.is_of_foreign_page;
-                    self.by_newest_state(move |this| this.by_certificate(&certificate, is_trusted))
+                    match (self.by_certificate(&certificate, is_trusted), attempt.certificate_der) {
+                        (Ok(identity), _) => LoginVerdict::Now(Ok(identity)),
+                        (Err(refusal), Some(der))
+                            if is_trusted && refusal.why == Refusal::UnknownCertificate =>
+                        {
+                            LoginVerdict::Later(Box::pin(self.clone().by_authority(
+                                certificate,
+                                der,
+                                attempt.peer,
+                            )))
+                        }
+                        _ => self.by_newest_state(move |this| this.by_certificate(&certificate, is_trusted)),
+                    }
                 }
                 None => {
                     let code = Reason::NotAuthorized;
@@ -225,6 +257,30 @@ impl Authenticator {
             login: LoginMethod::Certificate(owner.fingerprint),
             credential: CredentialReference::Certificate(certificate.digest),
         })
+    }
+
+    /// Decides on a certificate that this node does not know. What it refuses, it tries again on the newest state.
+    async fn by_authority(
+        self,
+        certificate: PeerCertificate,
+        der: Arc<[u8]>,
+        peer: SocketAddr,
+    ) -> LoginDecision {
+        let is_known = || self.catalog.read(|catalog| catalog.by_certificate(&certificate.digest).is_some());
+        let mut result = self.onboarder.onboard(&der, peer.ip()).await;
+        if result.is_err() {
+            self.catch_up().await?;
+            result = if is_known() { Ok(()) } else { self.onboarder.onboard(&der, peer.ip()).await };
+        }
+        let Err(OnboardingRefusal { why, reason, device }) = result else {
+            return self.by_certificate(&certificate, true);
+        };
+        let code = match why {
+            Refusal::ServerUnavailable | Refusal::OnboardingLimit => Reason::ServerUnavailable,
+            Refusal::RegistryDisabled | Refusal::DeviceDisabled => Reason::Banned,
+            _ => Reason::NotAuthorized,
+        };
+        Err(refusal(code, reason, why, device.as_ref().map(DeviceId::as_str)))
     }
 
     fn by_token(&self, login: &TokenLogin) -> LoginDecision {

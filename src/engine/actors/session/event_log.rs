@@ -114,6 +114,15 @@ impl EventLog {
         }
     }
 
+    /// Logs the beginning or end of a session. A live view is no connection of its entity, and would fill its log.
+    fn note_session(&self, level: Level, identity: &ClientIdentity, entry: EventRecord) {
+        let entity = identity.principal.id();
+        match identity.login {
+            LoginMethod::Token(_) => tracing::info!(target: TARGET, entity, "{}", entry.message),
+            _ => self.note(level, entity, entry),
+        }
+    }
+
     /// CONNACK 0 was given.
     pub fn connected(&self, identity: &ClientIdentity, peer: SocketAddr, client_id: &str) {
         let (entity, client_id) = (identity.principal.id(), one_line(client_id));
@@ -125,7 +134,7 @@ impl EventLog {
         };
         let message = format!("connected, {credential}, address: \"{peer}\", clientID: \"{client_id}\"");
         let (event, subject) = (Some(ConnectionEvent::Connected), String::new());
-        self.note(Level::Info, entity, EventRecord { message, event, subject });
+        self.note_session(Level::Info, identity, EventRecord { message, event, subject });
     }
 
     /// A session ended.
@@ -138,7 +147,7 @@ impl EventLog {
         let (message, (end, subject)) = (format!("disconnected: {}", one_line(reason)), reason.end());
         let entry =
             EventRecord { message, event: Some(ConnectionEvent::Ended(end)), subject: one_line(subject) };
-        self.note(level, identity.principal.id(), entry);
+        self.note_session(level, identity, entry);
     }
 
     /// A message was refused. Its publisher may go on sending such messages, so not each is logged.
@@ -246,7 +255,7 @@ impl EventLog {
     /// CONNECT was refused. The password, of course, is not shown, and neither is an id that does not exist.
     pub fn refused(&self, refusal: &LoginRefusal, peer: SocketAddr, shown: &Presented<'_>) {
         let message = format!("authentication failed: {}, address: \"{peer}\"", refusal.reason);
-        let (now, remedy) = (clock::monotonic(), remedy(refusal.code));
+        let (now, remedy) = (clock::monotonic(), remedy(refusal));
         let attempt = Attempt {
             login: shown.login,
             client_id: shown.client_id,
@@ -289,8 +298,20 @@ fn named(filters: &[&str]) -> String {
 }
 
 /// What the owner of a client can do if its login does not exist.
-fn remedy(code: Reason) -> Option<&'static str> {
-    match code {
+fn remedy(refusal: &LoginRefusal) -> Option<&'static str> {
+    match refusal.code {
+        _ if refusal.why == Refusal::NotListed => {
+            Some("create a device with that name (`rookery refused` shows it)")
+        }
+        _ if refusal.why == Refusal::Blocked => Some("if it may come back, run `rookery registry unblock`"),
+        _ if refusal.why == Refusal::CertificateDates => {
+            Some("check the clock of the server, or give it a new certificate")
+        }
+        _ if matches!(refusal.why, Refusal::CertificateName | Refusal::NameTaken) => {
+            Some("give it a new certificate (`rookery refused` says more)")
+        }
+        Reason::Banned => Some("enable the registry or the device"),
+        _ if refusal.why == Refusal::OnboardingLimit => Some("raise that limit, or let it try again"),
         Reason::BadUserNameOrPassword => Some(
             "the user name is the id of a device, registry or broker, not its name (`rookery device list` shows ids)",
         ),

@@ -4,6 +4,7 @@
 //! closes sessions in the log, as often as [`takeovers`] allows, and the connection hears of it by a [`reply`]. The
 //! [`fence`] drops the clients of a node that has lost its cluster. [`event_log`] writes all of it down.
 //!
+//! The [`onboarder`] makes devices of clients that an authority has signed for.
 //! [`repeats`] keeps a client that repeats a mistake from filling the logs.
 
 pub mod authenticator;
@@ -11,6 +12,7 @@ pub mod event_log;
 pub mod fence;
 pub mod gate;
 pub mod lease;
+pub mod onboarder;
 mod repeats;
 pub mod reply;
 pub mod takeovers;

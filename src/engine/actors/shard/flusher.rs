@@ -148,6 +148,7 @@ fn apply(shard: &mut ShardState, control: Control) {
         Control::GroupChanged(id) => shard.group_changed(id),
         Control::Taken(page) => shard.taken(*page),
         Control::Fed(target, page) => shard.fed(target, page),
+        Control::Command(handover) => shard.take_command(handover),
         Control::NextRound => shard.next_round(),
         Control::ReportProgress => shard.report_progress(),
         Control::GoOn(target) => {

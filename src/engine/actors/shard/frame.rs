@@ -39,6 +39,8 @@ pub struct AcknowledgedFrame {
     since_tick: u32,
     /// Bits to flip in the first byte: `head` has QoS 1.
     pub(super) flags: u8,
+    /// Whether it is a command, which is never repeated within a connection.
+    pub(super) is_command: bool,
     /// For a member of a group without queues: how many have passed it on, and the version that it is encoded in.
     pub(super) dealt: Option<(u8, Version)>,
     /// That group.
@@ -55,6 +57,7 @@ impl AcknowledgedFrame {
             expiry_at: 0,
             since_tick: 0,
             flags: 0,
+            is_command: false,
             dealt: None,
             group: QueueId(0),
         }
@@ -112,8 +115,8 @@ impl WindowMessage for AcknowledgedFrame {
         self.flags == EXACTLY_ONCE
     }
 
-    fn is_retained(&self) -> bool {
-        self.head[0] & RETAIN_FLAG != 0
+    fn is_sent_once(&self) -> bool {
+        self.head[0] & RETAIN_FLAG != 0 || self.is_command
     }
 
     fn is_expired(&self, tick: u32) -> bool {
@@ -155,6 +158,7 @@ pub fn encode_acknowledged(
         expiry_at: offsets.expiry_at.and_then(|at| u32::try_from(at).ok()).unwrap_or(0),
         since_tick: 0,
         flags: 0,
+        is_command: false,
         dealt: None,
         group: QueueId(0),
     }

@@ -19,6 +19,7 @@ use crate::actors::forward::Ticket;
 use crate::actors::message::DealtMessage;
 use crate::actors::space::groups::ConnectedMember;
 use crate::domain::catalog::WillFate;
+use crate::domain::device_command::Handover;
 use crate::domain::queue::QueueId;
 use crate::domain::queue::feed::QueuePage;
 use crate::mqtt::packet::burst::Burst;
@@ -187,6 +188,8 @@ pub enum Control {
     CountWill(Box<WillFate>),
     /// A partition has applied a batch that these PUBACKs and wills wait for, and these connections.
     Queued(Vec<PendingSlot>, Vec<(LocalSlot, Recorded)>),
+    /// The log has handed a command to a connection.
+    Command(Arc<Handover>),
     /// The next page of the connection's queue.
     Fed(LocalSlot, QueuePage),
     /// The thread has looked at its sockets, so work that is paced may go on.

@@ -9,7 +9,7 @@
 //! [`flusher`] empties them, [`acknowledgement`] follows QoS 1 and 2. [`transfer`] and [`inbox`] lead to other shards,
 //! [`forwarding`] to other nodes, [`queueing`] (in [`batches`]) to the queues of persistent sessions and [`feeding`]
 //! back from them; [`numbering`] prepares what those sessions publish with QoS 2. Members of groups get messages by
-//! [`dealing`], or by [`sharing`] from queues.
+//! [`dealing`], or by [`sharing`] from queues. [`commands`] come from the log.
 //! [`pacing`] makes a waking fleet take turns with the other clients.
 //! [`deadline`] has the timeouts, on a [`wheel`]; [`wills`] and [`fence`] deal with
 //! ended connections and a lost lease. [`counters`], [`sampler`] and [`backlog`] measure.
@@ -21,6 +21,7 @@ mod acknowledgement;
 mod backlog;
 mod batches;
 pub mod buffer;
+mod commands;
 pub mod counters;
 mod deadline;
 mod dealing;

@@ -11,6 +11,7 @@ use super::inbox::Inspection;
 use super::link::Link;
 use super::wheel::TICK_MS;
 use crate::actors::space::traffic::Presence;
+use crate::domain::device_command::Handover;
 use crate::domain::queue::feed::Feed;
 use crate::domain::queue::group_feed::GroupPlace;
 use crate::domain::queue::once::Numbering;
@@ -81,21 +82,33 @@ pub struct Acknowledgements {
     pub searched_tick: Option<u32>,
     /// One bit for each partition that was given a message since no PUBACK was pending.
     pub partitions: u64,
-    /// The messages in the window that come from the queues of groups.
+    /// The messages in the window that come from the queues of groups, and the commands.
     pub taken: VecDeque<TakenMessage>,
 }
 
-/// A message from a queue of a group that a member has in flight.
+/// A message in flight whose PUBACK somebody waits for.
 #[derive(Debug)]
 pub struct TakenMessage {
     /// Its packet identifier.
     pub packet_identifier: u16,
-    /// The group.
-    pub group: QueueId,
-    /// The consumer that has taken it.
-    pub consumer: u64,
-    /// Where it is.
-    pub place: GroupPlace,
+    /// Who waits.
+    pub source: TakenFrom,
+}
+
+/// Where such a message comes from.
+#[derive(Debug)]
+pub enum TakenFrom {
+    /// A queue of a group.
+    Group {
+        /// The group.
+        group: QueueId,
+        /// The consumer that has taken it.
+        consumer: u64,
+        /// Where it is.
+        place: GroupPlace,
+    },
+    /// The mailbox of the device.
+    Mailbox(Arc<Handover>),
 }
 
 impl Acknowledgements {

@@ -11,11 +11,12 @@ use std::sync::atomic::Ordering;
 use super::batches::{GroupConsumer, Sharing, SharingContext};
 use super::frame::{AcknowledgedFrame, MemberPacket, encode_for_member};
 use super::inbox::{Control, SLOW_AFTER_S, TakenPage};
-use super::outbox::{Outbox, TakenMessage};
+use super::outbox::{Outbox, TakenFrom, TakenMessage};
 use super::state::ShardState;
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::message::{DealtMessage, OutgoingMessage};
 use crate::actors::space::groups::{ConnectedMember, LiveGroups};
+use crate::domain::catalog::MailboxStep;
 use crate::domain::queue::group_feed::{GroupFeed, GroupPlace};
 use crate::domain::queue::{QueueAddress, QueueId, QueuedMessage};
 use crate::domain::window::{Offer, WindowLimits};
@@ -107,27 +108,31 @@ impl ShardState {
         });
     }
 
-    /// A member has acknowledged a message that may be one of these.
+    /// A client has acknowledged a message that may be one of these, or a command.
     #[inline(never)]
     pub(super) fn acknowledge_taken(&mut self, target: LocalSlot, packet_identifier: u16) {
         let Some(state) = self.get(target).and_then(|outbox| outbox.acknowledgements.as_mut()) else {
             return;
         };
         let position = state.taken.iter().position(|taken| taken.packet_identifier == packet_identifier);
-        if let Some(taken) = position.and_then(|position| state.taken.remove(position)) {
-            self.finish_taken(taken, GroupFeed::acknowledge);
-            self.time_progress();
-            // It may have had no room for its other groups.
-            if self.sharing.consumers.len() > 1 {
-                self.note_room_of_member(target);
-            }
+        let Some(taken) = position.and_then(|position| state.taken.remove(position)) else { return };
+        if let TakenFrom::Mailbox(handover) = &taken.source {
+            self.report_command(handover, MailboxStep::Acknowledged);
+            return self.note_room_of_member(target);
+        }
+        self.finish_taken(taken, GroupFeed::acknowledge);
+        self.time_progress();
+        // It may have had no room for its other groups.
+        if self.sharing.consumers.len() > 1 {
+            self.note_room_of_member(target);
         }
     }
 
     fn finish_taken(&mut self, taken: TakenMessage, finish: fn(&mut GroupFeed, GroupPlace)) {
-        self.with_consumer(taken.group, |consumer| {
-            if consumer.feed.consumer().0 == taken.consumer {
-                finish(&mut consumer.feed, taken.place);
+        let TakenFrom::Group { group, consumer: name, place } = taken.source else { return };
+        self.with_consumer(group, |consumer| {
+            if consumer.feed.consumer().0 == name {
+                finish(&mut consumer.feed, place);
             }
         });
     }
@@ -144,7 +149,8 @@ impl ShardState {
 
     /// A connection has ended: the leaders deal what it has not acknowledged again.
     pub(super) fn give_back_all(&mut self, ended: &mut Outbox) {
-        for taken in ended.acknowledgements.iter_mut().flat_map(|state| state.taken.drain(..)) {
+        let all = ended.acknowledgements.iter_mut().flat_map(|state| state.taken.drain(..));
+        for taken in all.filter(|taken| matches!(taken.source, TakenFrom::Group { .. })) {
             self.handle().counters.group_messages_passed_on.add(1);
             self.finish_taken(taken, GroupFeed::give_back);
         }
@@ -207,12 +213,8 @@ impl ShardState {
             has_sent = true;
             match self.send_one(id, consumer, &member, &message) {
                 Some(packet_identifier) => {
-                    let taken = TakenMessage {
-                        packet_identifier,
-                        group: id,
-                        consumer: consumer.feed.consumer().0,
-                        place,
-                    };
+                    let source = TakenFrom::Group { group: id, consumer: consumer.feed.consumer().0, place };
+                    let taken = TakenMessage { packet_identifier, source };
                     self.outbox_at(member.slot.index).acknowledgements().taken.push_back(taken);
                 }
                 None => {
@@ -268,7 +270,7 @@ impl ShardState {
     }
 
     /// Sends a packet to a member that has room, unless it is too large for that (MQTT5-3.1.2-25).
-    fn start_exchange(&mut self, target: LocalSlot, frame: &AcknowledgedFrame) -> Option<u16> {
+    pub(super) fn start_exchange(&mut self, target: LocalSlot, frame: &AcknowledgedFrame) -> Option<u16> {
         // The limit of bytes was checked without this message, which must go even if it is larger than that.
         let (limits, tick) = (WindowLimits { bytes_max: usize::MAX, ..self.limits.window }, self.wheel.now());
         let outbox = self.get(target)?;

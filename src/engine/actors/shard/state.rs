@@ -1,5 +1,6 @@
 //! What one arbiter thread keeps for its connections: the slab of outboxes, their bytes and their limits.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::forward::Forwarding;
 use crate::actors::forward::outgoing::Outgoing;
 use crate::clock;
+use crate::domain::device_command::Handover;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::window::WindowLimits;
 use crate::store::Lease;
@@ -56,6 +58,8 @@ pub struct ShardState {
     pub(super) queueing: Queueing,
     /// The groups with members here.
     pub(super) sharing: Sharing,
+    /// The commands that connections have yet to send.
+    pub(super) commands: BTreeMap<LocalSlot, VecDeque<Arc<Handover>>>,
     /// What waits so that other clients do not have to.
     pub(super) pacing: Pacing,
     pub(super) congested: bool,
@@ -100,6 +104,7 @@ impl ShardState {
             nodes: Outgoing::new(number, forwarding),
             queueing: Queueing::default(),
             sharing: Sharing::default(),
+            commands: BTreeMap::new(),
             pacing: Pacing::default(),
             congested: false,
             slowed: Vec::new(),
@@ -192,6 +197,7 @@ impl ShardState {
             self.end_feed(feed);
         }
         self.give_back_all(&mut ended);
+        self.commands.remove(&slot.into());
         self.pass_on_all(slot.into(), &ended);
         self.forget_sample(LocalSlot::from(slot));
         self.free.push(slot.index);

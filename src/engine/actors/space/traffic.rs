@@ -1,4 +1,4 @@
-//! The load of a topic space on this node: connections and bytes, for the metrics.
+//! The load of a topic space on this node: connections, bytes, messages and refusals, for the metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,9 +9,32 @@ pub struct Traffic {
     connections: AtomicU64,
     received_bytes: AtomicU64,
     sent_bytes: AtomicU64,
+    messages: AtomicU64,
+    refusals: AtomicU64,
 }
 
 impl Traffic {
+    /// Messages that clients have published.
+    pub fn messages(&self) -> u64 {
+        self.messages.load(Ordering::Relaxed)
+    }
+
+    /// Counts some.
+    #[inline]
+    pub fn note_messages(&self, messages: u64) {
+        self.messages.fetch_add(messages, Ordering::Relaxed);
+    }
+
+    /// Refused messages, and refused CONNECTs of clients that are known to belong here.
+    pub fn refusals(&self) -> u64 {
+        self.refusals.load(Ordering::Relaxed)
+    }
+
+    /// Counts one.
+    pub fn note_refusal(&self) {
+        self.refusals.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Connections with a session, now.
     pub fn connections(&self) -> u64 {
         self.connections.load(Ordering::Relaxed)

@@ -47,13 +47,14 @@ impl SpaceActor {
             version,
             request,
             will,
+            notes_use: self.services.catalog.writes_sessions(),
         };
         let space = Arc::clone(&self.space);
         self.services.session_leases.open(&session_lease, command, move |result| {
             drop(admitted);
             let result = match result {
                 Ok(()) => {
-                    if let Some(device) = identity.principal.device().cloned() {
+                    if let Some(device) = identity.device().cloned() {
                         post_always(&actor, DeviceConnected { device, peer: peer.ip(), at: clock::now() });
                     }
                     Ok(space)

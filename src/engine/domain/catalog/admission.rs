@@ -1,7 +1,7 @@
 //! Whether an identity that was proven may have a session now: its credential may have been removed, or its
 //! registry disabled.
 
-use super::Catalog;
+use super::{Catalog, Refused};
 use crate::domain::credential::CredentialReference;
 use crate::domain::principal::Principal;
 use crate::domain::token::ApiAction;
@@ -15,6 +15,9 @@ pub enum NotAdmitted {
     /// The registry is disabled (U-D3).
     #[error("registry is disabled")]
     RegistryDisabled,
+    /// The device is disabled.
+    #[error("device is disabled")]
+    DeviceDisabled,
 }
 
 /// Whether `principal`, proven by `credential`, may have a session: it still exists, has the credential, and is not
@@ -30,7 +33,10 @@ pub fn admitted(
     if !has_credential(catalog, principal, credential) {
         return Err(NotAdmitted::CredentialRemoved);
     }
-    catalog.admits(principal).map_err(|_| NotAdmitted::RegistryDisabled)
+    catalog.admits(principal).map_err(|refused| match refused {
+        Refused::DeviceDisabled => NotAdmitted::DeviceDisabled,
+        Refused::RegistryDisabled | Refused::Deleted => NotAdmitted::RegistryDisabled,
+    })
 }
 
 fn has_credential(catalog: &Catalog, principal: &Principal, credential: &CredentialReference) -> bool {
@@ -45,9 +51,7 @@ fn has_credential(catalog: &Catalog, principal: &Principal, credential: &Credent
             let (token, folder) = (catalog.token(id), catalog.folder_of(principal));
             let may_read =
                 token.zip(folder).is_some_and(|(token, it)| token.allows_in(it, ApiAction::Change));
-            may_read
-                && principal.device().is_none()
-                && catalog.principal(principal.id()).as_ref() == Some(principal)
+            may_read && catalog.principal(principal.id()).as_ref() == Some(principal)
         }
     }
 }

@@ -34,6 +34,14 @@ impl Catalog {
             }
             Command::Put(put) => return self.put(put, events).map(Outcome::Put),
             Command::Part(part) => return self.add_part(part),
+            Command::ChangeMailbox(change) => return self.change_mailbox(change, events),
+            Command::ChangeOnboarding(registry, change) => {
+                self.change_onboarding(&registry, change, events)?
+            }
+            Command::ReplaceStored(message, version) => {
+                return self.replace_stored(position, message, version, events);
+            }
+            Command::TokenUsed { id, at } => self.note_token_use(&id, at),
             Command::SetPermanent(message) => self.set_permanent(position, message, events)?,
             Command::LastSeen(batch) => self.last_seen(batch, events),
             Command::SetLimits(limits) => self.limits = limits,

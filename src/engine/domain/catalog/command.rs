@@ -12,6 +12,8 @@ use bytes::Bytes;
 use smol_str::SmolStr;
 
 use super::entity::{Owner, TopicAliases};
+use super::mailbox::MailboxChange;
+use super::onboarding::OnboardingChange;
 use super::operation::IdempotencyKey;
 use super::outputs::OutputChange;
 use super::parts::CommandPart;
@@ -78,6 +80,19 @@ pub enum Command {
     },
     /// Changes an output.
     ChangeOutput(OutputChange),
+    /// Changes a command for a device.
+    ChangeMailbox(MailboxChange),
+    /// Changes the authorities of a registry, or onboards a device.
+    ChangeOnboarding(RegistryId, OnboardingChange),
+    /// Stores a message if that of its topic still has this index, or if there is none and the index is 0.
+    ReplaceStored(SetPermanent, u64),
+    /// Notes that a call was made with a token. An unknown one is skipped.
+    TokenUsed {
+        /// The token.
+        id: TokenId,
+        /// When.
+        at: Timestamp,
+    },
     /// Lets time pass: sessions expire, and wills are published.
     Tick {
         /// The time of the catalog's leader.
@@ -367,6 +382,8 @@ pub struct UpdateDevice {
     pub attributes: AttributesPatch,
     /// The new set of aliases; targets may contain `{id}`. `None` leaves them as they are.
     pub topic_aliases: Option<TopicAliases>,
+    /// Whether it is kept from connecting. `None` leaves that as it is. From format 3 on.
+    pub disabled: Option<bool>,
 }
 
 /// Changes of a broker.
@@ -487,6 +504,8 @@ pub struct OpenSession {
     pub request: Option<SessionRequest>,
     /// The will, if the catalog is to publish it. From format 3 on.
     pub will: Option<Will>,
+    /// Whether it counts as the last use of its certificate. From format 3 on.
+    pub notes_use: bool,
 }
 
 /// What a client asks for that may get a persistent session.

@@ -12,7 +12,7 @@ use super::operation::{Operation, OperationMetadata, OperationResponse};
 use super::registries::{Changed, check_count};
 use super::rejection::{Limit, Rejection};
 use super::state::{Catalog, Credentials, not_found};
-use crate::domain::credential::{Certificate, CredentialReference, Fingerprint, Password};
+use crate::domain::credential::{Certificate, CertificateDigest, CredentialReference, Fingerprint, Password};
 use crate::domain::id::PasswordId;
 use crate::domain::timestamp::Timestamp;
 
@@ -44,17 +44,48 @@ impl Catalog {
         fingerprint: Fingerprint,
         events: &mut Vec<Event>,
     ) -> Changed {
-        self.check_exists(&owner)?;
+        let removed = self.take_out_certificate(&owner, &fingerprint, events)?;
+        self.note_removal(&owner, Some(&removed));
+        Ok((OperationMetadata::DeleteCertificate { owner, fingerprint }, OperationResponse::Empty))
+    }
+
+    /// Removes a certificate, and ends the sessions that have logged in with it.
+    pub(super) fn take_out_certificate(
+        &mut self,
+        owner: &Owner,
+        fingerprint: &Fingerprint,
+        events: &mut Vec<Event>,
+    ) -> Result<Arc<Certificate>, Rejection> {
+        self.check_exists(owner)?;
         let missing = || not_found(Resource::Certificate, fingerprint.as_str());
-        let mut held = self.credentials.get(&owner).cloned().ok_or_else(missing)?;
-        let found = held.certificates.iter().position(|held| held.fingerprint == fingerprint);
+        let mut held = self.credentials.get(owner).cloned().ok_or_else(missing)?;
+        let found = held.certificates.iter().position(|held| held.fingerprint == *fingerprint);
         let removed = held.certificates.remove(found.ok_or_else(missing)?);
         self.index.certificates.remove(&removed.digest);
-        self.put_credentials(&owner, held);
+        self.put_credentials(owner, held);
         let credential = CredentialReference::Certificate(removed.digest);
-        self.end_sessions_of_credential(&owner, &credential, events);
+        self.end_sessions_of_credential(owner, &credential, events);
         events.push(Event::CredentialRemoved { owner: owner.clone(), credential });
-        Ok((OperationMetadata::DeleteCertificate { owner, fingerprint }, OperationResponse::Empty))
+        Ok(removed)
+    }
+
+    /// A CONNECT with a certificate was accepted.
+    pub(super) fn note_certificate_use(&mut self, digest: &CertificateDigest, at: Timestamp) {
+        let held = self.index.certificates.get(digest).and_then(|owner| self.credentials.get_mut(owner));
+        if let Some(used) = held.and_then(|held| held.certificates.iter_mut().find(|it| it.digest == *digest))
+        {
+            Arc::make_mut(used).last_used_at = used.last_used_at.max(Some(at));
+        }
+    }
+
+    /// How many certificates there are.
+    pub fn certificate_count(&self) -> usize {
+        self.index.certificates.len()
+    }
+
+    /// All certificates with their owners.
+    pub fn all_certificates(&self) -> impl Iterator<Item = (&Owner, &Arc<Certificate>)> {
+        self.credentials.iter().flat_map(|(owner, held)| held.certificates.iter().map(move |it| (owner, it)))
     }
 
     pub(super) fn add_password(&mut self, at: Timestamp, owner: Owner, input: NewPassword) -> Changed {
@@ -84,6 +115,7 @@ impl Catalog {
         let found = held.passwords.iter().position(|held| held.id == id);
         held.passwords.remove(found.ok_or_else(missing)?);
         self.put_credentials(&owner, held);
+        self.note_removal(&owner, None);
         let credential = CredentialReference::Password(id.clone());
         self.end_sessions_of_credential(&owner, &credential, events);
         events.push(Event::CredentialRemoved { owner: owner.clone(), credential });
@@ -193,6 +225,7 @@ pub(super) fn new_certificate(at: Timestamp, input: NewCertificate) -> Certifica
         fingerprint: input.fingerprint,
         certificate_data: input.certificate_data,
         created_at: at,
+        last_used_at: None,
     }
 }
 

@@ -14,10 +14,10 @@ use smol_str::SmolStr;
 use super::entity::Device;
 use super::page::PageError;
 use super::state::Catalog;
-use crate::domain::credential::CredentialReference;
+
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::principal::Principal;
-use crate::domain::session::Session;
+
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::{ApiAction, ApiToken};
 
@@ -214,7 +214,7 @@ impl DeviceDirectory {
     /// For each position whether the device has a session of its own.
     fn online(&self, catalog: &Catalog) -> Vec<bool> {
         let mut online = vec![false; self.entries.len()];
-        let devices = catalog.sessions.iter().filter(|session| is_own(session));
+        let devices = catalog.sessions.iter().filter(|session| !session.is_view());
         for device in devices.filter_map(|session| session.principal.device()) {
             if let Some(position) = self.positions.get(device) {
                 online[*position] = true;
@@ -229,7 +229,12 @@ impl Catalog {
     pub fn online_since(&self, device: &Device) -> Option<Timestamp> {
         let principal = Principal::Device { device: device.id.clone(), registry: device.registry_id.clone() };
         let sessions = self.sessions.of_entity(&principal).into_iter().filter_map(|id| self.sessions.get(id));
-        sessions.filter(|session| is_own(session)).map(|session| session.opened_at).min()
+        sessions.filter(|session| !session.is_view()).map(|session| session.opened_at).min()
+    }
+
+    /// How many devices of a registry have a session of their own.
+    pub fn devices_online(&self, registry: &RegistryId) -> u64 {
+        self.sessions.devices_online(registry)
     }
 
     /// The filters that the sessions of a device have.
@@ -238,6 +243,7 @@ impl Catalog {
         let sessions =
             self.sessions.of_entity(&principal).into_iter().filter_map(|id| self.subscriber_of(id));
         sessions
+            .filter(|session| !session.is_view())
             .flat_map(|session| session.subscriptions.iter().map(|(filter, _)| filter.to_owned()))
             .collect()
     }
@@ -247,8 +253,4 @@ impl Catalog {
         let known = self.monitoring(&device.id)?;
         known.last_disconnect_time.max(known.last_online_time)
     }
-}
-
-fn is_own(session: &Session) -> bool {
-    !matches!(session.credential, CredentialReference::Token(_))
 }

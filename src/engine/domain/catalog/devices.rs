@@ -14,6 +14,7 @@ use super::state::{Catalog, NameScope, not_found};
 use crate::domain::id::DeviceId;
 use crate::domain::lifecycle::LifecycleKind;
 use crate::domain::principal::Principal;
+use crate::domain::session::CloseCause;
 use crate::domain::timestamp::Timestamp;
 
 impl Catalog {
@@ -43,6 +44,7 @@ impl Catalog {
             description: input.description,
             labels: input.labels,
             topic_aliases,
+            is_disabled: false,
         });
         self.insert_device(&device);
         self.insert_new_credentials(&Owner::Device(id.clone()), at, input.credentials);
@@ -106,6 +108,7 @@ impl Catalog {
             device.topic_aliases = topic_aliases;
             events.push(Event::NamesChanged { registry: registry_id });
         }
+        device.is_disabled = input.disabled.unwrap_or(device.is_disabled);
         self.traits_changed(&before, &device, events);
         let device = Arc::new(device);
         self.devices.insert(input.id.clone(), Arc::clone(&device));
@@ -118,12 +121,29 @@ impl Catalog {
                 events,
             );
         }
+        self.reach_changed(&before, &device, events);
         Ok((OperationMetadata::UpdateDevice { id: input.id }, OperationResponse::Device(device)))
+    }
+
+    /// Acts upon a change of whether a device may connect, and of the names under which it gets its commands.
+    pub(super) fn reach_changed(&mut self, before: &Device, device: &Device, events: &mut Vec<Event>) {
+        if device.is_disabled {
+            self.retire_certificates(device);
+            let principal =
+                Principal::Device { device: device.id.clone(), registry: device.registry_id.clone() };
+            for id in self.sessions.of_entity(&principal) {
+                self.end_session(id, CloseCause::Revoked, None, events);
+            }
+        } else if before.topic_aliases != device.topic_aliases {
+            self.hand_over(&device.id, None, events);
+        }
     }
 
     pub(super) fn delete_device(&mut self, id: DeviceId, events: &mut Vec<Event>) -> Changed {
         let device = Arc::clone(self.existing_device(&id)?);
         let registry_id = device.registry_id.clone();
+        self.block_device(&device);
+        self.mailboxes.remove_device(&id);
         self.remove_credentials(&Owner::Device(id.clone()));
         self.messages.remove_device(&registry_id, &id);
         self.monitoring.remove(&id);

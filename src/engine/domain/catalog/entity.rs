@@ -45,6 +45,12 @@ pub enum Resource {
     Token,
     /// A session of a client.
     Session,
+    /// A command for a device.
+    Command,
+    /// A CA whose devices are onboarded.
+    Authority,
+    /// The name of a deleted device, which is not onboarded.
+    BlockedName,
 }
 
 impl fmt::Display for Resource {
@@ -61,6 +67,9 @@ impl fmt::Display for Resource {
             Self::Operation => "operation",
             Self::Token => "token",
             Self::Session => "session",
+            Self::Command => "command",
+            Self::Authority => "authority",
+            Self::BlockedName => "blocked name",
         })
     }
 }
@@ -155,6 +164,8 @@ pub struct Device {
     pub labels: Labels,
     /// User-chosen names for beginnings of the device's topics.
     pub topic_aliases: TopicAliases,
+    /// Whether it is kept from connecting.
+    pub is_disabled: bool,
 }
 
 impl Device {

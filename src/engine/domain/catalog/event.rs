@@ -12,6 +12,7 @@ use super::put::PutResult;
 use super::wills::{PendingWill, WillFate};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::credential::CredentialReference;
+use crate::domain::device_command::{Handover, MailboxCommand};
 use crate::domain::id::{BrokerId, DeviceId, RegistryId};
 use crate::domain::lifecycle::LifecycleEvent;
 use crate::domain::output::Output;
@@ -49,6 +50,13 @@ pub enum Outcome {
     },
     /// Of making an entity what a fleet file says.
     Put(PutResult),
+    /// Of sending or canceling a command: that command.
+    Command(Arc<MailboxCommand>),
+    /// Of replacing a stored message.
+    Stored {
+        /// The index of the new one.
+        index: u64,
+    },
     /// Of the last part of a command: the bytes of that, to be applied in its place.
     Parts(Vec<Bytes>),
     /// Of everything else.
@@ -176,6 +184,13 @@ pub enum Event {
         event: Arc<LifecycleEvent>,
         /// Whether queues do not get it, because the spool is full.
         misses_queues: bool,
+    },
+    /// A connection on any node is to send a command.
+    CommandSent(Arc<Handover>),
+    /// The status of a command is final.
+    CommandDone {
+        /// The command.
+        command: Arc<MailboxCommand>,
     },
     /// The spool has a new item.
     Spooled,

@@ -9,16 +9,18 @@ use super::event::Event;
 use super::spool::{SPOOL_BYTES_MAX, SpoolItem};
 use super::state::Catalog;
 use crate::domain::connection_event::End;
-use crate::domain::credential::CredentialReference;
+use crate::domain::device_command::{CommandStatus, MailboxCommand};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::lifecycle::{LifecycleEvent, LifecycleKind};
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::Session;
 use crate::domain::timestamp::Timestamp;
 
-/// Who looks on with an API token is not the device.
-fn is_client(session: &Session) -> bool {
-    !matches!(session.credential, CredentialReference::Token(_))
+/// What an event is about, beside its device.
+#[derive(Clone, Copy)]
+pub(super) enum Occasion<'a> {
+    Connection(&'a Session),
+    Command(&'a Arc<MailboxCommand>),
 }
 
 impl Catalog {
@@ -31,10 +33,32 @@ impl Catalog {
         events: &mut Vec<Event>,
     ) {
         if let Principal::Device { device, registry } = &session.principal
-            && is_client(session)
+            && !session.is_view()
         {
-            self.note_lifecycle((registry, device), kind, at, Some(session), events);
+            self.note_lifecycle((registry, device), kind, at, Some(Occasion::Connection(session)), events);
         }
+    }
+
+    /// A command is done.
+    pub(super) fn note_command(
+        &mut self,
+        device: &DeviceId,
+        command: &Arc<MailboxCommand>,
+        events: &mut Vec<Event>,
+    ) {
+        let Some(registry) = self.devices.get(device).map(|device| device.registry_id.clone()) else {
+            return;
+        };
+        // The deadline may stand in for a time that is not known.
+        let at =
+            command.done_at.filter(|at| *at < command.expires_at || command.status == CommandStatus::Expired);
+        self.note_lifecycle(
+            (&registry, device),
+            LifecycleKind::Command,
+            at,
+            Some(Occasion::Command(command)),
+            events,
+        );
     }
 
     /// Publishes an event of a device that is in the catalog.
@@ -43,7 +67,7 @@ impl Catalog {
         (registry, device): (&RegistryId, &DeviceId),
         kind: LifecycleKind,
         at: Option<Timestamp>,
-        connection: Option<&Session>,
+        occasion: Option<Occasion<'_>>,
         events: &mut Vec<Event>,
     ) {
         let space = SpaceId::Registry(registry.clone());
@@ -59,7 +83,7 @@ impl Catalog {
         let principal = Principal::Device { device: device.clone(), registry: registry.clone() };
         let mut connections = self.sessions.of_entity(&principal).into_iter();
         let is_online = kind == LifecycleKind::Disconnected(End::TakenOver)
-            || connections.any(|id| self.sessions.get(id).is_some_and(|it| is_client(it)));
+            || connections.any(|id| self.sessions.get(id).is_some_and(|it| !it.is_view()));
         let event = Arc::new(LifecycleEvent {
             kind,
             registry: registry.clone(),
@@ -68,7 +92,11 @@ impl Catalog {
             at,
             sequence: LifecycleEvent::sequence_of(self.draw_stamp()),
             is_online,
-            client: connection.map(|session| (session.client_id.clone(), session.peer)),
+            client: match occasion {
+                Some(Occasion::Connection(it)) => Some((it.client_id.clone(), it.peer)),
+                _ => None,
+            },
+            command: if let Some(Occasion::Command(it)) = occasion { Some(Arc::clone(it)) } else { None },
         });
         let item = SpoolItem::Lifecycle(Arc::clone(&event));
         // As with a will, nobody could repeat it.

@@ -15,6 +15,8 @@
 //!   [`retained`] and [`backfill`] for new subscribers;
 //! * what outlives connections: [`persistent`] sessions in their [`persistent_table`], with [`session_settings`];
 //!   [`groups`]; [`wills`]; the [`spool`] that leads to queues, and the [`placement`] of their partitions;
+//! * running a fleet: commands wait in a [`mailbox`] ([`mailbox_table`]) for their [`handover`]; [`authorities`] vouch
+//!   for clients at their [`onboarding`];
 //! * what leaves the server: [`outputs`], and [`lifecycle`] events;
 //! * questions: [`query`], [`listing`] by [`page`], [`device_search`], [`session_query`], [`stored_query`].
 
@@ -30,6 +32,7 @@ pub mod admission;
 mod aliases;
 mod apply;
 mod attributes;
+mod authorities;
 mod backfill;
 mod brokers;
 mod credentials;
@@ -37,11 +40,15 @@ mod device_search;
 mod devices;
 mod entries;
 mod groups;
+mod handover;
 mod history;
 mod lifecycle;
 mod listing;
+mod mailbox;
+mod mailbox_table;
 mod messages;
 mod monitoring;
+mod onboarding;
 mod outputs;
 mod parts;
 mod persistent;
@@ -66,6 +73,7 @@ mod wills;
 mod tests;
 
 pub use aliases::AliasMatch;
+pub use authorities::{NameRecord, Onboarded, OnboardingItem, PutAuthorities};
 pub use backfill::BackfillSettings;
 pub use command::{
     AttributesPatch, CertificateLocation, Change, ChangeSubscriptions, CleanCertificates, CloseSession,
@@ -80,7 +88,9 @@ pub use entity::{
 };
 pub use event::{Event, Outcome};
 pub use groups::{GROUP_MEMBERS_MAX, SubscriberGroup};
+pub use mailbox::{MailboxChange, MailboxStep};
 pub use messages::Selection;
+pub use onboarding::OnboardingChange;
 pub use operation::{IdempotencyKey, IdempotencyRecord, Operation, OperationMetadata, OperationResponse};
 pub use outputs::OutputChange;
 pub use page::{Page, PageError, PageRequest, PageToken};

@@ -21,7 +21,7 @@ use crate::domain::stamp::Stamp;
 use crate::domain::subscription::SubscriptionOptions;
 use crate::domain::timestamp::Timestamp;
 
-/// Most sessions and wills that one tick handles: no command may take long.
+/// Most sessions, wills and commands that one tick handles: no command may take long.
 const TICK_ITEMS_MAX: usize = 10_000;
 
 impl Catalog {
@@ -52,10 +52,15 @@ impl Catalog {
         pairs.map(|((filter, options), since)| (filter, options, *since))
     }
 
-    /// When the next tick has work: a session to expire, a will to publish, or a time to set for either.
+    /// When the next tick has work: a session or command to expire, a will to publish, or a time to set for one.
     pub fn next_due(&self) -> Option<Timestamp> {
         let (session, will) = (self.persistent.first_due(), self.wills.first_due());
-        session.map(|(at, _)| at).into_iter().chain(will.map(|(at, _)| at)).min()
+        session
+            .map(|(at, _)| at)
+            .into_iter()
+            .chain(will.map(|(at, _)| at))
+            .chain(self.next_command_due())
+            .min()
     }
 
     pub(super) fn tick(&mut self, position: LogPosition, now: Timestamp, events: &mut Vec<Event>) {
@@ -68,7 +73,7 @@ impl Catalog {
                 if self.has_expired(id, now) {
                     self.end_persistent(id, CloseCause::Closed, events);
                 }
-            } else {
+            } else if !self.advance_commands(now, events) {
                 break;
             }
         }

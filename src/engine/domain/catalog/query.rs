@@ -47,6 +47,9 @@ pub enum Refused {
     /// Its registry is disabled (U-D3).
     #[error("registry is disabled")]
     RegistryDisabled,
+    /// It is a device that is disabled.
+    #[error("device is disabled")]
+    DeviceDisabled,
     /// It was deleted.
     #[error("entity does not exist any more")]
     Deleted,
@@ -288,7 +291,10 @@ impl Catalog {
                 return self.brokers.get(id).map(|_| ()).ok_or(Refused::Deleted);
             }
             Principal::Device { device, registry } => {
-                self.device_of_registry(registry, device.as_str()).ok_or(Refused::Deleted)?;
+                let device = self.device_of_registry(registry, device.as_str()).ok_or(Refused::Deleted)?;
+                if device.is_disabled {
+                    return Err(Refused::DeviceDisabled);
+                }
                 registry
             }
             Principal::Registry(id) => id,

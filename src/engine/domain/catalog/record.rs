@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::authorities::OnboardingItem;
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource, StoredMessage};
 use super::groups::SubscriberGroup;
 use super::operation::{IdempotencyRecord, Operation};
@@ -11,6 +12,7 @@ use super::spool::SpoolEntry;
 use super::state::{Catalog, NameScope};
 use super::wills::PendingWill;
 use crate::domain::credential::{Certificate, Password};
+use crate::domain::device_command::MailboxCommand;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::monitoring::MonitoringRecord;
 use crate::domain::output::Output;
@@ -124,6 +126,20 @@ pub enum Record {
     Group(Arc<SubscriberGroup>),
     /// An output.
     Output(Arc<Output>),
+    /// A command. Those of a device come in the order of their acceptance.
+    Command {
+        /// Its device.
+        device: DeviceId,
+        /// The command.
+        command: Arc<MailboxCommand>,
+    },
+    /// A part of what a registry knows for onboarding.
+    Onboarding {
+        /// The registry.
+        registry: RegistryId,
+        /// The part.
+        item: OnboardingItem,
+    },
     /// A will.
     Will(Arc<PendingWill>),
     /// The index of the entry that last published a will.
@@ -154,12 +170,9 @@ impl Catalog {
     /// The whole state, each item once, in an order that depends on the state only. What an item needs comes before it:
     /// a registry before its devices, a device before its credentials, an epoch before its sessions.
     pub fn records(&self) -> impl Iterator<Item = Record> {
-        let certificates = self.credentials.iter().flat_map(|(owner, held)| {
-            held.certificates.iter().map(|certificate| Record::Certificate {
-                owner: owner.clone(),
-                certificate: Arc::clone(certificate),
-            })
-        });
+        let certificates = self
+            .all_certificates()
+            .map(|(owner, it)| Record::Certificate { owner: owner.clone(), certificate: Arc::clone(it) });
         let passwords = self.credentials.iter().flat_map(|(owner, held)| {
             held.passwords
                 .iter()
@@ -194,6 +207,14 @@ impl Catalog {
             .chain(self.certificates_are_clean.then_some(Record::CertificatesAreClean))
             .chain(self.parts.values().cloned().map(Record::Part))
             .chain(self.records_of_queues())
+            .chain(self.records_of_fleets())
+    }
+
+    fn records_of_fleets(&self) -> impl Iterator<Item = Record> {
+        let (commands, items) = (self.mailboxes.iter(), self.onboarding.items());
+        commands
+            .map(|(device, command)| Record::Command { device: device.clone(), command: Arc::clone(command) })
+            .chain(items.map(|(registry, item)| Record::Onboarding { registry: registry.clone(), item }))
     }
 
     fn records_of_queues(&self) -> impl Iterator<Item = Record> {
@@ -249,12 +270,7 @@ impl Catalog {
                 self.insert_broker(&broker);
             }
             Record::Certificate { owner, certificate } => {
-                self.check_exists(&owner)?;
-                if self.index.certificates.contains_key(&certificate.digest) {
-                    let fingerprint = certificate.fingerprint.clone();
-                    return Err(Rejection::CertificateTaken { fingerprint });
-                }
-                self.insert_certificate(&owner, certificate);
+                self.insert_checked_certificate(&owner, certificate)?
             }
             Record::Password { owner, password } => {
                 let mut held = self.passwords_of(&owner)?.iter();
@@ -298,6 +314,8 @@ impl Catalog {
             }
             Record::Group(group) => self.insert_group(group)?,
             Record::Output(output) => self.insert_output(output)?,
+            Record::Command { device, command } => self.insert_command(&device, &command)?,
+            Record::Onboarding { registry, item } => self.insert_onboarding(&registry, item)?,
             Record::LastWill(index) => self.wills.last_index = index,
             Record::Will(will) => self.wills.insert(will),
             Record::Spooled { stamp, entry } => self.spool.insert(stamp, entry),
@@ -312,6 +330,19 @@ impl Catalog {
         self.check_name_is_free(scope, &device.name, device.id.as_str())?;
         self.check_alias_conflicts(&device.registry_id, &device.id, &device.topic_aliases)?;
         self.insert_device(device);
+        Ok(())
+    }
+
+    fn insert_checked_certificate(
+        &mut self,
+        owner: &Owner,
+        certificate: Arc<Certificate>,
+    ) -> Result<(), Rejection> {
+        self.check_exists(owner)?;
+        if self.index.certificates.contains_key(&certificate.digest) {
+            return Err(Rejection::CertificateTaken { fingerprint: certificate.fingerprint.clone() });
+        }
+        self.insert_certificate(owner, certificate);
         Ok(())
     }
 

@@ -109,6 +109,7 @@ impl Catalog {
         }
         self.messages.remove_space(&SpaceId::Registry(id.clone()));
         self.rules.remove(&id);
+        self.onboarding.remove(&id);
         self.take_out_registry(&registry);
         let principal = Principal::Registry(id.clone());
         self.end_sessions_of(&principal, events);

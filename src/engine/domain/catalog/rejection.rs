@@ -7,7 +7,9 @@ use smol_str::SmolStr;
 use super::admission::NotAdmitted;
 use super::entity::Resource;
 use crate::domain::alias::{ALIASES_PER_DEVICE_MAX, AliasError};
+use crate::domain::authority::NotOnboarded;
 use crate::domain::credential::Fingerprint;
+use crate::domain::device_command::{CommandId, CommandStatus};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::labels::LabelError;
 use crate::domain::session::SessionId;
@@ -127,6 +129,45 @@ pub enum Rejection {
         /// Its name.
         name: SmolStr,
     },
+    /// Another config has been stored meanwhile.
+    #[error("if_version: the config has version {current} now (got {given})")]
+    OtherVersion {
+        /// The version that was to be replaced.
+        given: u64,
+        /// The current one.
+        current: u64,
+    },
+    /// Only a command that waits can be canceled.
+    #[error("command {id} cannot be canceled: its status is {}", status.as_str())]
+    NotWaiting {
+        /// The command.
+        id: CommandId,
+        /// Its status.
+        status: CommandStatus,
+    },
+    /// The registry has an authority of this name.
+    #[error("the registry already has an authority {name:?}")]
+    AuthorityNameTaken {
+        /// The name.
+        name: SmolStr,
+    },
+    /// A CA belongs to one registry.
+    #[error("the key of authority {name:?} is already that of an authority of registry {registry}")]
+    AuthorityTaken {
+        /// The name of the new authority.
+        name: SmolStr,
+        /// The registry that has its key.
+        registry: RegistryId,
+    },
+    /// Otherwise one folder could capture the devices of another.
+    #[error("adding or changing authority {name:?} needs the role administrator for all folders")]
+    AuthorityDenied {
+        /// Its name.
+        name: SmolStr,
+    },
+    /// A client that an authority has signed for is not let in.
+    #[error(transparent)]
+    NotOnboarded(#[from] NotOnboarded),
     /// The registry has an export already.
     #[error("registry {registry} already has a data stream export")]
     ExportExists {
@@ -203,6 +244,12 @@ pub enum Limit {
     OutputsPerSpace,
     /// Outputs of the server.
     Outputs,
+    /// Commands of one device that are not done.
+    CommandsPerDevice,
+    /// Bytes of all commands that are not done.
+    CommandBytes,
+    /// Authorities of one registry.
+    Authorities,
 }
 
 impl std::fmt::Display for Limit {
@@ -222,6 +269,9 @@ impl std::fmt::Display for Limit {
             Self::SessionsPerLogin => "number of persistent sessions of the login",
             Self::OutputsPerSpace => "number of outputs of the registry or broker",
             Self::Outputs => "number of outputs",
+            Self::CommandsPerDevice => "number of open commands of the device",
+            Self::CommandBytes => "bytes of all open commands",
+            Self::Authorities => "number of authorities of the registry",
         })
     }
 }

@@ -1,4 +1,4 @@
-//! What a registry or broker allows its persistent sessions.
+//! What a registry or broker keeps for clients that are away: persistent sessions, and commands.
 
 use super::event::Event;
 use super::state::Catalog;
@@ -15,6 +15,8 @@ pub struct SessionSettings {
     pub device_queue: QueueLimits,
     /// The queue of a client that logs in as the registry, and those of a group of the registry or broker.
     pub backend_queue: QueueLimits,
+    /// Of a registry: for how many seconds a publish with QoS 1 to `commands` waits for its device; 0 for not at all.
+    pub mailbox_s: u32,
 }
 
 impl Default for SessionSettings {
@@ -33,6 +35,8 @@ pub struct SessionSettingsPatch {
     pub device_queue: QueueLimitsPatch,
     /// Of the queues of back ends.
     pub backend_queue: QueueLimitsPatch,
+    /// Of a registry. Commands that wait keep their deadlines.
+    pub mailbox_s: Option<u32>,
 }
 
 /// Changes of [`QueueLimits`]. `None` leaves a value as it is.
@@ -49,7 +53,12 @@ pub struct QueueLimitsPatch {
 impl SessionSettings {
     /// With the default limits of queues.
     pub const fn with_expiry(expiry_s: u32) -> Self {
-        Self { expiry_s, device_queue: QueueLimits::DEVICE, backend_queue: QueueLimits::BACKEND }
+        Self {
+            expiry_s,
+            device_queue: QueueLimits::DEVICE,
+            backend_queue: QueueLimits::BACKEND,
+            mailbox_s: 0,
+        }
     }
 
     /// The settings after a change.
@@ -64,6 +73,7 @@ impl SessionSettings {
             expiry_s: patch.expiry_s.unwrap_or(self.expiry_s),
             device_queue: limits(self.device_queue, &patch.device_queue),
             backend_queue: limits(self.backend_queue, &patch.backend_queue),
+            mailbox_s: patch.mailbox_s.unwrap_or(self.mailbox_s),
         }
     }
 }

@@ -12,7 +12,7 @@ use imbl::{OrdMap, OrdSet};
 
 use crate::domain::address::LIFECYCLE;
 use crate::domain::credential::CredentialReference;
-use crate::domain::id::TokenId;
+use crate::domain::id::{RegistryId, TokenId};
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::{Session, SessionId};
 
@@ -30,6 +30,8 @@ pub(super) struct Sessions {
     counts_by_node: OrdMap<u32, u64>,
     /// How many subscribe to lifecycle events.
     lifecycle_readers: OrdMap<SpaceId, u64>,
+    /// How many devices have a session of their own.
+    online: OrdMap<RegistryId, u64>,
 }
 
 const FIRST: SessionId = SessionId::first_of(0);
@@ -166,9 +168,28 @@ impl Sessions {
         }
     }
 
+    pub(super) fn devices_online(&self, registry: &RegistryId) -> u64 {
+        self.online.get(registry).copied().unwrap_or_default()
+    }
+
+    /// The registry of a device for which this connection, which is not in the table, would be the only one.
+    fn registry_if_alone(&self, session: &Session) -> Option<RegistryId> {
+        let Principal::Device { registry, .. } = &session.principal else { return None };
+        if session.id.node == 0 || session.is_view() {
+            return None;
+        }
+        let (space, entity, ..) = owner_key(session);
+        let same_hash = self.by_owner.range((space, entity, 0, FIRST)..=(space, entity, u32::MAX, LAST));
+        let mut others = same_hash.filter_map(|(.., id)| self.table.get(id));
+        others.all(|other| other.principal != session.principal || other.is_view()).then(|| registry.clone())
+    }
+
     /// Adds a session whose identifier is free.
     pub(super) fn insert(&mut self, session: Arc<Session>) {
         let id = session.id;
+        if let Some(registry) = self.registry_if_alone(&session) {
+            *self.online.entry(registry).or_insert(0) += 1;
+        }
         self.by_owner.insert(owner_key(&session));
         if let CredentialReference::Token(token) = &session.credential {
             self.by_token.insert((token.clone(), id));
@@ -189,6 +210,9 @@ impl Sessions {
     pub(super) fn remove(&mut self, id: SessionId) -> Option<Arc<Session>> {
         let session = self.table.remove(&id)?;
         self.by_owner.remove(&owner_key(&session));
+        if let Some(registry) = self.registry_if_alone(&session) {
+            count_down(&mut self.online, registry);
+        }
         if let CredentialReference::Token(token) = &session.credential {
             self.by_token.remove(&(token.clone(), id));
         }

@@ -71,8 +71,12 @@ impl Catalog {
         let Opening { persistent, ended, rivals } = self.plan_opening(&mut input)?;
         self.check_clients(&input.principal, rivals.len())?;
 
-        let OpenSession { id, epoch, principal, client_id, credential, peer, at, version, request, will } =
-            input;
+        if let (true, CredentialReference::Certificate(digest)) = (input.notes_use, &input.credential) {
+            self.note_certificate_use(digest, input.at);
+        }
+        let OpenSession {
+            id, epoch, principal, client_id, credential, peer, at, version, request, will, ..
+        } = input;
         self.withdraw_will((id, epoch), events);
         for rival in &rivals {
             self.end_session(*rival, CloseCause::TakenOver { by: id }, Some(at), events);
@@ -106,7 +110,11 @@ impl Catalog {
             self.add_will(&session, will);
         }
         self.note_connection(&session, LifecycleKind::Connected, Some(at), events);
+        let resumed = session.principal.device().filter(|_| persistent.is_some()).cloned();
         events.push(Event::SessionOpened { session });
+        if let Some(device) = resumed {
+            self.hand_over(&device, Some(at), events);
+        }
         Ok(Outcome::SessionOpened { index: position.index, replaced: rivals.first().copied() })
     }
 
@@ -215,6 +223,9 @@ impl Catalog {
             }
             added.iter().for_each(|(filter, _)| self.join_group(&session, filter, events));
             events.push(Event::SubscriptionsChanged { session, added, removed });
+            if let Some(device) = before.principal.device() {
+                self.hand_over(device, None, events);
+            }
         }
         let spooled = item.map(|item| self.add_to_spool(item, None, events));
         Ok(Outcome::SubscriptionsChanged { position, codes, spooled })
@@ -340,6 +351,7 @@ impl Catalog {
         if cause == CloseCause::Revoked {
             self.withdraw_will((id, session.epoch), events);
         }
+        self.take_back_commands(&session, at, events);
         self.leave_groups(&session, events);
         events.push(Event::SessionClosed { session, cause });
         if let Some(persistent) = self.persistent_session_of(id) {

@@ -35,7 +35,8 @@ const ITEM_OVERHEAD_BYTES: usize = 256;
 /// Something that partitions have to act upon.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SpoolItem {
-    /// A message for the queues whose subscriptions are older.
+    /// A message for the queues whose subscriptions are older. One that is neither stored nor a will is the copy of a
+    /// command, for outputs alone.
     Message {
         /// The topic space.
         space: SpaceId,
@@ -110,7 +111,10 @@ impl SpoolItem {
             Self::Subscribed { filters, .. } => {
                 filters.iter().map(|it| it.len() + size_of::<SmolStr>()).sum()
             }
-            Self::Lifecycle(event) => event.client.as_ref().map_or(0, |(client_id, _)| client_id.len()),
+            Self::Lifecycle(event) => {
+                event.client.as_ref().map_or(0, |(client_id, _)| client_id.len())
+                    + event.command.as_ref().map_or(0, |command| command.counted_bytes() as usize)
+            }
             Self::Fence { .. } => 0,
         };
         (own + ITEM_OVERHEAD_BYTES) as u64

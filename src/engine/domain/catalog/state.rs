@@ -8,9 +8,11 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use smol_str::SmolStr;
 
+use super::authorities::OnboardingTable;
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, Resource};
 use super::groups::GroupTable;
 use super::listing::Listing;
+use super::mailbox_table::Mailboxes;
 use super::messages::Messages;
 use super::operation::{IdempotencyKey, IdempotencyRecord, Operation};
 use super::outputs::OutputTable;
@@ -57,6 +59,8 @@ pub struct Catalog {
     pub(super) seen: OrdMap<SessionId, Arc<Seen>>,
     pub(super) groups: GroupTable,
     pub(super) outputs: OutputTable,
+    pub(super) mailboxes: Mailboxes,
+    pub(super) onboarding: OnboardingTable,
     pub(super) wills: WillTable,
     pub(super) spool: Spool,
     pub(super) placements: Arc<Vec<Placement>>,
@@ -163,6 +167,7 @@ impl Catalog {
             persistent: PersistentSessions::default(),
             seen: OrdMap::new(),
             groups: GroupTable::default(),
+            mailboxes: self.mailboxes.without_carriers(),
             wills: WillTable::default(),
             spool: Spool::new(partitions),
             placements: Arc::default(),

@@ -4,9 +4,13 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
+use super::command::{LogPosition, SetPermanent};
 use super::entity::StoredMessage;
+use super::event::{Event, Outcome};
+use super::rejection::Rejection;
 use super::state::Catalog;
 use crate::domain::principal::SpaceId;
+use crate::domain::timestamp::Timestamp;
 
 /// Which stored messages are meant. What is empty selects all; what is given must all hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,5 +62,27 @@ impl Catalog {
             page.messages.push(Arc::clone(message));
         }
         page
+    }
+
+    /// The stored message of a topic, unless it has expired.
+    pub fn stored_at(&self, space: &SpaceId, topic: &str, now: Timestamp) -> Option<&Arc<StoredMessage>> {
+        self.stored_message(space, topic).filter(|message| message.expires_at().is_none_or(|end| now < end))
+    }
+
+    /// Stores a message in place of the one with this index. Whoever has read that must have done so between two
+    /// entries of the log, because the messages of one entry share their index.
+    pub(super) fn replace_stored(
+        &mut self,
+        position: LogPosition,
+        message: SetPermanent,
+        given: u64,
+        events: &mut Vec<Event>,
+    ) -> Result<Outcome, Rejection> {
+        let current = self.stored_at(&message.space, &message.topic, message.at).map_or(0, |it| it.index);
+        if current != given {
+            return Err(Rejection::OtherVersion { given, current });
+        }
+        self.set_permanent(position, message, events)?;
+        Ok(Outcome::Stored { index: position.index })
     }
 }

@@ -12,6 +12,7 @@ use super::registries::check_count;
 use super::rejection::{Limit, Rejection};
 use super::state::{Catalog, not_found};
 use crate::domain::id::TokenId;
+use crate::domain::timestamp::Timestamp;
 use crate::domain::token::{ApiToken, Role};
 
 impl Catalog {
@@ -53,7 +54,7 @@ impl Catalog {
     ) -> Result<Arc<ApiToken>, Rejection> {
         let token = self.tokens.get(id).cloned();
         let token = token.ok_or_else(|| not_found(Resource::Token, id.as_str()))?;
-        if token.role == Some(Role::Administrator) && self.administrators().nth(1).is_none() {
+        if is_lasting_administrator(&token) && self.administrators().nth(1).is_none() {
             return Err(Rejection::LastAdministrator { id: SmolStr::new(id.as_str()) });
         }
         self.tokens.remove(id);
@@ -71,6 +72,17 @@ impl Catalog {
     }
 
     fn administrators(&self) -> impl Iterator<Item = &Arc<ApiToken>> {
-        self.tokens.values().filter(|token| token.role == Some(Role::Administrator))
+        self.tokens.values().filter(|token| is_lasting_administrator(token))
     }
+
+    pub(super) fn note_token_use(&mut self, id: &TokenId, at: Timestamp) {
+        if let Some(token) = self.tokens.get_mut(id) {
+            Arc::make_mut(token).last_used_at = token.last_used_at.max(Some(at));
+        }
+    }
+}
+
+/// One with an end does not count: after that nobody could make another.
+fn is_lasting_administrator(token: &ApiToken) -> bool {
+    token.role == Some(Role::Administrator) && token.expires_at.is_none()
 }

@@ -103,15 +103,16 @@ fn take(
             qos,
             retain,
             is_stored,
+            is_will,
             at,
             origin,
             publisher,
-            ..
         } => {
             let all =
                 Rc::clone(known.entry(stamp).or_insert_with(|| Rc::new(find(stamp, space, topic, turn))));
-            // A will with QoS 0 goes straight to the sessions that are connected.
-            let copies = if *is_stored || *qos != QoS::AtMostOnce { &all } else { copies::of_outputs(&all) };
+            // A command, and a will with QoS 0, go straight to the sessions that are connected.
+            let is_queued = *is_stored || *is_will && *qos != QoS::AtMostOnce;
+            let copies = if is_queued { &all } else { copies::of_outputs(&all) };
             let message = || {
                 let fewer = Properties::from_checked(properties).without_unsendable();
                 let properties = fewer.map_or_else(|| properties.clone(), Bytes::from);

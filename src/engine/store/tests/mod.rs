@@ -2,6 +2,7 @@
 
 mod certificates;
 mod commands;
+mod devices;
 mod persistent;
 mod restart;
 mod sample;

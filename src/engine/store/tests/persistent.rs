@@ -35,6 +35,7 @@ fn configure(expiry_s: u32) -> Change {
         expiry_s: Some(expiry_s),
         device_queue: QueueLimitsPatch { messages_max: Some(None), bytes_max: Some(5), age_max_s: None },
         backend_queue: QueueLimitsPatch { messages_max: Some(Some(0)), bytes_max: None, age_max_s: Some(6) },
+        mailbox_s: None,
     };
     let attributes = AttributesPatch { sessions, ..AttributesPatch::default() };
     Change::UpdateRegistry(UpdateRegistry { id: RegistryId::new("r1"), attributes, log_options: None })

@@ -91,6 +91,7 @@ pub(super) fn entry_changes() -> [Command; 2] {
             id: DeviceId::new("d1"),
             attributes: attributes(EntriesPatch { topic_aliases: edits(), ..EntriesPatch::default() }),
             topic_aliases: None,
+            disabled: None,
         }),
         Change::UpdateBroker(UpdateBroker {
             id: BrokerId::new("b1"),
@@ -189,11 +190,13 @@ fn updates() -> Vec<Change> {
             id: DeviceId::new("d1"),
             attributes: AttributesPatch::default(),
             topic_aliases: Some([("new".into(), "$devices/{id}".into())].into_iter().collect()),
+            disabled: None,
         }),
         Change::UpdateDevice(UpdateDevice {
             id: DeviceId::new("d1"),
             attributes: patch(),
             topic_aliases: None,
+            disabled: None,
         }),
         Change::UpdateBroker(UpdateBroker {
             id: BrokerId::new("b1"),
@@ -235,6 +238,8 @@ pub(super) fn token(number: u8, role: Role, condition: TokenCondition) -> NewTok
         proof: TokenProof::Secret([number; 32]),
         created_at: at(number.into()),
         created_by: "t1".into(),
+        expires_at: None,
+        last_used_at: None,
     };
     NewToken { token, condition }
 }
@@ -337,6 +342,7 @@ pub(super) fn open_session(index: u32, epoch: u64) -> OpenSession {
         version: Version::default(),
         request: None,
         will: None,
+        notes_use: false,
     }
 }
 
@@ -434,9 +440,10 @@ pub(super) fn puts() -> [Command; 4] {
             disabled: Some(false),
             log_options: Some(log_options()),
             rules: Some(vec![Rule { publish: vec!["dt/{name}/#".into()], ..Rule::default() }]),
+            authorities: None,
         },
-        PutEntity::Device { registry: by_name, topic_aliases: Some(aliases) },
-        PutEntity::Device { registry: by_id, topic_aliases: None },
+        PutEntity::Device { registry: by_name, topic_aliases: Some(aliases), disabled: None },
+        PutEntity::Device { registry: by_id, topic_aliases: None, disabled: None },
         PutEntity::Broker { folder_id: FolderId::new("f"), log_options: None, retained: Some(false) },
     ];
     entities.map(|entity| {

@@ -38,6 +38,7 @@ pub(super) fn change_to_wire(change: &Change) -> WireChange {
                 id: input.id.to_string(),
                 attributes: Some(patch_to_wire(&input.attributes)),
                 topic_aliases: pairs.map(|pairs| pb::Pairs { pairs }),
+                disabled: input.disabled,
             })
         }
         Change::DeleteDevice { id } => WireChange::DeleteDevice(id.to_string()),
@@ -95,6 +96,7 @@ pub(super) fn change_from_wire(change: WireChange) -> Result<Change, WireError> 
             id: DeviceId::new(input.id),
             attributes: patch_from_wire(required(input.attributes, "attributes")?)?,
             topic_aliases: input.topic_aliases.map(|aliases| aliases_from_wire(aliases.pairs)),
+            disabled: input.disabled,
         }),
         WireChange::DeleteDevice(id) => Change::DeleteDevice { id: DeviceId::new(id) },
         WireChange::CreateBroker(input) => Change::CreateBroker(create_broker_from_wire(input)?),

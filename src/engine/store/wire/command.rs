@@ -6,6 +6,8 @@ use rookery_proto::rookery::storage::v1 as pb;
 
 use super::change::{change_from_wire, change_to_wire};
 use super::exchanges::{tag_from_wire, tag_to_wire};
+use super::mailbox::{mailbox_change_from_wire, mailbox_change_to_wire};
+use super::onboarding::{onboarding_change_from_wire, onboarding_change_to_wire};
 use super::outputs::{output_change_from_wire, output_change_to_wire};
 use super::partitions::{
     changes_from_wire, changes_to_wire, stamps_from_wire, stamps_to_wire, storage_from_wire, storage_to_wire,
@@ -54,6 +56,17 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         Command::Part(part) => Body::Part(part_to_wire(part)),
         Command::DeleteSession { id } => Body::DeleteSession(id_to_wire(*id)),
         Command::ChangeOutput(change) => Body::ChangeOutput(output_change_to_wire(change)),
+        Command::ChangeMailbox(change) => Body::ChangeMailbox(mailbox_change_to_wire(change)),
+        Command::ChangeOnboarding(registry, change) => {
+            Body::ChangeOnboarding(onboarding_change_to_wire(registry, change))
+        }
+        Command::ReplaceStored(message, version) => Body::ReplaceStored(pb::ReplaceStored {
+            message: Some(permanent_to_wire(message, format)),
+            version: *version,
+        }),
+        Command::TokenUsed { id, at } => {
+            Body::TokenUsed(pb::TokenUse { id: id.to_string(), at: at.nanoseconds })
+        }
         Command::Tick { now } => Body::Tick(now.nanoseconds),
         Command::SpoolTaken(reports) => Body::SpoolTaken(stamps_to_wire(reports)),
         Command::Place(changes) => Body::Place(changes_to_wire(changes)),
@@ -96,6 +109,12 @@ pub fn decode_command(bytes: Bytes, newest: u32) -> Result<Command, WireError> {
         Body::Part(part) => Command::Part(part_from_wire(&part)),
         Body::DeleteSession(id) => Command::DeleteSession { id: id_from_wire(Some(id))? },
         Body::ChangeOutput(change) => Command::ChangeOutput(output_change_from_wire(change)?),
+        Body::ChangeMailbox(change) => Command::ChangeMailbox(mailbox_change_from_wire(change)?),
+        Body::ChangeOnboarding(change) => onboarding_change_from_wire(change)?,
+        Body::ReplaceStored(it) => {
+            Command::ReplaceStored(permanent_from_wire(required(it.message, "message")?)?, it.version)
+        }
+        Body::TokenUsed(used) => Command::TokenUsed { id: TokenId::new(used.id), at: time(used.at) },
         Body::Tick(now) => Command::Tick { now: time(now) },
         Body::SpoolTaken(reports) => Command::SpoolTaken(stamps_from_wire(reports)?),
         Body::Place(changes) => Command::Place(changes_from_wire(changes)?),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use rookery_proto::rookery::storage::v1 as pb;
 
+use super::mailbox::{device_command_from_wire, device_command_to_wire};
 use super::persistent::partition_from_wire;
 use super::resource::{own, publisher_from_wire, publisher_to_wire, space_from_wire, space_to_wire, time};
 use super::{WireError, required};
@@ -131,6 +132,7 @@ pub(super) fn lifecycle_to_wire(event: &LifecycleEvent) -> pb::LifecycleEvent {
         is_online: event.is_online,
         client_id: client_id.map(Into::into),
         address: address.flatten().map(|it| it.to_string()).unwrap_or_default(),
+        command: event.command.as_deref().map(device_command_to_wire),
     }
 }
 
@@ -144,5 +146,6 @@ pub(super) fn lifecycle_from_wire(event: pb::LifecycleEvent) -> Result<Lifecycle
         sequence: event.sequence,
         is_online: event.is_online,
         client: event.client_id.map(|client_id| (client_id.into(), event.address.parse().ok())),
+        command: event.command.map(device_command_from_wire).transpose()?,
     })
 }

@@ -48,6 +48,7 @@ pub(super) fn settings_to_wire(settings: SessionSettings) -> Option<pb::SessionS
         expiry_s: Some(settings.expiry_s),
         device_queue: whole(settings.device_queue),
         backend_queue: whole(settings.backend_queue),
+        mailbox_s: Some(settings.mailbox_s).filter(|seconds| *seconds > 0),
     };
     settings_patch_to_wire(patch).filter(|_| settings != SessionSettings::default())
 }
@@ -67,6 +68,7 @@ pub(super) fn settings_patch_to_wire(patch: SessionSettingsPatch) -> Option<pb::
         expiry_s: patch.expiry_s,
         device_queue: Some(limits(patch.device_queue)),
         backend_queue: Some(limits(patch.backend_queue)),
+        mailbox_s: patch.mailbox_s,
     })
 }
 
@@ -81,6 +83,7 @@ pub(super) fn settings_patch_from_wire(patch: Option<pb::SessionSettings>) -> Se
         expiry_s: patch.expiry_s,
         device_queue: limits(patch.device_queue.unwrap_or_default()),
         backend_queue: limits(patch.backend_queue.unwrap_or_default()),
+        mailbox_s: patch.mailbox_s,
     }
 }
 

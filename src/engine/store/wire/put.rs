@@ -6,6 +6,7 @@ use smol_str::SmolStr;
 use super::change::{
     new_certificate_from_wire, new_certificate_to_wire, new_password_from_wire, new_password_to_wire,
 };
+use super::onboarding::{authorities_from_wire, authorities_to_wire};
 use super::persistent::{settings_patch_from_wire, settings_patch_to_wire};
 use super::resource::{
     aliases_from_wire, aliases_to_wire, labels_from_wire, labels_to_wire, log_options_from_wire,
@@ -13,7 +14,9 @@ use super::resource::{
 };
 use super::rules::{list_to_wire, rules_from_wire};
 use super::{WireError, required};
-use crate::domain::catalog::{Put, PutAttributes, PutCredentials, PutEntity, RegistryReference};
+use crate::domain::catalog::{
+    Put, PutAttributes, PutAuthorities, PutCredentials, PutEntity, RegistryReference,
+};
 use crate::domain::id::{FolderId, OperationId, RegistryId};
 use pb::put::Entity;
 use pb::put_device::{Registry, RegistryName};
@@ -81,15 +84,17 @@ fn attributes_from_wire(attributes: pb::PutAttributes) -> Result<PutAttributes, 
 
 fn entity_to_wire(entity: &PutEntity) -> Entity {
     match entity {
-        PutEntity::Registry { folder_id, disabled, log_options, rules } => {
+        PutEntity::Registry { folder_id, disabled, log_options, rules, authorities } => {
             Entity::Registry(pb::PutRegistry {
                 folder_id: folder_id.to_string(),
                 disabled: *disabled,
                 log_options: log_options.as_ref().map(log_options_to_wire),
                 rules: rules.as_ref().map(|rules| pb::put_registry::RuleList { rules: list_to_wire(rules) }),
+                authorities: authorities.as_ref().map(|it| authorities_to_wire(&it.list, it.may_add)),
             })
         }
-        PutEntity::Device { registry, topic_aliases } => Entity::Device(pb::PutDevice {
+        PutEntity::Device { registry, topic_aliases, disabled } => Entity::Device(pb::PutDevice {
+            disabled: *disabled,
             registry: Some(match registry {
                 RegistryReference::Id(id) => Registry::RegistryId(id.to_string()),
                 RegistryReference::Name(folder_id, name) => Registry::RegistryName(RegistryName {
@@ -116,6 +121,10 @@ fn entity_from_wire(entity: Entity) -> Result<PutEntity, WireError> {
             disabled: registry.disabled,
             log_options: registry.log_options.map(log_options_from_wire).transpose()?,
             rules: registry.rules.map(|list| rules_from_wire(list.rules)),
+            authorities: match registry.authorities {
+                Some(it) => Some(PutAuthorities { may_add: it.may_add, list: authorities_from_wire(it)? }),
+                None => None,
+            },
         },
         Entity::Device(device) => PutEntity::Device {
             registry: match required(device.registry, "registry")? {
@@ -125,6 +134,7 @@ fn entity_from_wire(entity: Entity) -> Result<PutEntity, WireError> {
                 }
             },
             topic_aliases: device.topic_aliases.map(|aliases| aliases_from_wire(aliases.pairs)),
+            disabled: device.disabled,
         },
         Entity::Broker(broker) => PutEntity::Broker {
             folder_id: FolderId::new(broker.folder_id),

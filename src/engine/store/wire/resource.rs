@@ -170,6 +170,7 @@ pub(super) fn device_to_wire(device: &Device) -> pb::Device {
         description: device.description.to_string(),
         labels: labels_to_wire(&device.labels),
         topic_aliases: aliases_to_wire(&device.topic_aliases),
+        disabled: device.is_disabled,
     }
 }
 
@@ -182,6 +183,7 @@ pub(super) fn device_from_wire(device: pb::Device) -> Device {
         description: device.description.into(),
         labels: labels_from_wire(device.labels),
         topic_aliases: aliases_from_wire(device.topic_aliases),
+        is_disabled: device.disabled,
     }
 }
 
@@ -223,6 +225,7 @@ pub(super) fn certificate_to_wire(certificate: &Certificate) -> pb::Certificate 
         fingerprint: certificate.fingerprint.to_string(),
         certificate_data: certificate.certificate_data.to_string(),
         created_at: certificate.created_at.nanoseconds,
+        last_used_at: certificate.last_used_at.map(|at| at.nanoseconds),
     }
 }
 
@@ -232,6 +235,7 @@ pub(super) fn certificate_from_wire(certificate: pb::Certificate) -> Result<Cert
         fingerprint: Fingerprint::from_checked(certificate.fingerprint),
         certificate_data: certificate.certificate_data.into(),
         created_at: time(certificate.created_at),
+        last_used_at: certificate.last_used_at.map(time),
     })
 }
 
@@ -318,6 +322,8 @@ pub(super) fn token_to_wire(token: &ApiToken) -> pb::ApiToken {
         public_key: token.public_key().cloned().unwrap_or_default(),
         service_account_id: token.service_account_id().to_owned(),
         grants: grants.collect(),
+        expires_at: token.expires_at.map(|at| at.nanoseconds),
+        last_used_at: token.last_used_at.map(|at| at.nanoseconds),
     }
 }
 
@@ -344,6 +350,8 @@ pub(super) fn token_from_wire(token: pb::ApiToken) -> Result<ApiToken, WireError
         proof,
         created_at: time(token.created_at),
         created_by: token.created_by.into(),
+        expires_at: token.expires_at.map(time),
+        last_used_at: token.last_used_at.map(time),
     })
 }
 
@@ -490,6 +498,8 @@ pub(super) fn limits_to_wire(limits: &CatalogLimits) -> pb::Limits {
         outputs_per_space_max: unless(limits.outputs_per_space_max, usual.outputs_per_space_max),
         outputs_max: unless(limits.outputs_max, usual.outputs_max),
         output_queue_bytes_max: unless(limits.output_queue_bytes_max, usual.output_queue_bytes_max),
+        commands_per_device_max: unless(limits.commands_per_device_max, usual.commands_per_device_max),
+        command_bytes_max: unless(limits.command_bytes_max, usual.command_bytes_max),
     }
 }
 
@@ -504,6 +514,8 @@ pub(super) fn limits_from_wire(limits: pb::Limits) -> CatalogLimits {
         outputs_per_space_max: limits.outputs_per_space_max.unwrap_or(usual.outputs_per_space_max),
         outputs_max: limits.outputs_max.unwrap_or(usual.outputs_max),
         output_queue_bytes_max: limits.output_queue_bytes_max.unwrap_or(usual.output_queue_bytes_max),
+        commands_per_device_max: limits.commands_per_device_max.unwrap_or(usual.commands_per_device_max),
+        command_bytes_max: limits.command_bytes_max.unwrap_or(usual.command_bytes_max),
         registries_max: limits.registries_max,
         devices_max: limits.devices_max,
         brokers_max: limits.brokers_max,

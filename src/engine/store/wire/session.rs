@@ -124,7 +124,7 @@ pub(super) fn open_to_wire(open: &OpenSession, format: u32) -> pb::OpenSession {
         protocol_level: if format < MQTT_5_FORMAT { 0 } else { version_to_wire(open.version) },
     };
     let (request, will) = (open.request.map(request_to_wire), open.will.as_ref().map(will_to_wire));
-    pb::OpenSession { session: Some(session), request, will }
+    pb::OpenSession { session: Some(session), request, will, notes_use: open.notes_use }
 }
 
 pub(super) fn open_from_wire(open: pb::OpenSession) -> Result<OpenSession, WireError> {
@@ -146,6 +146,7 @@ pub(super) fn open_from_wire(open: pb::OpenSession) -> Result<OpenSession, WireE
         version,
         request,
         will,
+        notes_use: open.notes_use,
     })
 }
 

@@ -8,6 +8,8 @@ use prost::Message as _;
 use rookery_proto::rookery::storage::v1 as pb;
 
 use super::command::{part_from_wire, part_to_wire};
+use super::mailbox::{device_command_from_wire, device_command_to_wire};
+use super::onboarding::{onboarding_item_from_wire, onboarding_item_to_wire};
 use super::operation::{operation_from_wire, operation_to_wire};
 use super::outputs::{output_from_wire, output_to_wire};
 use super::partitions::{
@@ -257,6 +259,11 @@ fn record_to_wire(record: &Record) -> Item {
         }
         Record::Group(group) => Item::Group(group_to_wire(group)),
         Record::Output(output) => Item::Output(output_to_wire(output)),
+        Record::Command { device, command } => Item::DeviceCommand(pb::DeviceCommand {
+            device_id: device.to_string(),
+            ..device_command_to_wire(command)
+        }),
+        Record::Onboarding { registry, item } => Item::Onboarding(onboarding_item_to_wire(registry, item)),
         Record::LastWill(index) => Item::LastWill(*index),
         Record::Will(will) => Item::Will(pending_will_to_wire(will)),
         Record::Spooled { stamp, entry } => Item::Spooled(spooled_to_wire(*stamp, entry)),
@@ -312,6 +319,10 @@ fn record_from_wire(item: Item) -> Result<Record, WireError> {
         Item::PersistentSession(session) => persistent_from_wire(session)?,
         Item::Group(group) => Record::Group(Arc::new(group_from_wire(group)?)),
         Item::Output(output) => Record::Output(output_from_wire(output)?),
+        Item::DeviceCommand(it) => {
+            Record::Command { device: DeviceId::new(&it.device_id), command: device_command_from_wire(it)? }
+        }
+        Item::Onboarding(item) => onboarding_item_from_wire(item)?,
         Item::LastWill(index) => Record::LastWill(index),
         Item::Will(will) => Record::Will(Arc::new(pending_will_from_wire(will)?)),
         Item::Spooled(entry) => spooled_from_wire(entry)?,

@@ -37,8 +37,11 @@ impl Catalog {
         let held = self.credentials.get(owner).unwrap_or(&nothing);
         let mut plan = CredentialsPlan::default();
         if wanted.is_all {
+            // No fleet file knows what an authority has added.
+            let onboarded = if let Owner::Device(id) = owner { self.onboarded(id) } else { None };
             let certificates = held.certificates.iter().filter(|held| {
-                !wanted.certificates.iter().any(|certificate| certificate.digest == held.digest)
+                onboarded.is_none_or(|it| it.certificate != held.digest)
+                    && !wanted.certificates.iter().any(|certificate| certificate.digest == held.digest)
             });
             plan.removed_certificates = certificates.map(|held| held.fingerprint.clone()).collect();
             let passwords = held.passwords.iter();

@@ -72,7 +72,7 @@ pub enum Difference {
     },
     /// An entry of a map.
     Entry {
-        /// What one entry is called: `label`, `alias` or `rule`.
+        /// What one entry is called: `label`, `alias`, `rule` or `authority`.
         word: &'static str,
         /// Its key.
         key: SmolStr,
@@ -113,8 +113,9 @@ impl Difference {
 
     /// Notes the settings of sessions that differ.
     pub(super) fn of_sessions(found: &mut Vec<Difference>, before: SessionSettings, after: SessionSettings) {
-        const FIELDS: [&str; 7] = [
+        const FIELDS: [&str; 8] = [
             "session_expiry",
+            "mailbox",
             "device_queue.messages",
             "device_queue.bytes",
             "device_queue.age",
@@ -128,7 +129,10 @@ impl Difference {
             [messages, bytes, time_text(limits.age_max_s)]
         };
         let texts = |it: SessionSettings| {
-            [time_text(it.expiry_s)].into_iter().chain(queue(it.device_queue)).chain(queue(it.backend_queue))
+            [time_text(it.expiry_s), time_text(it.mailbox_s)]
+                .into_iter()
+                .chain(queue(it.device_queue))
+                .chain(queue(it.backend_queue))
         };
         for (field, (before, after)) in FIELDS.into_iter().zip(texts(before).zip(texts(after))) {
             Self::of_value(found, field, before, after);

@@ -4,14 +4,16 @@
 //! change can be said without changing it, and an entity that is as it should be costs no entry of the log.
 //!
 //! Reading order: the input is here, [`difference`] is the answer, [`credentials`] are planned alike for all
-//! entities, [`plan`] does the rest.
+//! entities, [`authorities`] for registries, [`plan`] does the rest.
 
+mod authorities;
 mod credentials;
 mod difference;
 mod plan;
 
 use smol_str::SmolStr;
 
+use super::authorities::PutAuthorities;
 use super::command::{NewCertificate, NewPassword};
 use super::entity::TopicAliases;
 use super::session_settings::SessionSettingsPatch;
@@ -88,6 +90,8 @@ pub enum PutEntity {
         log_options: Option<LogOptions>,
         /// All its topic rules.
         rules: Option<Vec<Rule>>,
+        /// All its authorities. From format 3 on.
+        authorities: Option<PutAuthorities>,
     },
     /// A device.
     Device {
@@ -95,6 +99,8 @@ pub enum PutEntity {
         registry: RegistryReference,
         /// The whole set of its aliases; targets may contain `{id}`.
         topic_aliases: Option<TopicAliases>,
+        /// Whether it is kept from connecting. From format 3 on.
+        disabled: Option<bool>,
     },
     /// A broker.
     Broker {

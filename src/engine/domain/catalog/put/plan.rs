@@ -6,6 +6,7 @@ use smol_str::SmolStr;
 
 use super::credentials::CredentialsPlan;
 use super::{Difference, Put, PutAttributes, PutChange, PutEntity, PutResult, RegistryReference};
+use crate::domain::authority::Authority;
 use crate::domain::catalog::entity::{
     Broker, Device, Owner, Registry, RegistryStatus, Resource, SpaceAttributes, TopicAliases,
 };
@@ -40,6 +41,8 @@ pub struct PutPlan {
     credentials: CredentialsPlan,
     /// Of a registry, if they differ.
     rules: Option<Rules>,
+    /// Likewise.
+    authorities: Option<Vec<Authority>>,
     result: PutResult,
 }
 
@@ -81,8 +84,8 @@ impl Catalog {
             PutEntity::Registry { folder_id, disabled, log_options, .. } => {
                 self.plan_registry(put.at, attributes, folder_id, *disabled, log_options.as_ref(), &mut found)
             }
-            PutEntity::Device { registry, topic_aliases } => {
-                self.plan_device(put.at, attributes, registry, topic_aliases.as_ref(), &mut found)
+            PutEntity::Device { registry, topic_aliases, disabled } => {
+                self.plan_device(put.at, attributes, registry, topic_aliases.as_ref(), *disabled, &mut found)
             }
             PutEntity::Broker { folder_id, log_options, retained } => {
                 self.plan_broker(put.at, attributes, folder_id, log_options.as_ref(), *retained, &mut found)
@@ -96,13 +99,19 @@ impl Catalog {
             }
             _ => None,
         };
+        let authorities = match (&put.entity, &owner) {
+            (PutEntity::Registry { authorities: Some(wanted), .. }, Owner::Registry(id)) => {
+                self.plan_authorities(id, wanted, &mut found)?
+            }
+            _ => None,
+        };
         let change = match (entity.is_new(), found.is_empty()) {
             (true, _) => PutChange::Created,
             (false, true) => PutChange::Unchanged,
             (false, false) => PutChange::Updated,
         };
         let result = PutResult { id: owner.id().into(), change, differences: found };
-        Ok(PutPlan { entity, credentials, rules, result })
+        Ok(PutPlan { entity, credentials, rules, authorities, result })
     }
 
     /// Makes an entity what it should be.
@@ -111,7 +120,7 @@ impl Catalog {
         put: Put,
         events: &mut Vec<Event>,
     ) -> Result<PutResult, Rejection> {
-        let PutPlan { entity, credentials, rules, result } = self.plan_put(&put)?;
+        let PutPlan { entity, credentials, rules, authorities, result } = self.plan_put(&put)?;
         if result.change == PutChange::Unchanged {
             return Ok(result);
         }
@@ -128,6 +137,9 @@ impl Catalog {
         self.put_planned_credentials(&owner, put.at, credentials, events);
         if let (Some(rules), Owner::Registry(id)) = (rules, &owner) {
             self.replace_rules(id, rules, events);
+        }
+        if let (Some(authorities), Owner::Registry(id)) = (authorities, &owner) {
+            self.onboarding.replace(id, authorities);
         }
         self.record_operation(put.at, put.operation_id, put.subject, None, metadata, response);
         Ok(result)
@@ -169,7 +181,12 @@ impl Catalog {
         )?;
         if let Some(disabled) = disabled {
             let status = if disabled { RegistryStatus::Disabled } else { RegistryStatus::Active };
-            Difference::of_value(found, "status", status_word(registry.status), status_word(status));
+            Difference::of_value(
+                found,
+                "status",
+                status_word(registry.status == RegistryStatus::Disabled),
+                status_word(disabled),
+            );
             registry.status = status;
         }
         put_log_options(&mut registry.attributes.log_options, log_options, found);
@@ -184,6 +201,7 @@ impl Catalog {
         attributes: &PutAttributes,
         registry: &RegistryReference,
         topic_aliases: Option<&TopicAliases>,
+        disabled: Option<bool>,
         found: &mut Vec<Difference>,
     ) -> Result<Entity, Rejection> {
         let registry_id = self.referred_registry(registry)?;
@@ -219,6 +237,10 @@ impl Catalog {
             let aliases = self.check_aliases(registry_id, &device.id, aliases)?;
             Difference::of_entries(found, "alias", texts(&device.topic_aliases), texts(&aliases));
             device.topic_aliases = aliases;
+        }
+        if let Some(disabled) = disabled {
+            Difference::of_value(found, "status", status_word(device.is_disabled), status_word(disabled));
+            device.is_disabled = disabled;
         }
         Ok(Entity::Device(before.cloned(), Arc::new(device)))
     }
@@ -337,6 +359,7 @@ impl Catalog {
         }
         if let Some(before) = before {
             self.traits_changed(before, &device, events);
+            self.reach_changed(before, &device, events);
         }
         if before != Some(&device) {
             let kind = if before.is_some() { LifecycleKind::Updated } else { LifecycleKind::Created };
@@ -450,11 +473,8 @@ fn log_text(options: &LogOptions) -> String {
     format!("{level}{}{destination}", if options.disabled { "off " } else { "" }).trim_end().to_owned()
 }
 
-fn status_word(status: RegistryStatus) -> &'static str {
-    match status {
-        RegistryStatus::Active => "active",
-        RegistryStatus::Disabled => "disabled",
-    }
+fn status_word(is_disabled: bool) -> &'static str {
+    if is_disabled { "disabled" } else { "active" }
 }
 
 fn entries(texts: &[String]) -> impl Iterator<Item = (&str, &str)> {
@@ -482,6 +502,7 @@ fn new_device(at: Timestamp, id: &str, registry_id: &RegistryId) -> Device {
         description: SmolStr::default(),
         labels: Labels::default(),
         topic_aliases: TopicAliases::new(),
+        is_disabled: false,
     }
 }
 

@@ -86,7 +86,7 @@ fn case_144_an_update_of_the_name_leaves_the_aliases() {
     let mut fixture = Fixture::new();
     let attributes = AttributesPatch { name: Some("new_name".into()), ..AttributesPatch::default() };
     let id = DeviceId::new("d1");
-    fixture.done(Change::UpdateDevice(UpdateDevice { id, attributes, topic_aliases: None }));
+    fixture.done(Change::UpdateDevice(UpdateDevice { id, attributes, topic_aliases: None, disabled: None }));
     assert_eq!(fixture.catalog.device("d1").expect("there").topic_aliases.len(), 4);
     assert_eq!(fixture.events, [], "no name of a topic changed");
 }

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use proptest::prelude::{ProptestConfig, Strategy, any, prop_assert_eq, prop_oneof, proptest};
 use proptest::sample::select;
 
+use super::mailbox::{report, send};
+use super::onboarding::{add_authority, admit};
 use super::persistent::at;
 use super::wills::will;
 use super::{
@@ -14,8 +16,8 @@ use super::{
 };
 use crate::domain::catalog::{
     AttributesPatch, Catalog, Change, ChangeSubscriptions, CloseSession, Command, CreateDevice, EntriesPatch,
-    Event, IdempotencyKey, Mutation, NewCredentials, OpenSession, OutputChange, Put, PutCredentials,
-    PutEntity, RegistryReference, Rejection, SessionRequest, SetRules, UpdateDevice,
+    Event, IdempotencyKey, MailboxStep, Mutation, NewCredentials, OpenSession, OutputChange, Put,
+    PutCredentials, PutEntity, RegistryReference, Rejection, SessionRequest, SetRules, UpdateDevice,
 };
 use crate::domain::credential::CredentialReference;
 use crate::domain::id::{BrokerId, DeviceId, FolderId, OperationId, PasswordId, RegistryId};
@@ -65,7 +67,12 @@ fn change() -> impl Strategy<Value = Change> {
         (select(DEVICES), select(NAMES), proptest::option::of(alias_map)).prop_map(
             |(id, name, topic_aliases)| {
                 let attributes = AttributesPatch { name: Some(name.into()), ..AttributesPatch::default() };
-                Change::UpdateDevice(UpdateDevice { id: DeviceId::new(id), attributes, topic_aliases })
+                Change::UpdateDevice(UpdateDevice {
+                    id: DeviceId::new(id),
+                    attributes,
+                    topic_aliases,
+                    disabled: Some(name == "n2"),
+                })
             }
         ),
         (select(DEVICES), select(ALIASES), any::<bool>()).prop_map(|(id, alias, is_set)| {
@@ -73,7 +80,12 @@ fn change() -> impl Strategy<Value = Change> {
             let entries =
                 EntriesPatch { topic_aliases: [(alias.into(), target)].into(), ..EntriesPatch::default() };
             let attributes = AttributesPatch { entries, ..AttributesPatch::default() };
-            Change::UpdateDevice(UpdateDevice { id: DeviceId::new(id), attributes, topic_aliases: None })
+            Change::UpdateDevice(UpdateDevice {
+                id: DeviceId::new(id),
+                attributes,
+                topic_aliases: None,
+                disabled: None,
+            })
         }),
         (select(REGISTRIES), 0_u64..4, any::<bool>()).prop_map(|(id, revision, hides)| {
             let pattern = if hides { "ab/#" } else { "plant/{name}" };
@@ -112,7 +124,7 @@ enum Step {
     Resume(SessionId, &'static str, &'static str, bool, u32, u32),
     /// The end of a session, with its will or without.
     Close(SessionId, u64, bool),
-    /// What leaders and operators do, by its number.
+    /// What leaders, operators and devices do, by its number.
     Duty(u8),
     /// Its subscriptions.
     Subscribe(SessionId, u64, Vec<&'static str>, Vec<&'static str>),
@@ -124,7 +136,7 @@ fn session_id() -> impl Strategy<Value = SessionId> {
 
 fn filters() -> impl Strategy<Value = Vec<&'static str>> {
     proptest::collection::vec(
-        select(&["a", "b/#", "$share/g/a", "$devices/+/events/of/some/length"][..]),
+        select(&["a", "b/#", "$share/g/a", "$devices/d1/commands", "$devices/+/events/of/some/length"][..]),
         0..3,
     )
 }
@@ -135,13 +147,18 @@ fn put() -> impl Strategy<Value = Put> {
         |(name, id, (number, password_id, is_all), registry, kind)| {
             let folder_id = FolderId::new("f");
             let entity = match kind {
-                0 => {
-                    PutEntity::Registry { folder_id, disabled: Some(is_all), log_options: None, rules: None }
-                }
+                0 => PutEntity::Registry {
+                    folder_id,
+                    disabled: Some(is_all),
+                    log_options: None,
+                    rules: None,
+                    authorities: None,
+                },
                 1 => PutEntity::Broker { folder_id, log_options: None, retained: Some(is_all) },
                 _ => PutEntity::Device {
                     registry: RegistryReference::Id(RegistryId::new(registry)),
                     topic_aliases: is_all.then(|| aliases(&[("ab", "$devices/{id}/")])),
+                    disabled: Some(number == 0),
                 },
             };
             let (certificates, passwords) = (vec![certificate(number)], vec![password(password_id)]);
@@ -174,7 +191,7 @@ fn step() -> impl Strategy<Value = Step> {
                 Step::Resume(id, entity, client_id, is_clean, expiry_s, delay_s)
             }),
         4 => (session_id(), 1_u64..3, any::<bool>()).prop_map(|(id, epoch, will)| Step::Close(id, epoch, will)),
-        6 => (0_u8..8).prop_map(Step::Duty),
+        12 => (0_u8..16).prop_map(Step::Duty),
         3 => (session_id(), 1_u64..3, filters(), filters())
             .prop_map(|(id, epoch, added, removed)| Step::Subscribe(id, epoch, added, removed)),
     ]
@@ -207,13 +224,15 @@ fn open(
         version,
         request: None,
         will: None,
+        notes_use: false,
     };
     fixture.apply(Command::OpenSession(session)).map(|_| ())
 }
 
 /// A step about persistent sessions, at a time that follows the log.
 fn persistent_command(catalog: &Catalog, step: &Step) -> Option<Command> {
-    let now = at(u32::try_from(catalog.applied_index()).ok()?);
+    let seconds = u32::try_from(catalog.applied_index()).ok()?;
+    let now = at(seconds);
     let hosts =
         |node| [ReplicaHost { node, is_candidate: true, presence: HostPresence::Serves, zone: "".into() }];
     Some(match *step {
@@ -234,6 +253,7 @@ fn persistent_command(catalog: &Catalog, step: &Step) -> Option<Command> {
                     partitions: 2,
                 }),
                 will: will("$devices/d1/state", delay_s),
+                notes_use: false,
             })
         }
         Step::Close(id, epoch, publishes_will) => Command::CloseSession(CloseSession {
@@ -258,6 +278,15 @@ fn persistent_command(catalog: &Catalog, step: &Step) -> Option<Command> {
             Command::ChangeOutput(OutputChange::Put { output, partitions: 2 })
         }
         Step::Duty(5) => Command::ChangeOutput(OutputChange::Delete(catalog.outputs().next()?.id)),
+        Step::Duty(6..=8) => send(now.seconds() % 5, seconds),
+        Step::Duty(9) => report(now.seconds() % 5, seconds, MailboxStep::Acknowledged),
+        Step::Duty(10) => report(now.seconds() % 5, seconds, MailboxStep::Cancel),
+        Step::Duty(11) => add_authority(REGISTRIES[seconds as usize % 2]),
+        Step::Duty(12 | 13) => admit(
+            REGISTRIES[seconds as usize % 2],
+            ["n1", "n2", "n3"][seconds as usize % 3],
+            (seconds % 7) as u8,
+        ),
         _ => Command::Tick { now },
     })
 }

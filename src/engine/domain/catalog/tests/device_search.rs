@@ -105,6 +105,8 @@ fn a_token_finds_what_is_in_its_folders() {
             proof: TokenProof::Secret([0; 32]),
             created_at: Timestamp::default(),
             created_by: "".into(),
+            expires_at: None,
+            last_used_at: None,
         };
         find(&catalog, &DeviceSearch { reader: Some(Arc::new(token)), ..search("", 100) }).total
     };

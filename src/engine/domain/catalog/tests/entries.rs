@@ -15,7 +15,12 @@ fn edits(pairs: &[(&str, Option<&str>)]) -> Edits {
 fn aliases(device: &str, pairs: &[(&str, Option<&str>)]) -> Change {
     let entries = EntriesPatch { topic_aliases: edits(pairs), ..EntriesPatch::default() };
     let attributes = AttributesPatch { entries, ..AttributesPatch::default() };
-    Change::UpdateDevice(UpdateDevice { id: DeviceId::new(device), attributes, topic_aliases: None })
+    Change::UpdateDevice(UpdateDevice {
+        id: DeviceId::new(device),
+        attributes,
+        topic_aliases: None,
+        disabled: None,
+    })
 }
 
 fn registry(entries: EntriesPatch) -> Change {

@@ -5,6 +5,8 @@ mod determinism;
 mod device_search;
 mod entries;
 mod groups;
+mod mailbox;
+mod onboarding;
 mod outputs;
 mod paging;
 mod partitions;
@@ -32,6 +34,8 @@ use crate::domain::labels::Labels;
 use crate::domain::principal::SpaceId;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 
 /// A catalog with a counter for time, log index and operation ids.
 struct Fixture {
@@ -120,7 +124,7 @@ impl Fixture {
         let id = DeviceId::new(device);
         let topic_aliases = Some(aliases(pairs));
         let attributes = AttributesPatch::default();
-        self.mutate(Change::UpdateDevice(UpdateDevice { id, attributes, topic_aliases }))?;
+        self.mutate(Change::UpdateDevice(UpdateDevice { id, attributes, topic_aliases, disabled: None }))?;
         Ok(self.catalog.device(device).expect("just updated").topic_aliases.clone())
     }
 
@@ -186,10 +190,11 @@ fn owner(id: &str) -> Owner {
 }
 
 fn certificate(number: u8) -> NewCertificate {
+    let der = STANDARD.encode([0x30, 3, 0x30, 1, number]);
     NewCertificate {
         digest: [number; 32],
         fingerprint: Fingerprint::from_sha1(&[number; 20]),
-        certificate_data: format!("-----BEGIN CERTIFICATE-----\r\n{number}\n").into(),
+        certificate_data: format!("-----BEGIN CERTIFICATE-----\r\n{der}\n").into(),
     }
 }
 

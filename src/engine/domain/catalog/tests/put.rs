@@ -24,13 +24,19 @@ pub(super) fn device(name: &str) -> Put {
         entity: PutEntity::Device {
             registry: RegistryReference::Id(RegistryId::new("r")),
             topic_aliases: None,
+            disabled: None,
         },
     }
 }
 
 fn registry(name: &str, disabled: Option<bool>) -> Put {
-    let entity =
-        PutEntity::Registry { folder_id: FolderId::new("f"), disabled, log_options: None, rules: None };
+    let entity = PutEntity::Registry {
+        folder_id: FolderId::new("f"),
+        disabled,
+        log_options: None,
+        rules: None,
+        authorities: None,
+    };
     Put { entity, ..device(name) }
 }
 
@@ -107,8 +113,11 @@ fn devices_may_name_a_registry_that_has_just_been_made() {
     let mut fixture = Fixture::new();
     let mut put = device("x");
     let by_name = RegistryReference::Name(FolderId::new("f"), "plant".into());
-    put.entity =
-        PutEntity::Device { registry: by_name, topic_aliases: Some(aliases(&[("a", "$devices/{id}/")])) };
+    put.entity = PutEntity::Device {
+        registry: by_name,
+        topic_aliases: Some(aliases(&[("a", "$devices/{id}/")])),
+        disabled: None,
+    };
     let missing = Rejection::NotFound { resource: Resource::Registry, id: "plant".into() };
     assert_eq!(fixture.put(put.clone()), Err(missing));
     assert_eq!(fixture.changed(registry("plant", None)).0, PutChange::Created);

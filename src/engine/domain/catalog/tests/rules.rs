@@ -340,6 +340,8 @@ fn a_key_of_a_service_account_is_a_token_without_a_secret() {
         },
         created_at: Timestamp::default(),
         created_by: "".into(),
+        expires_at: None,
+        last_used_at: None,
     };
     let add = |id: &str| Command::CreateToken(NewToken { token: key(id), condition: TokenCondition::Always });
     for id in ["a", "b"] {
@@ -371,6 +373,8 @@ fn tokens_are_found_by_hash_and_the_last_administrator_stays() {
                 proof: TokenProof::Secret([hash; 32]),
                 created_at: Timestamp::default(),
                 created_by: "".into(),
+                expires_at: None,
+                last_used_at: None,
             },
             condition,
         })

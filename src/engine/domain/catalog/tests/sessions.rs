@@ -42,6 +42,7 @@ pub(super) fn open(fixture: &Fixture, id: SessionId, entity: &str, client_id: &s
         version: Version::default(),
         request: None,
         will: None,
+        notes_use: false,
     }
 }
 
@@ -449,6 +450,8 @@ fn a_token_of_an_editor_opens_sessions_of_registries_and_they_end_with_it() {
             proof: TokenProof::Secret([hash; 32]),
             created_at: Timestamp::default(),
             created_by: "".into(),
+            expires_at: None,
+            last_used_at: None,
         };
         let new = NewToken { token, condition: TokenCondition::Always };
         fixture.apply(Command::CreateToken(new)).expect("allowed");

@@ -75,7 +75,12 @@ fn sessions_are_cut_anew_when_rules_may_see_another_device() {
     let renamed = |name: &str, site: &str| {
         let labels = Some(Labels::parse([("site", site)]).unwrap());
         let attributes = AttributesPatch { name: Some(name.into()), labels, ..AttributesPatch::default() };
-        Change::UpdateDevice(UpdateDevice { id: DeviceId::new("d1"), attributes, topic_aliases: None })
+        Change::UpdateDevice(UpdateDevice {
+            id: DeviceId::new("d1"),
+            attributes,
+            topic_aliases: None,
+            disabled: None,
+        })
     };
     fixture.done(renamed("pump", "riga"));
     assert_eq!(told(&mut fixture), [], "nobody looks at it");

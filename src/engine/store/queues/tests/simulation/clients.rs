@@ -183,6 +183,7 @@ impl Clients {
                 partitions: PARTITIONS,
             }),
             will: persistent.is_none().then_some(will),
+            notes_use: false,
         };
         world.apply(Command::OpenSession(open)).unwrap();
         (id, epoch)

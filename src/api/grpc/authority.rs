@@ -1,0 +1,71 @@
+//! `rookery.devices.v1.AuthorityService`.
+
+use rookery_engine::clock;
+use rookery_engine::domain::catalog::{Command, OnboardingChange};
+use rookery_engine::domain::id::RegistryId;
+use rookery_proto::rookery::devices::v1::{self as pb, authority_service_server::AuthorityService};
+use rookery_proto::rookery::fleet::v1::authority_list::Entry;
+use tonic::{Request, Response, Status};
+
+use super::call::{Backend, Call, accept};
+use crate::api::convert::authority::{authority, authority_to_pb};
+use crate::api::error::ApiError;
+
+/// The service.
+pub struct AuthorityApi {
+    backend: Backend,
+}
+
+impl AuthorityApi {
+    /// Serves the registries of the catalog.
+    pub fn new(backend: Backend) -> Self {
+        Self { backend }
+    }
+
+    async fn change(
+        &self,
+        call: &Call,
+        registry: &str,
+        change: OnboardingChange,
+    ) -> Result<Response<()>, Status> {
+        let command = Command::ChangeOnboarding(RegistryId::new(registry), change);
+        self.backend.catalog_for(call).make(&command).await.map_err(ApiError::from)?;
+        Ok(Response::new(()))
+    }
+}
+
+impl AuthorityService for AuthorityApi {
+    async fn add(
+        &self,
+        request: Request<pb::AddAuthorityRequest>,
+    ) -> Result<Response<pb::Authority>, Status> {
+        let (call, pb::AddAuthorityRequest { registry_id, name, certificate, admit, labels, per_minute }) =
+            accept(request)?;
+        let new = authority(&Entry { name, certificate, admit, labels, per_minute }, clock::now())
+            .map_err(ApiError::from)?;
+        let answer = authority_to_pb(&RegistryId::new(&registry_id), &new);
+        self.change(&call, &registry_id, OnboardingChange::Add(Box::new(new))).await?;
+        Ok(Response::new(answer))
+    }
+
+    async fn list(
+        &self,
+        request: Request<pb::ListAuthoritiesRequest>,
+    ) -> Result<Response<pb::ListAuthoritiesResponse>, Status> {
+        let ((_, request), catalog) = (accept(request)?, self.backend.catalog.view());
+        let registry = &catalog.require_registry(&request.registry_id).map_err(ApiError::from)?.id;
+        let authorities =
+            catalog.authorities_of(registry).iter().map(|it| authority_to_pb(registry, it)).collect();
+        Ok(Response::new(pb::ListAuthoritiesResponse { authorities }))
+    }
+
+    async fn remove(&self, request: Request<pb::RemoveAuthorityRequest>) -> Result<Response<()>, Status> {
+        let (call, request) = accept(request)?;
+        self.change(&call, &request.registry_id, OnboardingChange::Remove(request.name.into())).await
+    }
+
+    async fn unblock(&self, request: Request<pb::UnblockRequest>) -> Result<Response<()>, Status> {
+        let (call, request) = accept(request)?;
+        self.change(&call, &request.registry_id, OnboardingChange::Unblock(request.name.into())).await
+    }
+}

@@ -1,0 +1,195 @@
+//! `rookery.devices.v1.TwinService`.
+//!
+//! A patch is merged here, and the log takes the result only if the config is still the one that it was merged into.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rookery_engine::clock;
+use rookery_engine::domain::catalog::{Catalog, Command, Device, Outcome, Rejection, SetPermanent};
+use rookery_engine::domain::kind::Kind;
+use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::domain::twin::TwinDocument;
+use rookery_engine::mqtt::qos::QoS;
+use rookery_engine::store::{CatalogHandle, StoreError};
+use rookery_proto::rookery::devices::v1::{self as pb, twin_service_server::TwinService};
+use tokio::sync::Mutex;
+use tonic::{Request, Response, Status};
+
+use super::call::{Backend, accept};
+use crate::api::body::convert;
+use crate::api::convert::timestamp;
+use crate::api::error::ApiError;
+use crate::api::twin::{StoredTwin, difference, document, topic};
+use crate::api::validate::{FieldViolation, subtopic};
+
+/// Locks among which the twins are divided.
+const TURNS: usize = 1024;
+
+/// The service.
+pub struct TwinApi {
+    backend: Backend,
+    /// The patches of one twin take turns on each node, so that only nodes compete in the log.
+    turns: Vec<Mutex<()>>,
+    hasher: RandomState,
+}
+
+/// A change of a config, checked.
+struct ConfigChange {
+    request: pb::UpdateTwinRequest,
+    patch: TwinDocument,
+    bytes_max: usize,
+}
+
+/// A twin as it was read.
+struct TwinReading {
+    device: Arc<Device>,
+    stored: StoredTwin,
+    at: Timestamp,
+}
+
+impl TwinReading {
+    /// Between two entries of the log, so that a version stands for one message.
+    fn of(catalog: &CatalogHandle, device: &str, part: &str) -> Result<Self, ApiError> {
+        let at = clock::now();
+        catalog.read_between_entries(|catalog: &Catalog| {
+            let device = Arc::clone(catalog.require_device(device)?);
+            Ok(Self { stored: StoredTwin::read(catalog, &device, part, at), device, at })
+        })
+    }
+
+    fn bytes(&self) -> usize {
+        self.stored.config.iter().chain(&self.stored.state).map(|message| message.payload.len()).sum()
+    }
+
+    fn to_pb(&self, part: &str, config: Option<&TwinDocument>) -> pb::Twin {
+        let state = document(self.stored.state.as_ref());
+        let difference = difference(config, state.as_ref());
+        let text =
+            |document: Option<&TwinDocument>| document.map_or_else(|| "null".to_owned(), ToString::to_string);
+        pb::Twin {
+            device_id: self.device.id.to_string(),
+            part: part.to_owned(),
+            config: text(config),
+            config_version: self.stored.version(),
+            config_time: self.stored.config.as_ref().map(|it| timestamp(it.at)),
+            state: text(state.as_ref()),
+            state_time: self.stored.state.as_ref().map(|it| timestamp(it.at)),
+            difference: difference.to_string(),
+            in_sync: difference.is_empty(),
+        }
+    }
+
+    /// The twin after a change, but for its version, and the command that makes it so unless it is so already.
+    fn plan(
+        &self,
+        ConfigChange { request, patch, bytes_max }: &ConfigChange,
+    ) -> Result<(pb::Twin, Option<Command>), ApiError> {
+        let current = self.stored.version();
+        if let Some(given) = request.if_version.filter(|given| *given != current) {
+            return Err(Rejection::OtherVersion { given, current }.into());
+        }
+        let before = document(self.stored.config.as_ref());
+        let mut after = match &before {
+            _ if request.replace => patch.clone(),
+            None if self.stored.config.is_some() => return Err(ApiError::NoDocument),
+            before => before.clone().unwrap_or_default(),
+        };
+        if !request.replace {
+            after.merge(patch);
+        }
+        if before.as_ref().map_or(after.is_empty() && !request.replace, |before| *before == after) {
+            return Ok((self.to_pb(&request.part, before.as_ref()), None));
+        }
+        let twin =
+            pb::Twin { config_time: Some(timestamp(self.at)), ..self.to_pb(&request.part, Some(&after)) };
+        if twin.config.len() > *bytes_max {
+            let rule = format!(
+                "must have at most {bytes_max} bytes with what is stored (got {})",
+                twin.config.len()
+            );
+            return Err(FieldViolation::new("config", rule).into());
+        }
+        let message = SetPermanent {
+            space: SpaceId::Registry(self.device.registry_id.clone()),
+            topic: topic(&self.device, Kind::Config, &request.part).into(),
+            payload: Bytes::copy_from_slice(twin.config.as_bytes()),
+            properties: Bytes::new(),
+            qos: QoS::AtLeastOnce,
+            at: self.at,
+            origin: None,
+            publisher: None,
+            tag: None,
+        };
+        Ok((twin, Some(Command::ReplaceStored(message, current))))
+    }
+}
+
+impl TwinApi {
+    /// Serves the devices of the catalog.
+    pub fn new(backend: Backend) -> Self {
+        Self { backend, turns: (0..TURNS).map(|_| Mutex::default()).collect(), hasher: RandomState::new() }
+    }
+
+    /// Each further round follows a change of somebody else, so all patches together make progress. The time of a call
+    /// bounds the rounds of one.
+    async fn change(catalog: &CatalogHandle, change: Arc<ConfigChange>) -> Result<pb::Twin, Status> {
+        let mut is_current = false;
+        loop {
+            let planned = match TwinReading::of(catalog, &change.request.device_id, &change.request.part) {
+                Ok(reading) => {
+                    let change = Arc::clone(&change);
+                    convert(reading.bytes() + change.request.config.len(), move || reading.plan(&change))
+                        .await?
+                }
+                Err(error) => Err(error),
+            };
+            match planned {
+                Ok((twin, Some(command))) => match catalog.make(&command).await {
+                    Ok(Outcome::Stored { index }) => return Ok(pb::Twin { config_version: index, ..twin }),
+                    Ok(outcome) => unreachable!("the outcome of replacing a message is {outcome:?}"),
+                    Err(StoreError::Rejected(Rejection::OtherVersion { .. })) => is_current = true,
+                    Err(error) => return Err(ApiError::from(error).into()),
+                },
+                planned if is_current => return Ok(planned?.0),
+                // No entry of the log confirms such an answer, so it must come from the newest state.
+                _ => {
+                    catalog.catch_up(None).await.map_err(ApiError::from)?;
+                    is_current = true;
+                }
+            }
+        }
+    }
+}
+
+impl TwinService for TwinApi {
+    async fn get(&self, request: Request<pb::GetTwinRequest>) -> Result<Response<pb::Twin>, Status> {
+        let (_, pb::GetTwinRequest { device_id, part }) = accept(request)?;
+        subtopic("part", &part).map_err(ApiError::from)?;
+        let reading = TwinReading::of(&self.backend.catalog, &device_id, &part)?;
+        let bytes = reading.bytes();
+        convert(bytes, move || reading.to_pb(&part, document(reading.stored.config.as_ref()).as_ref()))
+            .await
+            .map(Response::new)
+    }
+
+    async fn update(&self, request: Request<pb::UpdateTwinRequest>) -> Result<Response<pb::Twin>, Status> {
+        let (call, request) = accept(request)?;
+        subtopic("part", &request.part).map_err(ApiError::from)?;
+        let (turn, bytes_max) = (
+            self.hasher.hash_one((&request.device_id, &request.part)) as usize % TURNS,
+            self.backend.publisher.payload_bytes_max(),
+        );
+        let change = convert(request.config.len(), move || {
+            let patch = TwinDocument::parse(request.config.as_bytes());
+            patch
+                .map(|patch| ConfigChange { request, patch, bytes_max })
+                .map_err(|error| ApiError::from(FieldViolation::new("config", error)))
+        })
+        .await??;
+        let _turn = self.turns[turn].lock().await;
+        Self::change(&self.backend.catalog_for(&call), Arc::new(change)).await.map(Response::new)
+    }
+}

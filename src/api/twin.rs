@@ -1,0 +1,55 @@
+//! The twin of a device, as it is read from its stored messages.
+
+use std::sync::Arc;
+
+use rookery_engine::domain::address::DEVICES;
+use rookery_engine::domain::catalog::{Catalog, Device, StoredMessage};
+use rookery_engine::domain::kind::Kind;
+use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::domain::twin::TwinDocument;
+
+/// The stored messages of a twin, or of a part of it.
+#[derive(Debug, Clone)]
+pub struct StoredTwin {
+    /// What the device should be.
+    pub config: Option<Arc<StoredMessage>>,
+    /// What it says it is.
+    pub state: Option<Arc<StoredMessage>>,
+}
+
+/// The topic of one side of a twin; `part` may be empty.
+pub fn topic(device: &Device, kind: Kind, part: &str) -> String {
+    let slash = if part.is_empty() { "" } else { "/" };
+    format!("{DEVICES}/{}/{kind}{slash}{part}", device.id)
+}
+
+/// The document in a message; `None` if there is no message, or no JSON object in it.
+pub fn document(message: Option<&Arc<StoredMessage>>) -> Option<TwinDocument> {
+    TwinDocument::parse(&message?.payload).ok()
+}
+
+/// The values of a config that a state lacks or has otherwise.
+pub fn difference(config: Option<&TwinDocument>, state: Option<&TwinDocument>) -> TwinDocument {
+    config.map(|config| config.difference(state.unwrap_or(&TwinDocument::default()))).unwrap_or_default()
+}
+
+impl StoredTwin {
+    /// As a catalog has it at this time.
+    pub fn read(catalog: &Catalog, device: &Device, part: &str, now: Timestamp) -> Self {
+        let space = SpaceId::Registry(device.registry_id.clone());
+        let stored = |kind| catalog.stored_at(&space, &topic(device, kind, part), now).cloned();
+        Self { config: stored(Kind::Config), state: stored(Kind::State) }
+    }
+
+    /// The index of the config in the log; 0 without one.
+    pub fn version(&self) -> u64 {
+        self.config.as_ref().map_or(0, |config| config.index)
+    }
+
+    /// Whether the state has every value of the config.
+    pub fn is_in_sync(&self) -> bool {
+        document(self.config.as_ref())
+            .is_none_or(|config| difference(Some(&config), document(self.state.as_ref()).as_ref()).is_empty())
+    }
+}

@@ -1,0 +1,93 @@
+//! Publishes that concern commands: those that become one, and replies.
+
+use std::sync::Arc;
+
+use super::Flow;
+use super::refuse::{over_rate, version};
+use super::session::LiveSession;
+use crate::actors::address::slot::OutboxSlot;
+use crate::actors::close::CloseReason;
+use crate::actors::environment::Environment;
+use crate::actors::message::route::Route;
+use crate::actors::publisher::command_of;
+use crate::actors::refusal::MessageRefusal;
+use crate::actors::shard::outbox::PublishAnswer;
+use crate::actors::shard::{Control, ShardState};
+use crate::actors::space_actor::activity::Activity;
+use crate::clock;
+use crate::domain::catalog::MailboxChange;
+use crate::domain::device_command::{MailboxUse, PAYLOAD_BYTES_MAX};
+use crate::mqtt::packet::publish::PublishRef;
+use crate::mqtt::qos::QoS;
+use crate::mqtt::reason::Reason;
+
+impl LiveSession {
+    /// `None` if the message takes the ordinary way now.
+    #[cold]
+    pub(super) fn publish_to_mailbox(
+        &mut self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        route: &Route,
+        packet: &PublishRef<'_>,
+    ) -> Option<Flow> {
+        let (device, handle) =
+            (route.topic.device()?, Arc::clone(&environment.shards[usize::from(slot.shard)]));
+        let (id, has_failed) = match route.mailbox? {
+            MailboxUse::Command(_) if packet.qos != QoS::AtLeastOnce => return None,
+            MailboxUse::Command(lifetime_s) => {
+                return self.send_command(environment, shard, slot, (route, lifetime_s), packet);
+            }
+            MailboxUse::Reply(id, has_failed) => (id, has_failed),
+        };
+        // The reply is handled again when the log has it, and is then an ordinary event. So its PUBACK means that the
+        // status is on disk.
+        // This node may not know of the command yet, if the device got it through another.
+        let is_reported = std::mem::take(&mut self.has_reported_reply);
+        let is_news = environment.catalog.read(|catalog| match catalog.require_command(device, id) {
+            Ok(command) if command.attempts > 0 || command.is_done() => command.awaits_reply(),
+            _ => !is_reported,
+        });
+        if !is_news || !environment.catalog.writes_sessions() {
+            return None;
+        }
+        self.has_reported_reply = true;
+        let change = MailboxChange::reply(device.clone(), (id, has_failed), packet.payload, clock::now());
+        environment.catalog.change_mailbox_async(change, move |result| {
+            handle.control(match result {
+                Ok(()) => Control::GoOn(slot.into()),
+                Err(error) => Control::Close(slot.into(), CloseReason::NotStored(error.to_string())),
+            });
+        });
+        Some(Flow::Later)
+    }
+
+    fn send_command(
+        &mut self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        (route, lifetime_s): (&Route, u32),
+        packet: &PublishRef<'_>,
+    ) -> Option<Flow> {
+        if packet.payload.len() > PAYLOAD_BYTES_MAX {
+            let refusal = MessageRefusal::OverLimit { key: "the size of a command", max: PAYLOAD_BYTES_MAX };
+            return Some(self.refuse(environment, shard, slot, packet, refusal));
+        }
+        if !self.is_within_rate(&environment.settings) {
+            return Some(over_rate(shard, slot, packet.qos));
+        }
+        let change = command_of(&route.topic, packet.payload, packet.properties, lifetime_s)?;
+        let (packet_identifier, pending) = packet.packet_identifier.zip(shard.next_pending(slot))?;
+        shard.handle().counters.messages_received.add(1);
+        self.note(shard, Activity::Publish);
+        let answer = PublishAnswer::new(packet.qos, packet_identifier, Reason::Success);
+        shard.answer_publish(slot, answer, 1, super::publish::storing_max(environment, packet));
+        let stored =
+            self.when_stored(environment, (version(shard, slot), packet), route.topic.shared(), pending);
+        let handle = Arc::clone(&environment.shards[usize::from(slot.shard)]);
+        environment.catalog.change_mailbox_async(change, move |result| handle.control(stored(result)));
+        Some(Flow::Continue)
+    }
+}

@@ -1,0 +1,128 @@
+//! Commands on their way to the connections of this shard, and what the log is told of them.
+//!
+//! They wait beside the outbox until the client has room at once. In its queue they could be sent after their deadline,
+//! or close a slow session.
+
+use std::sync::Arc;
+
+use super::frame::{encode_acknowledged, encode_plain};
+use super::inbox::Control;
+use super::link::RetainedTurn;
+use super::outbox::{TakenFrom, TakenMessage};
+use super::state::ShardState;
+use crate::actors::address::slot::{LocalSlot, OutboxSlot};
+use crate::actors::close::CloseReason;
+use crate::actors::message::OutgoingMessage;
+use crate::actors::message::route::PacketOptions;
+use crate::clock;
+use crate::domain::catalog::{MailboxChange, MailboxStep};
+use crate::domain::device_command::Handover;
+use crate::mqtt::properties::Properties;
+use crate::mqtt::qos::QoS;
+
+fn target_of(handover: &Handover) -> LocalSlot {
+    OutboxSlot::from(handover.carrier.connection).into()
+}
+
+impl ShardState {
+    /// The log has handed a command to a connection. If that is gone, the entry of its end takes the command back.
+    pub(super) fn take_command(&mut self, handover: Arc<Handover>) {
+        let target = target_of(&handover);
+        let link = self.get(target).and_then(|outbox| outbox.link.clone());
+        let Some(link) = link.filter(|link| link.epoch.get() == handover.epoch) else { return };
+        if handover.is_for_view {
+            self.write_command(&handover);
+            return;
+        }
+        // So the quota of open commands bounds those that wait for a client that takes nothing.
+        let (waiting, now) = (self.commands.entry(target).or_default(), clock::now());
+        waiting.retain(|earlier| now < earlier.command.expires_at);
+        waiting.push_back(handover);
+        link.retained.set(RetainedTurn::Due);
+        link.wake();
+    }
+
+    /// Sends the commands of a connection, as far as its client takes them.
+    #[inline]
+    pub fn send_commands(&mut self, target: LocalSlot) -> RetainedTurn {
+        let Some(mut waiting) = self.commands.remove(&target) else { return RetainedTurn::Over };
+        while let Some(handover) = waiting.pop_front_if(|next| self.has_room_for_command(next)) {
+            let connection = handover.carrier.connection;
+            match (self.write_command(&handover), handover.carrier.qos) {
+                (false, _) => self.report_command(&handover, MailboxStep::Skipped(connection)),
+                (true, QoS::AtMostOnce) => self.report_command(&handover, MailboxStep::Written(connection)),
+                (true, _) => {}
+            }
+        }
+        if waiting.is_empty() {
+            return RetainedTurn::Over;
+        }
+        self.commands.insert(target, waiting);
+        RetainedTurn::Waits
+    }
+
+    /// A connection ends. Without this report the log would take unsent commands with QoS 0 for sent.
+    pub fn return_commands(&mut self, target: LocalSlot) {
+        for handover in self.commands.remove(&target).unwrap_or_default() {
+            self.report_command(&handover, MailboxStep::Skipped(handover.carrier.connection));
+        }
+    }
+
+    fn has_room_for_command(&mut self, handover: &Handover) -> bool {
+        let (limits, unwritten_max) = (self.window_limits(), self.plain_limit() / 2);
+        let Some(outbox) = self.get(target_of(handover)) else { return false };
+        let in_flight_max = usize::from(outbox.window_limits(limits).in_flight_messages_max);
+        let ((messages, bytes), unwritten) = (outbox.queued(), outbox.output.pending_bytes());
+        let has_identifier =
+            messages < in_flight_max.min(limits.messages_max) && bytes <= limits.bytes_max / 2;
+        (unwritten == 0 || unwritten + handover.command.payload.len() <= unwritten_max)
+            && (handover.carrier.qos == QoS::AtMostOnce || has_identifier)
+    }
+
+    /// Returns whether it was written: not after its deadline, nor to a client that takes only smaller packets.
+    fn write_command(&mut self, handover: &Arc<Handover>) -> bool {
+        let (target, qos) = (target_of(handover), handover.carrier.qos);
+        let Some(properties) = handover.command.properties_at(&handover.device, clock::now()) else {
+            return false;
+        };
+        let Some(version) = self.get(target).map(|outbox| outbox.version()) else { return false };
+        let options = PacketOptions::new(version, handover.identifiers.iter().copied());
+        let message =
+            OutgoingMessage::new(&handover.command.payload, Properties::from_checked(&properties), qos);
+        let mut scratch = std::mem::take(&mut self.scratch);
+        let is_written = if qos == QoS::AtMostOnce {
+            let (shared, before) =
+                (encode_plain(&mut scratch, &handover.name, &message, &options, false), self.bytes);
+            self.deliver_plain(target, &scratch, &shared);
+            self.bytes > before
+        } else {
+            let mut frame = encode_acknowledged(&mut scratch, &handover.name, &message, &options, false);
+            frame.is_command = true;
+            let packet_identifier = self.start_exchange(target, &frame);
+            let source = TakenFrom::Mailbox(Arc::clone(handover));
+            let taken = packet_identifier.map(|packet_identifier| TakenMessage { packet_identifier, source });
+            self.outbox_at(target.index).acknowledgements().taken.extend(taken);
+            packet_identifier.is_some()
+        };
+        self.scratch = scratch;
+        is_written
+    }
+
+    /// If the log does not take a report, the connection ends. That is an entry too, so no command stays `sent` for
+    /// nothing.
+    pub(super) fn report_command(&self, handover: &Handover, step: MailboxStep) {
+        let Some(context) = &self.sharing.context else { return };
+        let (handle, target) = (Arc::clone(&self.shards[usize::from(self.number)]), target_of(handover));
+        let change = MailboxChange {
+            device: handover.device.clone(),
+            id: handover.command.id,
+            at: clock::now(),
+            step,
+        };
+        context.catalog.change_mailbox_async(change, move |result| {
+            if let Err(error) = result {
+                handle.control(Control::Close(target, CloseReason::NotStored(error.to_string())));
+            }
+        });
+    }
+}

@@ -1,0 +1,246 @@
+//! Onboarding: what becomes of a client whose certificate is unknown, but signed by an authority.
+
+use std::sync::Arc;
+
+use smol_str::SmolStr;
+
+use super::admission::NotAdmitted;
+use super::authorities::{NameRecord, Onboarded};
+use super::command::{CreateDevice, NewCredentials};
+use super::entity::{Device, Owner, RegistryStatus, Resource, TopicAliases};
+use super::event::Event;
+use super::operation::OperationMetadata;
+use super::page::PageRequest;
+use super::registries::check_count;
+use super::rejection::{Limit, Rejection};
+use super::state::{Catalog, not_found};
+use crate::domain::authority::{Applicant, Authority, NotOnboarded, identity};
+use crate::domain::credential::Certificate;
+use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::timestamp::Timestamp;
+
+/// A change of how a registry onboards devices.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum OnboardingChange {
+    /// Adds an authority.
+    Add(Box<Authority>),
+    /// Removes the authority with this name.
+    Remove(SmolStr),
+    /// Lets the name of a deleted device be onboarded again.
+    Unblock(SmolStr),
+    /// Gives a client's certificate to its device, unless somebody has it by now.
+    Admit(Box<Applicant>),
+}
+
+/// How an applicant is let in.
+struct Admission {
+    /// Its device and its certificate.
+    onboarded: Onboarded,
+    /// Whether that device has yet to be created.
+    is_new: bool,
+    /// The certificate that it renews, if the device still has it.
+    replaced: Option<Arc<Certificate>>,
+    /// The place of the authority among those of the registry.
+    authority: usize,
+    /// What that has as its [`Authority::rested_at`] afterwards.
+    rested_at: Timestamp,
+}
+
+impl Catalog {
+    /// Whether an applicant would be let in now. A client that is refused so costs no entry of the log.
+    ///
+    /// # Errors
+    /// [`Rejection`], as when it is applied.
+    pub fn check_applicant(&self, registry: &RegistryId, applicant: &Applicant) -> Result<(), Rejection> {
+        self.plan_admission(registry, applicant).map(drop)
+    }
+
+    /// What an authority has done for a device, if any has.
+    pub fn onboarded(&self, device: &DeviceId) -> Option<&Onboarded> {
+        let known = self.onboarding.get(&self.devices.get(device)?.registry_id)?;
+        known.names.get(known.name_of_device.get(device)?)?.onboarded.as_ref()
+    }
+
+    pub(super) fn change_onboarding(
+        &mut self,
+        registry: &RegistryId,
+        change: OnboardingChange,
+        events: &mut Vec<Event>,
+    ) -> Result<(), Rejection> {
+        match change {
+            OnboardingChange::Add(authority) => {
+                let all = self.authorities_of(registry).iter().cloned().chain([*authority]);
+                self.set_authorities(registry, all.collect())
+            }
+            OnboardingChange::Remove(name) => {
+                self.existing_registry(registry)?;
+                let mut all = self.authorities_of(registry).to_vec();
+                let place = all.iter().position(|authority| authority.name == name);
+                all.remove(place.ok_or_else(|| not_found(Resource::Authority, &name))?);
+                self.set_authorities(registry, all)
+            }
+            OnboardingChange::Unblock(name) => {
+                self.existing_registry(registry)?;
+                let record = self.onboarding.get_mut(registry).and_then(|known| known.names.get_mut(&name));
+                let record = record.filter(|record| record.is_blocked);
+                record.ok_or_else(|| not_found(Resource::BlockedName, &name))?.is_blocked = false;
+                Ok(())
+            }
+            OnboardingChange::Admit(applicant) => self.admit(registry, *applicant, events),
+        }
+    }
+
+    /// `None` if the certificate is known: another node was faster.
+    fn plan_admission(
+        &self,
+        registry: &RegistryId,
+        applicant: &Applicant,
+    ) -> Result<Option<Admission>, Rejection> {
+        if self.index.certificates.contains_key(&applicant.certificate.digest) {
+            return Ok(None);
+        }
+        let all = self.authorities_of(registry);
+        let authority = all.iter().position(|authority| authority.key_digest == applicant.key_digest);
+        let authority = authority.ok_or(NotOnboarded::NoAuthority)?;
+        if self.existing_registry(registry)?.status == RegistryStatus::Disabled {
+            return Err(NotAdmitted::RegistryDisabled.into());
+        }
+        let device = self.device_of_applicant(registry, applicant)?;
+        match device {
+            Some(device) if device.is_disabled => return Err(NotAdmitted::DeviceDisabled.into()),
+            Some(_) => {}
+            None if !all[authority].admits_any => return Err(NotOnboarded::NotListed.into()),
+            None => {
+                self.check_id_is_free(applicant.fresh_id.as_str())?;
+                check_count(self.devices.len(), self.limits.devices_max, Limit::Devices)?;
+            }
+        }
+        let id = device.map_or(&applicant.fresh_id, |device| &device.id);
+        let (before, held) = (self.onboarded(id), self.certificates_of(&Owner::Device(id.clone())));
+        let held = held.unwrap_or_default();
+        let replaced = held.iter().find(|held| before.is_some_and(|it| it.certificate == held.digest));
+        let (kept, max) =
+            (held.len() - usize::from(replaced.is_some()), self.limits.certificates_per_entity_max);
+        check_count(kept, Some(max), Limit::CertificatesPerEntity)?;
+        let rested_at = all[authority].after_one_more(applicant.certificate.created_at);
+        Ok(Some(Admission {
+            onboarded: Onboarded {
+                device: id.clone(),
+                certificate: applicant.certificate.digest,
+                is_created: before.map_or(device.is_none(), |before| before.is_created),
+            },
+            is_new: device.is_none(),
+            replaced: replaced.cloned(),
+            authority,
+            rested_at: rested_at.ok_or(NotOnboarded::TooFast)?,
+        }))
+    }
+
+    /// The device that may take the certificate; `None` if the name is free.
+    fn device_of_applicant(
+        &self,
+        registry: &RegistryId,
+        applicant: &Applicant,
+    ) -> Result<Option<&Arc<Device>>, NotOnboarded> {
+        let known = self.onboarding.get(registry).ok_or(NotOnboarded::NoAuthority)?;
+        let record = known.names.get(&applicant.name).cloned().unwrap_or_default();
+        if record.is_blocked {
+            return Err(NotOnboarded::Blocked);
+        }
+        if [applicant.certificate.digest, identity(&applicant.certificate)]
+            .iter()
+            .any(|it| self.onboarding.is_retired(it))
+        {
+            return Err(NotOnboarded::Removed);
+        }
+        let begins = Some(applicant.not_before_s);
+        if let Some(onboarded) = &record.onboarded {
+            let is_renewal = begins > record.not_before_s;
+            return is_renewal.then(|| self.devices.get(&onboarded.device)).ok_or(NotOnboarded::NameTaken);
+        }
+        let listed = self.device_by_name(registry, &applicant.name);
+        if listed.is_some_and(|it| known.stripped.contains(&it.id) || self.shows_a_credential(&it.id)) {
+            return Err(NotOnboarded::NameTaken);
+        }
+        if begins < record.not_before_s { Err(NotOnboarded::Removed) } else { Ok(listed) }
+    }
+
+    /// Whether a device has a credential, or there are traces of one from before its registry had an authority.
+    fn shows_a_credential(&self, device: &DeviceId) -> bool {
+        let owner = Owner::Device(device.clone());
+        let is_removal = |metadata: &OperationMetadata| {
+            matches!(
+                metadata,
+                OperationMetadata::DeleteCertificate { .. } | OperationMetadata::DeletePassword { .. }
+            )
+        };
+        let operations = || self.operations_of(&owner, &PageRequest::first(usize::MAX)).items;
+        self.credentials.contains_key(&owner)
+            || self.monitoring(device).is_some_and(|seen| seen.last_auth_time.is_some())
+            || operations().iter().any(|operation| is_removal(&operation.metadata))
+    }
+
+    fn admit(
+        &mut self,
+        registry: &RegistryId,
+        applicant: Applicant,
+        events: &mut Vec<Event>,
+    ) -> Result<(), Rejection> {
+        let Some(admission) = self.plan_admission(registry, &applicant)? else { return Ok(()) };
+        let Admission { onboarded, is_new, replaced, authority, rested_at } = admission;
+        let Applicant { certificate, not_before_s, name, .. } = applicant;
+        if is_new {
+            let device = CreateDevice {
+                id: onboarded.device.clone(),
+                registry_id: registry.clone(),
+                name: name.clone(),
+                description: SmolStr::default(),
+                labels: self.authorities_of(registry)[authority].labels.clone(),
+                topic_aliases: TopicAliases::new(),
+                credentials: NewCredentials::default(),
+            };
+            self.create_device(certificate.created_at, device, events)?;
+        }
+        let owner = Owner::Device(onboarded.device.clone());
+        if let Some(replaced) = replaced {
+            self.take_out_certificate(&owner, &replaced.fingerprint, events)?;
+        }
+        self.insert_certificate(&owner, Arc::new(certificate));
+        let known = self.onboarding.get_mut(registry).expect("the registry has an authority");
+        known.authorities[authority].rested_at = rested_at;
+        let record =
+            NameRecord { not_before_s: Some(not_before_s), onboarded: Some(onboarded), is_blocked: false };
+        known.put_name(name, record);
+        Ok(())
+    }
+
+    /// An operator has taken a password or this certificate from an entity.
+    pub(super) fn note_removal(&mut self, owner: &Owner, certificate: Option<&Certificate>) {
+        let Some(device) = self.devices.get(owner.id()) else { return };
+        if let Some(known) = self.onboarding.get_mut(&device.registry_id) {
+            known.stripped.insert(device.id.clone());
+            known.retired.extend(certificate.map(identity));
+        }
+    }
+
+    /// No certificate of this device may be onboarded again, under whatever name or signature. It can still use them.
+    pub(super) fn retire_certificates(&mut self, device: &Device) {
+        let Some(known) = self.onboarding.get_mut(&device.registry_id) else { return };
+        let held = self.credentials.get(&Owner::Device(device.id.clone()));
+        known.retired.extend(held.into_iter().flat_map(|held| &held.certificates).map(|it| identity(it)));
+    }
+
+    /// A device is about to be deleted: neither its certificates nor its names may bring it back.
+    pub(super) fn block_device(&mut self, device: &Device) {
+        self.retire_certificates(device);
+        let Some(known) = self.onboarding.get_mut(&device.registry_id) else { return };
+        known.stripped.remove(&device.id);
+        let names = known.name_of_device.remove(&device.id).into_iter().chain([device.name.clone()]);
+        for name in names.filter(|name| !name.is_empty()) {
+            let record = known.names.entry(name).or_default();
+            record.onboarded.take_if(|onboarded| onboarded.device == device.id);
+            // Otherwise it is the common name of another device, which was renamed.
+            record.is_blocked = record.onboarded.is_none();
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Onboarding: what a registry remembers, so that nobody whom an operator has put out comes back.
+
+use super::persistent::at;
+use super::{Fixture, add_certificate, certificate};
+use crate::domain::authority::{Applicant, Authority, NotOnboarded};
+use crate::domain::catalog::{
+    AttributesPatch, Catalog, Change, Command, OnboardingChange, Rejection, UpdateDevice,
+};
+use crate::domain::credential::Certificate;
+use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::labels::Labels;
+use crate::domain::timestamp::Timestamp;
+
+fn stored(number: u8) -> Certificate {
+    let it = certificate(number);
+    Certificate {
+        digest: it.digest,
+        fingerprint: it.fingerprint,
+        certificate_data: it.certificate_data,
+        created_at: at(1),
+        last_used_at: None,
+    }
+}
+
+pub(super) fn add_authority(registry: &str) -> Command {
+    let authority = Authority {
+        name: "factory".into(),
+        certificate: stored(200),
+        subject_digest: [1; 32],
+        key_digest: [2; 32],
+        admits_any: true,
+        labels: Labels::default(),
+        per_minute: 3,
+        rested_at: Timestamp::default(),
+    };
+    Command::ChangeOnboarding(RegistryId::new(registry), OnboardingChange::Add(Box::new(authority)))
+}
+
+/// A certificate with a higher number begins later. A new device has its name as its id.
+pub(super) fn admit(registry: &str, name: &str, number: u8) -> Command {
+    let applicant = Applicant {
+        key_digest: [2; 32],
+        certificate: stored(number),
+        not_before_s: number.into(),
+        name: name.into(),
+        fresh_id: DeviceId::new(name),
+    };
+    Command::ChangeOnboarding(RegistryId::new(registry), OnboardingChange::Admit(Box::new(applicant)))
+}
+
+fn refusal(fixture: &mut Fixture, command: Command) -> Option<NotOnboarded> {
+    match fixture.apply(command) {
+        Ok(_) => None,
+        Err(Rejection::NotOnboarded(why)) => Some(why),
+        Err(other) => panic!("unexpected {other:?}"),
+    }
+}
+
+#[test]
+fn a_renewal_replaces_the_certificate_and_counts_towards_the_rate() {
+    let mut fixture = Fixture::new();
+    fixture.apply(add_authority("r")).expect("a first authority");
+    let answers = [("pump", 5), ("pump", 5), ("pump", 7), ("pump", 5), ("fan", 8), ("valve", 9)];
+    let answers = answers.map(|(name, number)| refusal(&mut fixture, admit("r", name, number)));
+    assert_eq!(answers, [None, None, None, Some(NotOnboarded::NameTaken), None, Some(NotOnboarded::TooFast)]);
+    assert!(fixture.catalog.by_certificate(&stored(5).digest).is_none());
+}
+
+#[test]
+fn a_deleted_device_stays_out_when_its_registry_is_deleted_and_another_gets_the_authority() {
+    let mut fixture = Fixture::new();
+    fixture.done(super::create_registry("old", ""));
+    fixture.apply(add_authority("old")).expect("a first authority");
+    assert_eq!(refusal(&mut fixture, admit("old", "pump", 5)), None);
+    fixture.done(Change::DeleteDevice { id: DeviceId::new("pump") });
+    assert_eq!(refusal(&mut fixture, admit("old", "pump", 6)), Some(NotOnboarded::Blocked));
+
+    fixture.done(Change::DeleteRegistry { id: RegistryId::new("old") });
+    fixture.apply(add_authority("r")).expect("its key is free");
+    fixture.catalog =
+        Catalog::from_records(fixture.catalog.stamp(), fixture.catalog.records()).expect("a snapshot");
+    assert_eq!(refusal(&mut fixture, admit("r", "pump", 5)), Some(NotOnboarded::Removed));
+    assert_eq!(refusal(&mut fixture, admit("r", "pump", 6)), None);
+}
+
+#[test]
+fn a_disabled_device_does_not_become_a_new_one_by_another_signature_on_its_certificate() {
+    let mut fixture = Fixture::new();
+    fixture.apply(add_authority("r")).expect("a first authority");
+    fixture.done(add_certificate("d1", 5));
+    let (id, attributes) = (DeviceId::new("d1"), AttributesPatch::default());
+    fixture.done(Change::UpdateDevice(UpdateDevice {
+        id,
+        attributes,
+        topic_aliases: None,
+        disabled: Some(true),
+    }));
+
+    let Command::ChangeOnboarding(registry, OnboardingChange::Admit(mut applicant)) = admit("r", "pump", 5)
+    else {
+        unreachable!()
+    };
+    applicant.certificate.digest = [99; 32];
+    let again = Command::ChangeOnboarding(registry, OnboardingChange::Admit(applicant));
+    assert_eq!(refusal(&mut fixture, again), Some(NotOnboarded::Removed));
+}

@@ -1,0 +1,235 @@
+//! The documents of a twin: JSON objects that are patched and compared.
+//!
+//! Texts and numbers are kept as they were written, so `30` never becomes `30.0` and no digit of a large number is
+//! lost. Only proposers and readers come here: the replicated machine parses no JSON.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde_json::value::RawValue;
+
+/// Deepest nesting of a document, which bounds the stack and how often a byte is read.
+const DEPTH_MAX: usize = 64;
+
+/// Why bytes are no document.
+#[derive(Debug, thiserror::Error)]
+pub enum TwinError {
+    /// They are no JSON.
+    #[error("must be JSON: {0}")]
+    Syntax(#[from] serde_json::Error),
+    /// They are JSON of another kind.
+    #[error("must be a JSON object")]
+    NoObject,
+    /// Beyond [`DEPTH_MAX`].
+    #[error("must be nested at most {DEPTH_MAX} deep")]
+    TooDeep,
+}
+
+/// A JSON object, with its keys in order.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct TwinDocument(BTreeMap<String, TwinValue>);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum TwinValue {
+    Object(TwinDocument),
+    List(Vec<TwinValue>),
+    /// As it was written.
+    Scalar(Box<str>),
+}
+
+impl TwinDocument {
+    /// Reads a payload.
+    ///
+    /// # Errors
+    /// [`TwinError`].
+    pub fn parse(bytes: &[u8]) -> Result<Self, TwinError> {
+        match TwinValue::read(serde_json::from_slice(bytes)?, 0)? {
+            TwinValue::Object(document) => Ok(document),
+            _ => Err(TwinError::NoObject),
+        }
+    }
+
+    /// Whether it has no key.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Applies a merge patch (RFC 7396).
+    pub fn merge(&mut self, patch: &Self) {
+        for (key, value) in &patch.0 {
+            let new = match (value, self.0.remove(key)) {
+                (TwinValue::Scalar(text), _) if &**text == "null" => continue,
+                (TwinValue::Object(patch), known) => {
+                    let mut inner =
+                        if let Some(TwinValue::Object(it)) = known { it } else { Self::default() };
+                    inner.merge(patch);
+                    TwinValue::Object(inner)
+                }
+                _ => value.clone(),
+            };
+            self.0.insert(key.clone(), new);
+        }
+    }
+
+    /// The values of this config that `state` lacks or has otherwise.
+    #[must_use]
+    pub fn difference(&self, state: &Self) -> Self {
+        let differing = self.0.iter().filter_map(|(key, wanted)| {
+            let missing = match (wanted, state.0.get(key)) {
+                (TwinValue::Object(wanted), Some(TwinValue::Object(reported))) => {
+                    TwinValue::Object(Some(wanted.difference(reported)).filter(|it| !it.is_empty())?)
+                }
+                (_, Some(reported)) if wanted.means(reported) => return None,
+                _ => wanted.clone(),
+            };
+            Some((key.clone(), missing))
+        });
+        Self(differing.collect())
+    }
+}
+
+impl TwinValue {
+    fn read(raw: &RawValue, depth: usize) -> Result<Self, TwinError> {
+        let (text, inner) = (raw.get(), |raw| Self::read(raw, depth + 1));
+        Ok(match text.as_bytes().first() {
+            Some(b'{' | b'[') if depth >= DEPTH_MAX => return Err(TwinError::TooDeep),
+            Some(b'{') => {
+                let entries = serde_json::from_str::<BTreeMap<String, &RawValue>>(text)?.into_iter();
+                let entries = entries.map(|(key, value)| Ok((key, inner(value)?)));
+                Self::Object(TwinDocument(entries.collect::<Result<_, TwinError>>()?))
+            }
+            Some(b'[') => {
+                let items = serde_json::from_str::<Vec<&RawValue>>(text)?;
+                Self::List(items.into_iter().map(inner).collect::<Result<_, _>>()?)
+            }
+            _ => Self::Scalar(text.into()),
+        })
+    }
+
+    /// Whether both are the same value, however they are written.
+    fn means(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Object(TwinDocument(one)), Self::Object(TwinDocument(other))) => {
+                one.keys().eq(other.keys()) && one.values().zip(other.values()).all(|(a, b)| a.means(b))
+            }
+            (Self::List(one), Self::List(other)) => {
+                one.len() == other.len() && one.iter().zip(other).all(|(a, b)| a.means(b))
+            }
+            (Self::Scalar(one), Self::Scalar(other)) => {
+                let text = |raw: &str| serde_json::from_str::<String>(raw).ok();
+                one == other
+                    || decimal(one).is_some_and(|one| Some(one) == decimal(other))
+                    || text(one).is_some_and(|one| Some(one) == text(other))
+            }
+            _ => false,
+        }
+    }
+}
+
+/// A number in one form for each value: whether it is negative, its significant digits, and their power of ten.
+fn decimal(text: &str) -> Option<(bool, String, i64)> {
+    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    if !unsigned.starts_with(|first: char| first.is_ascii_digit()) {
+        return None;
+    }
+    let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let all = [whole, fraction].concat();
+    let digits = all.trim_matches('0');
+    if digits.is_empty() {
+        return Some((false, String::new(), 0));
+    }
+    let zeros = all.len() - all.trim_end_matches('0').len();
+    let power = exponent.parse::<i64>().ok()?.checked_add(zeros as i64 - fraction.len() as i64)?;
+    Some((unsigned.len() < text.len(), digits.to_owned(), power))
+}
+
+/// JSON without spaces.
+impl fmt::Display for TwinDocument {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("{")?;
+        for (place, (key, value)) in self.0.iter().enumerate() {
+            let (comma, key) = (if place > 0 { "," } else { "" }, serde_json::Value::from(key.as_str()));
+            write!(f, "{comma}{key}:{value}")?;
+        }
+        f.write_str("}")
+    }
+}
+
+impl fmt::Display for TwinValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Object(document) => document.fmt(f),
+            Self::Scalar(text) => f.write_str(text),
+            Self::List(items) => {
+                f.write_str("[")?;
+                for (place, item) in items.iter().enumerate() {
+                    write!(f, "{}{item}", if place > 0 { "," } else { "" })?;
+                }
+                f.write_str("]")
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn document(text: &str) -> TwinDocument {
+        TwinDocument::parse(text.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn patches_merge_and_numbers_keep_their_digits() {
+        for (before, patch, after) in [
+            (
+                r#"{"a":30,"b":1.10}"#,
+                r#"{"c":123456789012345678901234}"#,
+                r#"{"a":30,"b":1.10,"c":123456789012345678901234}"#,
+            ),
+            (r#"{"a":{"b":1,"c":2}}"#, r#"{"a":{"b":null,"d":[null]}}"#, r#"{"a":{"c":2,"d":[null]}}"#),
+            (r#"{"a":[1,2]}"#, r#"{"a":[ 3 ]}"#, r#"{"a":[3]}"#),
+            (r#"{"a":1,"e":null}"#, r#"{"a":{"b":{"c":null}}}"#, r#"{"a":{"b":{}},"e":null}"#),
+            (r#"{"a\"":1}"#, r#"{"x":null}"#, r#"{"a\"":1}"#),
+        ] {
+            let mut merged = document(before);
+            merged.merge(&document(patch));
+            assert_eq!(merged.to_string(), after);
+        }
+    }
+
+    #[test]
+    fn the_difference_goes_by_keys_whole_lists_and_values() {
+        for (config, state, difference) in [
+            (r#"{"a":30,"b":"é","z":0}"#, r#"{"a":3.00e1,"b":"\u00e9","c":1,"z":-0.0}"#, "{}"),
+            (r#"{"a":9007199254740993}"#, r#"{"a":9007199254740992}"#, r#"{"a":9007199254740993}"#),
+            (r#"{"a":{"b":1,"c":2}}"#, r#"{"a":{"b":1,"d":2}}"#, r#"{"a":{"c":2}}"#),
+            (r#"{"a":[{"b":1}],"l":[1.0]}"#, r#"{"a":[{"b":1,"c":2}],"l":[1]}"#, r#"{"a":[{"b":1}]}"#),
+            (
+                r#"{"a":{},"b":1,"c":-1,"d":10}"#,
+                r#"{"b":"1","c":1,"d":1}"#,
+                r#"{"a":{},"b":1,"c":-1,"d":10}"#,
+            ),
+        ] {
+            assert_eq!(document(config).difference(&document(state)).to_string(), difference);
+        }
+    }
+
+    #[test]
+    fn what_is_no_object_or_too_deep_is_refused() {
+        let deep = format!("{{\"a\":{}{}}}", "[".repeat(50_000), "]".repeat(50_000));
+        assert!(matches!(TwinDocument::parse(deep.as_bytes()), Err(TwinError::TooDeep)));
+        assert!(matches!(TwinDocument::parse(b" [1]"), Err(TwinError::NoObject)));
+        assert!(matches!(TwinDocument::parse(b"{} x"), Err(TwinError::Syntax(_))));
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_document_is_in_sync_with_its_own_text(text in r#"\{"a":[\[\]{}",:a0-9eE.+-]{0,12}\}"#) {
+            if let Ok(read) = TwinDocument::parse(text.as_bytes()) {
+                proptest::prop_assert!(read.difference(&document(&read.to_string())).is_empty());
+            }
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Commands of devices, onboarding and credentials that end: their bytes in the log and in snapshots.
+
+use bytes::Bytes;
+
+use super::sample;
+use crate::domain::authority::{Applicant, Authority};
+use crate::domain::catalog::{
+    AttributesPatch, Change, Command, MailboxChange, MailboxStep, OnboardingChange, OpenSession,
+    SessionSettingsPatch, TokenCondition, UpdateDevice, UpdateRegistry,
+};
+use crate::domain::credential::{Certificate, Fingerprint};
+use crate::domain::device_command::{CommandId, MailboxCommand};
+use crate::domain::id::{DeviceId, OperationId, RegistryId, TokenId};
+use crate::domain::timestamp::Timestamp;
+use crate::domain::token::Role;
+use crate::store::wire;
+
+const NOW: Timestamp = Timestamp::from_nanoseconds(7_000_000_000_000_000);
+
+fn certificate(number: u8) -> Certificate {
+    Certificate {
+        digest: [number; 32],
+        fingerprint: Fingerprint::from_sha1(&[number; 20]),
+        certificate_data: "text".into(),
+        created_at: NOW,
+        last_used_at: None,
+    }
+}
+
+fn mutate(operation: &str, change: Change) -> Command {
+    let Some(Command::Mutate(mut mutation)) = sample::history().into_iter().next() else {
+        panic!("it begins with one")
+    };
+    (mutation.change, mutation.operation_id, mutation.idempotency_key) =
+        (change, OperationId::new(operation), None);
+    Command::Mutate(mutation)
+}
+
+fn mailbox() -> Vec<Command> {
+    let device = || DeviceId::new("d1");
+    let send = |id| {
+        let command = MailboxCommand {
+            subtopic: Some("door".into()),
+            key: "lock".into(),
+            properties: b"\x03\0\x01x"[..].into(),
+            expects_reply: true,
+            ..MailboxCommand::new(CommandId(id), Bytes::from_static(b"\0\xff"), NOW, 60)
+        };
+        MailboxChange::send(device(), command)
+    };
+    let connection = sample::open_session(1, 100).id;
+    let steps = [
+        MailboxStep::Written(connection),
+        MailboxStep::Skipped(connection),
+        MailboxStep::Acknowledged,
+        MailboxStep::Replied(Bytes::from_static(b"no"), true),
+        MailboxStep::Cancel,
+    ];
+    let steps = steps.map(|step| MailboxChange { device: device(), id: CommandId(u64::MAX), at: NOW, step });
+    [send(1), send(u64::MAX)].into_iter().chain(steps).chain([send(2)]).map(Command::ChangeMailbox).collect()
+}
+
+fn onboarding() -> Vec<Command> {
+    let change = |change| Command::ChangeOnboarding(RegistryId::new("r1"), change);
+    let authority = Authority {
+        name: "factory".into(),
+        certificate: certificate(90),
+        subject_digest: [1; 32],
+        key_digest: [2; 32],
+        admits_any: true,
+        labels: [("batch".into(), "7".into())].into(),
+        per_minute: 9,
+        rested_at: Timestamp::default(),
+    };
+    let applicant = Applicant {
+        key_digest: [2; 32],
+        certificate: certificate(91),
+        not_before_s: -5,
+        name: "pump".into(),
+        fresh_id: DeviceId::new("d9"),
+    };
+    vec![
+        change(OnboardingChange::Add(Box::new(authority))),
+        change(OnboardingChange::Admit(Box::new(applicant))),
+        mutate("delete", Change::DeleteDevice { id: DeviceId::new("d9") }),
+        change(OnboardingChange::Unblock("pump".into())),
+        change(OnboardingChange::Remove("factory".into())),
+    ]
+}
+
+fn others() -> Vec<Command> {
+    let mut token = sample::token(9, Role::Viewer, TokenCondition::Always);
+    token.token.expires_at = Some(NOW);
+    let sessions = SessionSettingsPatch { mailbox_s: Some(5), ..SessionSettingsPatch::default() };
+    let attributes = AttributesPatch { sessions, ..AttributesPatch::default() };
+    let disable = UpdateDevice {
+        id: DeviceId::new("d1"),
+        attributes: AttributesPatch::default(),
+        topic_aliases: None,
+        disabled: Some(true),
+    };
+    vec![
+        Command::CreateToken(token),
+        Command::TokenUsed { id: TokenId::new("t9"), at: NOW },
+        Command::OpenSession(OpenSession { notes_use: true, ..sample::open_session(20, 100) }),
+        Command::ReplaceStored(sample::permanent("$devices/d1/config", b"{}"), 0),
+        mutate(
+            "mailbox",
+            Change::UpdateRegistry(UpdateRegistry {
+                id: RegistryId::new("r1"),
+                attributes,
+                log_options: None,
+            }),
+        ),
+        mutate("disable", Change::UpdateDevice(disable)),
+    ]
+}
+
+#[test]
+fn every_command_reads_back_and_so_does_every_state_on_the_way() {
+    let mut state = sample::state();
+    for (command, index) in [mailbox(), onboarding(), others()].concat().into_iter().zip(200..) {
+        assert_eq!(wire::decode_command(wire::encode_command(&command, 3), 3).as_ref(), Ok(&command));
+        state.apply(index, command, &mut Vec::new()).unwrap();
+        let mut bytes = Vec::new();
+        wire::write_snapshot(&state, 3, &mut bytes).unwrap();
+        assert_eq!(wire::read_snapshot(&mut &bytes[..], 3).unwrap(), state, "after entry {index}");
+    }
+}

@@ -1,0 +1,99 @@
+//! Commands for devices.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rookery_proto::rookery::storage::v1 as pb;
+
+use super::resource::{own, qos_from_wire, time};
+use super::session::{id_from_wire, id_to_wire};
+use super::{WireError, required};
+use crate::domain::catalog::{MailboxChange, MailboxStep};
+use crate::domain::device_command::{CommandCarrier, CommandId, CommandStatus, MailboxCommand};
+use crate::domain::id::DeviceId;
+use pb::mailbox_change::{Reply, Step};
+
+/// Without its device, which only a snapshot needs here.
+pub(super) fn device_command_to_wire(command: &MailboxCommand) -> pb::DeviceCommand {
+    pb::DeviceCommand {
+        device_id: String::new(),
+        id: command.id.0,
+        subtopic: command.subtopic.as_deref().map(Into::into),
+        key: command.key.to_string(),
+        payload: command.payload.clone(),
+        properties: Bytes::copy_from_slice(&command.properties),
+        expects_reply: command.expects_reply,
+        created_at: command.created_at.nanoseconds,
+        expires_at: command.expires_at.nanoseconds,
+        status: command.status.as_str().to_owned(),
+        attempts: command.attempts,
+        carrier: command.carrier.map(|CommandCarrier { connection, qos }| pb::device_command::Carrier {
+            connection: Some(id_to_wire(connection)),
+            qos: qos.bits().into(),
+        }),
+        delivered_at: command.delivered_at.map(|at| at.nanoseconds),
+        done_at: command.done_at.map(|at| at.nanoseconds),
+        reply: Bytes::copy_from_slice(&command.reply),
+        replaced_by: command.replaced_by.map(|id| id.0),
+    }
+}
+
+pub(super) fn device_command_from_wire(command: pb::DeviceCommand) -> Result<Arc<MailboxCommand>, WireError> {
+    let carrier = |it: pb::device_command::Carrier| -> Result<_, WireError> {
+        Ok(CommandCarrier { connection: id_from_wire(it.connection)?, qos: qos_from_wire(it.qos)? })
+    };
+    Ok(Arc::new(MailboxCommand {
+        id: CommandId(command.id),
+        subtopic: command.subtopic.map(Into::into),
+        key: command.key.into(),
+        payload: own(&command.payload),
+        properties: command.properties[..].into(),
+        expects_reply: command.expects_reply,
+        created_at: time(command.created_at),
+        expires_at: time(command.expires_at),
+        status: required(CommandStatus::parse(&command.status), "status")?,
+        attempts: command.attempts,
+        carrier: command.carrier.map(carrier).transpose()?,
+        delivered_at: command.delivered_at.map(time),
+        done_at: command.done_at.map(time),
+        reply: command.reply[..].into(),
+        replaced_by: command.replaced_by.map(CommandId),
+    }))
+}
+
+pub(super) fn mailbox_change_to_wire(change: &MailboxChange) -> pb::MailboxChange {
+    pb::MailboxChange {
+        device_id: change.device.to_string(),
+        command_id: change.id.0,
+        at: change.at.nanoseconds,
+        step: Some(match &change.step {
+            MailboxStep::Send(command) => Step::Send(device_command_to_wire(command)),
+            MailboxStep::Cancel => Step::Cancel(true),
+            MailboxStep::Written(by) => Step::Written(id_to_wire(*by)),
+            MailboxStep::Skipped(by) => Step::Skipped(id_to_wire(*by)),
+            MailboxStep::Acknowledged => Step::Acknowledged(true),
+            MailboxStep::Replied(payload, has_failed) => {
+                Step::Replied(Reply { payload: payload.clone(), has_failed: *has_failed })
+            }
+        }),
+    }
+}
+
+pub(super) fn mailbox_change_from_wire(change: pb::MailboxChange) -> Result<MailboxChange, WireError> {
+    Ok(MailboxChange {
+        device: DeviceId::new(change.device_id),
+        id: CommandId(change.command_id),
+        at: time(change.at),
+        step: match required(change.step, "step of a command")? {
+            Step::Send(command) if command.done_at.is_some() || command.carrier.is_some() => {
+                return Err(WireError::Malformed { field: "new command" });
+            }
+            Step::Send(command) => MailboxStep::Send(device_command_from_wire(command)?),
+            Step::Cancel(_) => MailboxStep::Cancel,
+            Step::Written(by) => MailboxStep::Written(id_from_wire(Some(by))?),
+            Step::Skipped(by) => MailboxStep::Skipped(id_from_wire(Some(by))?),
+            Step::Acknowledged(_) => MailboxStep::Acknowledged,
+            Step::Replied(Reply { payload, has_failed }) => MailboxStep::Replied(payload, has_failed),
+        },
+    })
+}
