@@ -96,6 +96,7 @@ cases!(onboarding {
     intermediate,
     renewal,
     blocked_and_unblocked,
+    a_removed_certificate_does_not_return_elsewhere,
     rate,
     quota,
     two_nodes_at_once,

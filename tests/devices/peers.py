@@ -11,8 +11,8 @@ from paho.mqtt.properties import Properties
 from stage import HOST, PATIENCE_S, same, until
 
 ACCEPTED, SERVER_UNAVAILABLE, BAD_LOGIN, NOT_AUTHORIZED = 0, 3, 4, 5
-# Paho reports the codes of MQTT 3.1.1 as the reasons of MQTT 5.
-CONNACKS = {0: ACCEPTED, 0x88: SERVER_UNAVAILABLE, 0x86: BAD_LOGIN, 0x87: NOT_AUTHORIZED}
+# Paho reports the codes of MQTT 3.1.1 as the reasons of MQTT 5, which has one of its own for a client that is banned.
+CONNACKS = {0: ACCEPTED, 0x88: SERVER_UNAVAILABLE, 0x86: BAD_LOGIN, 0x87: NOT_AUTHORIZED, 0x8A: NOT_AUTHORIZED}
 VERSIONS = (3, 5)
 
 

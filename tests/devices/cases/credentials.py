@@ -1,7 +1,7 @@
 """Looking after certificates and tokens, and keeping a device out for a while."""
 
 from certificates import authority, day
-from fleet import Fleet
+from fleet_calls import Fleet
 from peers import NOT_AUTHORIZED, VERSIONS, answered
 from plant import REGISTRY
 from rest import NOT_FOUND, OK, UNAUTHENTICATED, YANDEX, Api, moment, now

@@ -4,7 +4,7 @@ import base64
 import itertools
 import json
 
-from fleet import COMMANDS, Fleet
+from fleet_calls import COMMANDS, Fleet
 from peers import VERSIONS
 from plant import DEVICES, REGISTRY
 from rest import Api

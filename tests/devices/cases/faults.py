@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from checker import Event, violations
 from clients import PASSWORD
-from fleet import Fleet, decoded
+from fleet_calls import Fleet, decoded
 from nodes import cluster
 from paho.mqtt.client import MQTT_ERR_SUCCESS
 from peers import VERSIONS, made, session

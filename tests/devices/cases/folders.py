@@ -3,7 +3,7 @@
 import json
 
 from certificates import Certificate, authority
-from fleet import AUTHORITIES, Fleet, path_of
+from fleet_calls import AUTHORITIES, Fleet, path_of
 from peers import answered
 from plant import REGISTRY
 from rest import NOT_FOUND, OK, PERMISSION_DENIED

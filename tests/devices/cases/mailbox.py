@@ -1,7 +1,7 @@
 """The registry key `mailbox`, which makes commands of what existing back ends publish."""
 
 from clients import properties
-from fleet import COMMANDS, Fleet, with_quotas
+from fleet_calls import COMMANDS, Fleet, with_quotas
 from plant import REGISTRY
 from rest import INVALID_ARGUMENT, RESOURCE_EXHAUSTED, YANDEX, encoded
 from stage import same

@@ -4,7 +4,7 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 
 from certificates import Certificate, authority
-from fleet import AUTHORITIES, Fleet, with_quotas
+from fleet_calls import AUTHORITIES, Fleet, with_quotas
 from nodes import cluster
 from peers import ACCEPTED, NOT_AUTHORIZED, SERVER_UNAVAILABLE, Peer, answered
 from plant import DEVICES, REGISTRY
@@ -60,7 +60,6 @@ def created(stage):
     same((device["name"], device["labels"], device["online"]), ("meter-1", {"batch": "2026"}, True))
     assert device["id"] != "meter-1"
     backend.until_heard(f"$devices/{device['id']}/events", b"hello")
-    backend.message(b"hello")
     until(lambda: len(backend.heard()) == 3, backend.heard)
     events = [topic for topic, _ in backend.heard() if topic.startswith("$lifecycle")]
     same(events, [f"$lifecycle/{device['id']}/{it}" for it in ("created", "connected")])
@@ -153,7 +152,7 @@ def intermediate(stage):
 def renewal(stage):
     fleet, ca = factory(stage)
     first, second = ca.issue("meter-1", begins=-9), ca.issue("meter-1", begins=-5)
-    old = fleet.connect(first)
+    fleet.connect(first)
     device = fleet.id_of("meter-1")
     for begins in (-10, -9):
         check_refused(fleet, ca.issue("meter-1", begins=begins), "refused-name-taken")
@@ -194,6 +193,19 @@ def blocked_and_unblocked(stage):
     check_refused(fleet, ca.issue("pump-1"), "refused-blocked")
 
 
+def a_removed_certificate_does_not_return_elsewhere(stage):
+    fleet, ca = factory(stage)
+    certificate = ca.issue("meter-1")
+    fleet.connect(certificate)
+    fleet.delete(fleet.id_of("meter-1"))
+    fleet.api.call("DELETE", f"{AUTHORITIES}/factory")
+    fleet.node.run("apply", "-f", stage.file("annex.yaml", "registries: [{id: annex}]"))
+    fleet.api.call("POST", "registries/annex/authorities", {"name": "factory", "certificate": ca.pem, "admit": "any"})
+    check_refused(fleet, certificate, "refused-credential-removed")
+    fleet.connect(ca.issue("meter-2"))
+    same(fleet.names(registryId="annex"), ["meter-2"])
+
+
 def rate(stage):
     fleet, ca = factory(stage, perMinute=2)
     known = ca.issue("meter-0")
@@ -201,7 +213,7 @@ def rate(stage):
     # However slow the machine is, it tries more than two in a minute.
     certificates = (ca.issue(f"meter-{number}") for number in range(1, 10))
     late = next(it for it in certificates if Peer(fleet.node, it).connack == SERVER_UNAVAILABLE)
-    refusal_of(fleet, late, "refused-server-unavailable")
+    refusal_of(fleet, late, "refused-onboarding-limit")
     assert late.name not in fleet.names()
     fleet.connect(known)
 
@@ -211,7 +223,7 @@ def quota(stage):
     fleet.connect(ca.issue("meter-1"))
     late = ca.issue("meter-2")
     same(Peer(fleet.node, late).connack, SERVER_UNAVAILABLE)
-    refusal_of(fleet, late, "refused-server-unavailable")
+    refusal_of(fleet, late, "refused-onboarding-limit")
     fleet.delete("d1")
     fleet.connect(late)
     same(fleet.names(search="meter"), ["meter-1", "meter-2"])
@@ -311,7 +323,7 @@ def restart_and_restore(stage):
         event()
         same(fleet.api.get(AUTHORITIES), authorities)
         fleet.connect(current)
-        check_refused(fleet, replaced)
+        check_refused(fleet, replaced, "refused-name-taken")
         check_refused(fleet, ca.issue("deleted", begins=-1), "refused-blocked")
         fleet.connect(ca.issue(f"after-{event.__name__}"))
     fleet.connect(ca.issue("renewed", begins=-1))

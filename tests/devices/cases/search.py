@@ -1,6 +1,6 @@
 """Finding and counting devices by expressions."""
 
-from fleet import Fleet
+from fleet_calls import Fleet
 from plant import REGISTRY
 from rest import INVALID_ARGUMENT, PERMISSION_DENIED
 from stage import same, until

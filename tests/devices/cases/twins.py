@@ -5,7 +5,7 @@ import pathlib
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
-from fleet import Fleet
+from fleet_calls import Fleet
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from nodes import TOKEN, cluster
 from plant import REGISTRY

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from certificates import authority
-from fleet import Fleet, with_quotas
+from fleet_calls import Fleet, with_quotas
 from plant import REGISTRY
 from publishers import packet, payload, text
 from stage import HOST, Stage, until

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
-from fleet import Fleet
+from fleet_calls import Fleet
 from nodes import Node
 from plant import REGISTRY, Plant
 from publishers import packet, receive, text
@@ -48,9 +48,11 @@ def waiting(stage: Stage, options: Options) -> Figures:
         for number, device in enumerate(ids[first :: len(publishers)] * COMMANDS_EACH):
             yield message(f"$devices/{device}/commands", COMMAND, number)
 
+    # Checking passwords has taken memory, too.
+    connected = own_bytes(fleet.node)
     count = pump(publishers, commands)
-    loaded, restarted = own_bytes(fleet.node), own_bytes_after_restart(fleet.node)
-    each = [f"{(it - empty) / count - len(COMMAND):.0f}" for it in (restarted, loaded)]
+    loaded, restarted = own_bytes(fleet.node) - connected, own_bytes_after_restart(fleet.node) - empty
+    each = [f"{it / count - len(COMMAND):.0f}" for it in (restarted, loaded)]
     yield f"{count:,} commands: {each[0]} bytes each plus payload; {each[1]} before a restart, with the log", "300"
     delays = []
     for device in ids[:awake]:
