@@ -25,6 +25,7 @@ PLAN = json.load(sys.stdin)
 HOSTILE = '<img src=x onerror="window.ran=1">'
 
 PAGES = ["", *"devices registries brokers messages sessions groups outputs refused cluster access".split()]
+PAGES += ["topics", "certificates", "audit"]
 
 
 def call(verb, path, body=None, token=None):
@@ -59,16 +60,16 @@ def first_message():
         browser.press("Create the registry")
         browser.press("Create the device")
         browser.says("Waiting for the first message of pump-1")
-        command = browser.driver.find_element(By.CSS_SELECTOR, ".command code").text
-        assert f"-p {PLAN['mqtts']} --cafile ca.pem" in command, command
-        command = command.replace("--cafile ca.pem", f"--cafile {PLAN['ca']}")
-        subprocess.run(command, shell=True, check=True)
+        command = browser.wait(lambda: browser.visible(".command code"), "command")[0].text
+        # It failed as pasted, for lack of the CA.
+        with tempfile.TemporaryDirectory() as folder:
+            subprocess.run(command, shell=True, check=True, cwd=folder)
         browser.says("pump-1 has sent its first message.")
         browser.press("Open the device")
         browser.heading("pump-1")
         browser.press("Overview")
         browser.heading("No device is online")
-        browser.open("access")
+        browser.open("audit")
         # The audit log said "create", and not what.
         browser.says("create token")
         assert not browser.complaints()

@@ -18,6 +18,10 @@ fn node() -> &'static Node {
 
 /// Runs a case of `cases.py`.
 fn run(case: &str, node: &Node) {
+    run_of("cases.py", case, node);
+}
+
+fn run_of(file: &str, case: &str, node: &Node) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let plan = json!({
         "url": format!("https://localhost:{}", node.address("api").port()),
@@ -26,7 +30,7 @@ fn run(case: &str, node: &Node) {
         "program": BINARY,
         "mqtts": node.address("mqtts").port(),
     });
-    script::run_python(root, &root.join("tests/console/cases.py"), &[case], &plan);
+    script::run_python(root, &root.join("tests/console").join(file), &[case], &plan);
 }
 
 #[test]
@@ -98,6 +102,21 @@ fn a_group_with_its_members_and_what_waits() {
 #[test]
 fn an_output_with_its_troubles_and_dead_letters() {
     run("output_to_a_hook", &Node::start(BINARY));
+}
+
+#[test]
+fn a_device_is_onboarded_read_configured_and_commanded() {
+    run_of("fleet.py", "life_of_a_device", &Node::start(BINARY));
+}
+
+#[test]
+fn devices_are_imported_selected_exported_and_audited() {
+    run_of("fleet.py", "many_devices", &Node::start(BINARY));
+}
+
+#[test]
+fn charts_and_trees_by_keyboard_in_russian() {
+    run_of("fleet.py", "charts_and_trees", &Node::start(BINARY));
 }
 
 #[test]

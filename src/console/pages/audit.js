@@ -31,7 +31,9 @@ import { link, note } from '../router.js';
 /** @typedef {{token: string, skip: number}} Place A page may begin within an answer. */
 
 const [ROWS, READ_MAX, READS_MAX, FOLDED_SHOWN] = [50, 1000, 200, 10];
-const FILTERS = ['subjectId', 'resourceId', 'eventType', 'since', 'until', 'failed', 'requestId'];
+const FILTERS = ['subjectId', 'resourceId', 'eventType', 'since', 'until', 'failed', 'looks', 'requestId'];
+// Every page of a device leaves some of these.
+const LOOK = /MessageService\.(ReadStored|Follow)$/;
 const START = { token: '', skip: 0 };
 
 /** @param {{query: URLSearchParams, signal: AbortSignal}} page */
@@ -48,7 +50,7 @@ export async function audit({ query, signal }) {
     /** @param {IteratorResult<Found, Found>} step */
     const draw = ({ value: { calls, next, silentNodes }, done }) => {
       const rows = calls.map((call) => (call.node = callRow(call)));
-      fill(list, silent(silentNodes), rows, !rows.length && make('li.soft', t('audit.none')));
+      fill(list, silent(silentNodes), rows, done && !rows.length && make('li.soft', t('audit.none')));
       keepingFocus(() => fill(foot, done ? pager(trail, next, turn) : make('p.hint', t('audit.reading'))));
       if (done) nameDevices(list, both);
       return done;
@@ -72,6 +74,7 @@ export async function audit({ query, signal }) {
   /** @type {(name: string, label: string, more?: object) => HTMLElement} */
   const filter = (name, label, more) => field({ label, name, value: wanted[name], ...more });
   const failed = make('input', { type: 'checkbox', name: 'failed', value: 'true', checked: Boolean(wanted.failed) });
+  const looks = make('input', { type: 'checkbox', name: 'looks', value: 'true', checked: Boolean(wanted.looks) });
   const filters = form(
     { action: t('audit.find'), act },
     filter('subjectId', t('audit.subject'), { placeholder: t('audit.name_or_id') }),
@@ -80,6 +83,7 @@ export async function audit({ query, signal }) {
     filter('since', t('audit.since'), { type: 'datetime-local' }),
     filter('until', t('audit.until'), { type: 'datetime-local' }),
     make('label.check', failed, t('audit.failed')),
+    make('label.check', looks, t('audit.looks')),
   );
   filters.classList.add('filters');
   await show([START]);
@@ -106,7 +110,8 @@ async function* readPage(wanted, { token, skip }, signal) {
   const [since, until] = [wanted.since, wanted.until].map((time) =>
     Date.parse(time) ? new Date(time).toISOString() : '',
   );
-  const filters = { ...wanted, since, until, eventType: eventTypeOf(wanted.eventType) };
+  const filters = { ...wanted, looks: '', since, until, eventType: eventTypeOf(wanted.eventType) };
+  const hidesLooks = !wanted.looks && !wanted.eventType && !wanted.requestId;
   /** @type {Map<unknown, Call>} */
   const calls = new Map();
   for (let reads = 1; ; reads += 1) {
@@ -117,7 +122,7 @@ async function* readPage(wanted, { token, skip }, signal) {
     const found = (next) => ({ calls: [...calls.values()], next, silentNodes: answer.silentNodes });
     let last;
     for (const [at, record] of answer.records.entries()) {
-      if (at < skip) continue;
+      if (at < skip || (hidesLooks && !record.code && LOOK.test(record.eventType))) continue;
       const key = record.requestId && !wanted.requestId ? `${record.subjectId} ${record.requestId}` : record;
       if (!calls.has(key) && calls.size === ROWS) return found({ token, skip: at });
       if (!calls.has(key)) calls.set(key, { first: [], deeds: new Map(), count: 0, failed: 0 });

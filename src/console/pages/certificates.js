@@ -32,6 +32,7 @@ const COLUMNS = [
     kind: 'main',
     cell: ({ entityType, entityId, entityName, onboarded }) => [
       make('a', { href: pageOf(entityType, entityId) }, entityName || entityId),
+      ' ',
       onboarded && make('span.label', t('certificate.onboarded')),
     ],
   },

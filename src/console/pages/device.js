@@ -45,10 +45,12 @@ export async function devicePage({ id, signal }) {
     section(waitingFor(id, signal)),
     ...(mayEdit() ? [lastValues, twinCard, commandsCard] : []).map((card) => section(card(device, signal))),
   ]);
+  const send = contents.at(-1)?.querySelector('button[name=send]');
   const actions =
     mayEdit() &&
     make(
       'div.actions',
+      send && make('button.button.primary', { onclick: () => send.click() }, t('command.send')),
       make('button.button', { onclick: () => publish('device', device, registry) }, t('publish')),
       make('button.button', { onclick: () => edit('device', device) }, t('edit')),
       turn.button,

@@ -62,8 +62,8 @@ export async function spacePage(kind, { id, signal }) {
     historyCharts({ spaceId: id, hasDevices: isRegistry }, signal),
     make(
       'div.columns.main',
-      make('div', special, authorities, persistent, mailbox, refusals, log),
-      make('div', about(kind, entity), access),
+      make('div', special, authorities, persistent, log),
+      make('div', about(kind, entity), access, mailbox, refusals),
     ),
   );
 }

@@ -34,7 +34,7 @@ export async function topics({ query, signal }) {
     note('topics', { space, below: root });
     const tree = new StoredTree(space, signal);
     fill(place, tree.node);
-    await tree.begin(root);
+    await tree.begin(await withDeviceId(root, space, signal));
   };
   const below = make('input', {
     type: 'text',
@@ -55,10 +55,24 @@ export async function topics({ query, signal }) {
   const controls = form(
     { action: t('messages.watch'), inline: true, act: show },
     field({ label: t('messages.space'), name: 'space', control: select }),
-    field({ label: t('topics.below'), name: 'below', control: below }),
+    field({ label: t('topics.below'), name: 'below', control: below, hint: t('topics.below_hint') }),
   );
   await show({ space: first.id, below: below.value });
   return make('section', heading, make('p.lead', t('topics.lead')), controls, place);
+}
+
+/**
+ * A topic in which a device may have been called by its name.
+ * @param {string} topic
+ * @param {string} registryId
+ * @param {AbortSignal} signal
+ */
+async function withDeviceId(topic, registryId, signal) {
+  const [first, name, ...rest] = topic.split('/');
+  if (first !== '$devices' || !name) return topic;
+  const where = `device.name == ${JSON.stringify(name)}`;
+  const { devices } = await get('/rookery/v1/devices', { registryId, where }, signal);
+  return [first, devices[0]?.id ?? name, ...rest].join('/');
 }
 
 class StoredTree {
@@ -114,13 +128,21 @@ class StoredTree {
         if (deeper.length && message.topic === nextPageToken) pageToken = `${prefix}${level}/${LAST}`;
       }
     } while (pageToken && rows.length < ROWS && ++reads < READS_MAX);
+    if (prefix === '$devices/') await this.name(rows, titles);
     list.append(...rows);
     if (pageToken) list.append(this.more(() => this.extend(list, prefix, pageToken, branches)));
-    if (prefix === '$devices/')
-      deviceNames([...titles.keys()], this.signal).then((names) =>
-        names.forEach((name, id) => fill(titles.get(id), name, ' ', make('code.soft', id))),
-      );
     return rows;
+  }
+
+  /**
+   * Topics have the ids of devices, and people know their names.
+   * @param {HTMLElement[]} rows
+   * @param {Map<string, HTMLElement>} titles
+   */
+  async name(rows, titles) {
+    const names = await deviceNames([...titles.keys()], this.signal);
+    for (const [id, name] of names) fill(titles.get(id), name, ' ', make('code.soft', id));
+    rows.sort((one, other) => one.textContent.localeCompare(other.textContent, undefined, { numeric: true }));
   }
 
   /** @param {() => Promise<HTMLElement[]>} extend */

@@ -123,7 +123,7 @@ export async function commandsCard({ id }, signal) {
   };
   await read();
   poll(EVERY_S, signal, read);
-  const send = make('button.button.small', { onclick: () => openDialog(t('command.send'), build) }, t('command.send'));
+  const send = make('button.button.small', { onclick: () => openDialog(t('command.send'), build), name: 'send' }, t('command.send'));
   return make('section.card', make('header.head', heading, send), trouble, list);
 }
 

@@ -14,6 +14,7 @@ import { poll } from './poll.js';
 /** @typedef {{key: string, lines: [string, Figure][], factor?: number, isCount?: boolean}} Chart */
 
 const EVERY_S = 10;
+const SPAN_MS_MIN = 120000;
 const CHOICE = 'rookery.range';
 const RANGES_S = new Map([
   ['HOUR', 3600],
@@ -64,7 +65,10 @@ export function historyCharts({ spaceId, hasDevices = true }, signal) {
       nodes.length > 0 && make('p.warning', t('silent_nodes', { nodes: nodes.join(', '), n: nodes.length })),
     );
     const to = Math.max(Date.now(), Date.parse(points.at(-1)?.time) || 0);
-    const span = { from: to - RANGES_S.get(range) * 1000, to, gapMs: stepS * 1500, fromZero: true };
+    const whole = to - RANGES_S.get(range) * 1000;
+    // The first minutes of a new server would be a scribble at the right edge.
+    const young = range === 'HOUR' && Math.min(Date.parse(points[0]?.time), to - SPAN_MS_MIN);
+    const span = { from: Math.max(whole, young || whole), to, gapMs: stepS * 1500, fromZero: true };
     for (const { plot, lines, factor = 1, isCount } of charts) {
       const values = points.map((point) => [Date.parse(point.time), ...lines.map(([, key]) => point[key] * factor)]);
       plot.show({ ...span, isCount, names: lines.map(([name]) => t(name).toLowerCase()), points: values });

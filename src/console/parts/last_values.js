@@ -33,7 +33,7 @@ const COLUMNS = [
   {
     title: t('values.what'),
     kind: 'main',
-    cell: ({ topic, path }) => [path || topic, path && make('span.label', { title: topic }, topic)],
+    cell: ({ topic, path }) => [path || topic, ' ', path && make('span.label', { title: topic }, topic)],
   },
   { title: t('values.value'), kind: 'plain', cell: ({ value }) => make('code', value) },
   {

@@ -121,7 +121,7 @@ function comparison(twin) {
     {
       title: t('twin.key'),
       kind: 'main',
-      cell: (path) => [path, difference.has(path) && make('span.label.warn', t('twin.not_taken'))],
+      cell: (path) => [path, ' ', difference.has(path) && make('span.label.warn', t('twin.not_taken'))],
     },
     { title: t('twin.config'), cell: (path) => value(config, path) },
     { title: t('twin.state'), cell: (path) => value(state, path) },

@@ -1,0 +1,298 @@
+"""Runs a fleet by the console. Called as `cases.py` is, each case on a node of its own."""
+
+import base64
+import contextlib
+import csv
+import datetime
+import json
+import pathlib
+import ssl
+import subprocess
+import sys
+import tempfile
+import urllib.request
+
+from browser import Browser
+from selenium.webdriver.common.keys import Keys
+
+PLAN = json.load(sys.stdin)
+HOSTILE = '<img src=x onerror="window.ran=1">'
+CONTRAST = pathlib.Path(__file__).with_name("contrast.js").read_text(encoding="utf-8")
+# No floating-point number has these digits.
+SERIAL = "12345678901234567891"
+
+
+def call(verb, path, body=None):
+    """The API without the page, to prepare and to look."""
+    data = None if body is None else json.dumps(body).encode()
+    request = urllib.request.Request(
+        PLAN["url"] + path, data, {"authorization": f"Bearer {PLAN['token']}"}, method=verb
+    )
+    with urllib.request.urlopen(request, context=ssl.create_default_context(cafile=PLAN["ca"])) as answer:
+        return json.load(answer)
+
+
+def rows(browser, selector="tbody tr"):
+    """In one step, because live tables are drawn anew."""
+    code = (
+        "return [...document.querySelectorAll(arguments[0])].map((row) => row.innerText.split(/\\s+/).join(' ').trim())"
+    )
+    return browser.script(code, selector)
+
+
+def has_row(browser, beginning, selector="tbody tr"):
+    browser.wait(lambda: any(row.startswith(beginning) for row in rows(browser, selector)), f"row {beginning!r}")
+
+
+def submit(browser, action):
+    browser.named("dialog button", action, lambda button: button.click())
+
+
+def closed(browser):
+    browser.wait(lambda: not browser.visible("dialog"), "end of the dialog")
+
+
+def downloaded(browser, path):
+    browser.wait(lambda: path.exists() and path.stat().st_size, path.name)
+    return path
+
+
+def looks_right(browser):
+    assert not browser.script("return window.ran || document.querySelector('img[src=x]')")
+    assert browser.script("return document.documentElement.scrollWidth <= innerWidth")
+    assert not (found := browser.script(CONTRAST)), found
+
+
+@contextlib.contextmanager
+def console(language="en", width=1280):
+    """A browser that is signed in, and the folder of its downloads."""
+    with tempfile.TemporaryDirectory() as folder, Browser(PLAN["url"], language, width) as browser:
+        browser.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": folder})
+        browser.driver.get(browser.url)
+        browser.script("sessionStorage.setItem('rookery.token', arguments[0])", PLAN["token"])
+        browser.driver.get("about:blank")
+        yield browser, pathlib.Path(folder)
+
+
+def certify(folder, name, *more):
+    key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-keyout", f"{name}.key"]
+    words = ["openssl", "req", "-x509", *key, "-subj", f"/CN={name}", "-out", f"{name}.pem", *more]
+    subprocess.run(words, cwd=folder, check=True, capture_output=True)
+
+
+def life_of_a_device():
+    """By the console alone: a device gets in by its CA, shows its temperature, and takes what it missed asleep."""
+    with console() as (browser, folder):
+        certify(folder, "factory")
+        leaf = ["-CA", "factory.pem", "-CAkey", "factory.key", "-addext", "basicConstraints=critical,CA:FALSE"]
+        certify(folder, "sensor-1", "-days", "3", *leaf)
+
+        def device(program, topic, *more):
+            server = ["-h", "localhost", "-p", str(PLAN["mqtts"]), "--cafile", "rookery-ca.pem"]
+            login = ["--cert", "sensor-1.pem", "--key", "sensor-1.key", "-q", "1", "-t", f"$me/device/{topic}"]
+            words = [f"mosquitto_{program}", *server, *login, *more]
+            return subprocess.run(words, cwd=folder, check=False, capture_output=True, text=True, timeout=60)
+
+        browser.open()
+        browser.press("Create the registry")
+        browser.click(".other-way a")
+        browser.press("Download the server’s CA")
+        downloaded(browser, folder / "rookery-ca.pem")
+        browser.press("Add an authority")
+        browser.write("Certificate", (folder / "factory.pem").read_text())
+        submit(browser, "Add")
+        browser.says("CN=factory")
+        assert device("pub", "state", "-m", "{}").returncode != 0
+        browser.press("Refused clients")
+        browser.says("refused-not-listed")
+        browser.press("List the device")
+        submit(browser, "List the device")
+        closed(browser)
+        assert device("pub", "state", "-m", '{"interval": 60}').returncode == 0
+
+        browser.press("Overview")
+        browser.says("Certificates that end within 30 days")
+        browser.press("sensor-1")
+        browser.heading("sensor-1")
+        browser.says("ends in 2 days")
+        event = json.dumps({"temperature": 21.5, "note": HOSTILE})
+        # The view begins a moment after the page, and events are not stored.
+        browser.wait(lambda: device("pub", "events", "-m", event) and browser.visible(".numbers"), "plot")
+        has_row(browser, "temperature events 21.5")
+        browser.says("temperature (events): 21.5")
+        browser.says(HOSTILE)
+
+        browser.press("Change the config")
+        browser.write("config", f'{{"interval": 30, "serial": {SERIAL}}}')
+        submit(browser, "Save")
+        has_row(browser, "interval not taken yet 30 60")
+        has_row(browser, f"serial not taken yet {SERIAL}")
+        closed(browser)
+        for payload in ("never", "reboot"):
+            browser.press("Send a command")
+            browser.write("Content", payload)
+            browser.named("dialog input", "Expect a reply").click()
+            submit(browser, "Send")
+            has_row(browser, f"waiting {payload}", ".commands li")
+            if payload == "never":
+                browser.press("Cancel it")
+                has_row(browser, "canceled never", ".commands li")
+
+        config = device("sub", "config", "-C", "1").stdout
+        assert json.loads(config) == {"interval": 30, "serial": int(SERIAL)}, config
+        device("pub", "state", "-m", config)
+        browser.wait(lambda: rows(browser, ".twin .title .label") == ["in sync"], "twin in sync")
+        topic, payload = device("sub", "commands/#", "-C", "1", "-v").stdout.split()
+        assert payload == "reboot"
+        device("pub", f"events/replies/{topic.rsplit('/', 1)[1]}", "-m", HOSTILE)
+        has_row(browser, "succeeded reboot", ".commands li")
+        assert rows(browser, ".reply") == [f"Reply: {HOSTILE}"]
+        looks_right(browser)
+
+        browser.press("Switch off")
+        submit(browser, "Switch off")
+        browser.named("button", "Switch on")
+        assert device("pub", "events", "-m", "1").returncode != 0
+        assert not browser.complaints()
+
+
+def many_devices():
+    """A spreadsheet's file comes in, a selection is changed, formulas leave as text, and the log has it all."""
+    with console() as (browser, folder):
+        # JSON is YAML.
+        meters = [{"name": f"meter-{number}", "labels": {"role": "meter"}} for number in range(1, 61)]
+        (folder / "fleet.yaml").write_text(json.dumps({"registries": [{"name": "plant", "devices": meters}]}))
+        data = pathlib.Path(PLAN["ca"]).parents[1]
+        access = ["--endpoint", PLAN["url"].removeprefix("https://"), "--data-dir", data]
+        subprocess.run([PLAN["program"], "apply", "-f", folder / "fleet.yaml", *access], check=True)
+
+        browser.open("devices")
+        assert [row.split()[0] for row in rows(browser)[:3]] == ["meter-1", "meter-2", "meter-3"]
+        browser.press("Name")
+        has_row(browser, "meter-60", "tbody tr:first-child")
+        browser.press("Import")
+        (folder / "wrong.csv").write_text('name,description\npump-1,"two\nlines"\na pump,\npump-1,\n')
+        browser.named("input", "CSV file").send_keys(str(folder / "wrong.csv"))
+        browser.says("Line 4: “a pump” is no name")
+        browser.says("Line 5: pump-1 is already on line 2.")
+        table = 'Name;Description;label.role\r\npump-1;"=1+1; ""зал""";pump\r\npump-2;@SUM(A1);pump\r\nmeter-1;;\r\n'
+        (folder / "right.csv").write_text(table, encoding="utf-16", newline="")
+        browser.named("input", "CSV file").send_keys(str(folder / "right.csv"))
+        browser.says("3 devices are in the file.")
+        submit(browser, "Create the devices")
+        browser.says("Done: 2. Failed: 1.")
+        browser.says("Line 4: meter-1")
+        submit(browser, "Download the passwords")
+        read = lambda name: list(csv.DictReader(downloaded(browser, folder / name).open(encoding="utf-8-sig")))
+        made, _ = read("passwords.csv")
+        login = ["-h", "localhost", "-p", str(PLAN["mqtts"]), "--cafile", PLAN["ca"], "-u", made["login"]]
+        subprocess.run(["mosquitto_pub", *login, "-P", made["password"], "-t", "$me/device/events", "-n"], check=True)
+        submit(browser, "Done")
+
+        browser.press("Search and count by expression")
+        browser.write("Condition", "device.labels.role ==" + Keys.ENTER)
+        browser.wait(lambda: browser.visible(".failure"), "mistake of the expression")
+        browser.write("Count by", "device.labels.role")
+        browser.write("Condition", 'device.name != "meter-7"' + Keys.ENTER)
+        browser.wait(lambda: rows(browser, ".tally li") == ["meter 59", "pump 2"], "counts")
+        browser.press("Export")
+        exported = {row["name"]: row["description"] for row in read("devices.csv")}
+        assert (len(exported), exported["pump-1"], exported["pump-2"]) == (61, '\'=1+1; "зал"', "'@SUM(A1)"), exported
+
+        browser.named("input", "Select pump-1", lambda box: box.send_keys(Keys.SPACE))
+        browser.named("button", "Select all 61", lambda button: button.send_keys(Keys.ENTER))
+        browser.says("61 selected")
+        browser.named("button", "Set a label", lambda button: button.send_keys(Keys.ENTER))
+        browser.named("input", "Label")
+        browser.driver.switch_to.active_element.send_keys("site", Keys.TAB, "riga", Keys.ENTER)
+        browser.says("Done: 61.")
+        browser.driver.switch_to.active_element.send_keys(Keys.ENTER)
+        closed(browser)
+        assert call("GET", "/rookery/v1/devices?search=site%3Driga%20role%3Dmeter")["total"] == 59
+
+        # The server takes no such label today; the page must not rely on it.
+        browser.script(
+            """const [real, label] = [fetch, JSON.stringify(arguments[0])];
+            window.fetch = async (...request) => {
+                const answer = await real(...request);
+                return new Response((await answer.text()).replaceAll('"riga"', label), answer);
+            };""",
+            HOSTILE,
+        )
+        browser.write("Count by", "device.labels.site" + Keys.ENTER)
+        has_row(browser, f"{HOSTILE} 61", ".tally li")
+        browser.says(f"site={HOSTILE}")
+        looks_right(browser)
+
+        browser.press("Audit log")
+        browser.says("Page 1")
+        assert len(rows(browser, ".log > li")) == 50
+        browser.press("Next")
+        browser.says("changes in one call: create device × 60")
+        browser.write("Object", "pump-2")
+        browser.write("Action", "create device" + Keys.ENTER)
+        browser.wait(lambda: len(rows(browser, ".log > li")) == 1, "one record")
+        browser.says("create device pump-2")
+
+
+def charts_and_trees():
+    """On a narrow screen: charts are read by keyboard and keep their gaps, and topics are walked and deleted."""
+    broker = call("POST", "/iot-broker/v1/brokers", {"folderId": "default", "name": "home"})["response"]
+
+    def publish(topic, text):
+        message = {"topic": topic, "payload": base64.b64encode(text.encode()).decode(), "retain": True}
+        call("POST", "/rookery/v1/messages:publish", {"entityId": broker["id"], "message": message})
+
+    # More than one answer holds, so that the branch behind it is only found by passing over this one.
+    for number in range(105):
+        publish(f"hall/{number:03}", "on")
+    publish("yard/gate", HOSTILE)
+    now = datetime.datetime.now(datetime.UTC)
+    figures = {"devices": 9, "devicesOnline": 7, "backlog": 0, "refusalsPerSecond": 0}
+    points = [
+        {"time": (now - datetime.timedelta(minutes=ago)).isoformat(), "messagesPerSecond": ago + 0.5, **figures}
+        for ago in (30, 29, 2, 1)
+    ]
+    # A day cannot be waited for.
+    day = """const [real, day] = [fetch, arguments[0]];
+        window.fetch = (path, ...rest) => (path.includes('range=DAY') ? Response.json(day) : real(path, ...rest));"""
+    with console("ru", 400) as (browser, _):
+        keys = lambda *pressed: browser.driver.switch_to.active_element.send_keys(*pressed)
+        browser.open()
+        browser.script(day, {"stepS": 60, "points": points, "silentNodes": []})
+        browser.named("input", "Час").send_keys(Keys.RIGHT)
+        browser.says("на связи: 7")
+        chart = browser.named(".area", "Сообщения")
+        chart.send_keys(Keys.HOME, Keys.RIGHT)
+        assert chart.get_attribute("aria-valuetext").startswith("в секунду: 29,5")
+        assert browser.script("return arguments[0].querySelector('.line').getAttribute('d')", chart).count("M") == 2
+        looks_right(browser)
+
+        browser.open(f"topics?space={broker['id']}")
+        browser.named("summary", "yard").send_keys(Keys.ENTER)
+        browser.says(HOSTILE)
+        keys(Keys.TAB, Keys.ENTER)
+        assert browser.wait(lambda: rows(browser, ".payload"), "payload") == [HOSTILE]
+        browser.named("summary", "hall").send_keys(Keys.ENTER)
+        browser.named("button", "Показать ещё").send_keys(Keys.ENTER)
+        has_row(browser, "104", ".leaf")
+        looks_right(browser)
+        browser.press("Удалить всё внутри hall/")
+        submit(browser, "Удалить")
+        closed(browser)
+        left = call("GET", f"/rookery/v1/messages?spaceId={broker['id']}")["messages"]
+        assert [message["topic"] for message in left] == ["yard/gate"]
+
+        publish("yard/air", '{"t": 20.5}')
+        browser.open(f"messages?space={broker['id']}")
+        browser.named("input", "Список").send_keys(Keys.RIGHT)
+        has_row(browser, "air", ".leaf")
+        publish("yard/air", '{"t": 22}')
+        browser.click(".leaf")
+        browser.says("было 20.5 (+1.5)")
+        browser.says("t: 22")
+        looks_right(browser)
+        assert not browser.complaints()
+
+
+{case.__name__: case for case in (life_of_a_device, many_devices, charts_and_trees)}[sys.argv[1]]()
