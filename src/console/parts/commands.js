@@ -123,7 +123,11 @@ export async function commandsCard({ id }, signal) {
   };
   await read();
   poll(EVERY_S, signal, read);
-  const send = make('button.button.small', { onclick: () => openDialog(t('command.send'), build), name: 'send' }, t('command.send'));
+  const send = make(
+    'button.button.small',
+    { onclick: () => openDialog(t('command.send'), build), name: 'send' },
+    t('command.send'),
+  );
   return make('section.card', make('header.head', heading, send), trouble, list);
 }
 
