@@ -345,7 +345,7 @@ fn refused_onboarding(refusal: Refusal) -> Option<(&'static str, &'static str)> 
         ),
         Refusal::NameTaken => (
             "the device with the name in its certificate has or had another credential",
-            "Give it a certificate that begins later than its last one, or add this one to the device.",
+            "Give it a certificate that begins later than its last one. Add this one only if you know who has it.",
         ),
         Refusal::Blocked => (
             "a device with the name in its certificate was deleted",
