@@ -4,12 +4,14 @@
 mod answers;
 mod backups;
 mod credentials;
+mod devices;
 mod directories;
 mod groups;
 mod imports;
 mod kubernetes;
 mod log_readers;
 mod messages;
+mod onboarding;
 mod operators;
 mod parallel;
 mod queue_backups;

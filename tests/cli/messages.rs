@@ -62,7 +62,7 @@ impl Pair {
 }
 
 /// Starts a command and waits until it says that messages may come.
-fn listening(mut command: Command, expected: &str) -> Child {
+pub fn listening(mut command: Command, expected: &str) -> Child {
     let mut child =
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the program starts");
     janitor::guard(child.id());
@@ -74,7 +74,7 @@ fn listening(mut command: Command, expected: &str) -> Child {
 }
 
 /// What a subscriber printed until it ended.
-fn printed(mut child: Child) -> String {
+pub fn printed(mut child: Child) -> String {
     let mut output = Vec::new();
     let mut stdout = child.stdout.take().expect("standard output was asked for");
     stdout.read_to_end(&mut output).expect("standard output can be read");

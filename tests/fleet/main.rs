@@ -4,6 +4,7 @@ mod files;
 mod gateways;
 mod imports;
 mod moves;
+mod onboarding;
 mod presence;
 mod prune;
 mod recipes;

@@ -32,7 +32,7 @@ pub enum MessageCommand {
         #[command(flatten)]
         confirmed: Confirmed,
     },
-    /// Print the messages of a registry or broker, or those sent to a device, as they come, from all nodes, until interrupted
+    /// Print the messages of a registry or broker, or those to a device, as they come from all nodes, until interrupted
     #[command(after_help = "Examples:\n  rookery message follow plant-7 -t '$devices/+/events/#'\n  \
         rookery message follow pump-1 --details\n\n\
         The view of a device reads as that device, but the device does not count as online, and no command as received.\n\
