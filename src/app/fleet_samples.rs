@@ -9,7 +9,9 @@ use rookery_engine::observe::metrics::{Family, FamilySource, Sample, SampleValue
 
 use super::history::{HistoryRecorder, SpaceBacklogs};
 use super::parts::ListenerParts;
-use super::samples::SPACES_MAX;
+
+/// Series of more registries and brokers than this are left out: a scrape must stay small.
+pub const SPACES_MAX: usize = 10_000;
 
 /// Names and help of the metrics of a registry, in the order of [`values`].
 const OF_REGISTRIES: [(&str, &str); 6] = [

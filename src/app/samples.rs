@@ -156,7 +156,7 @@ fn traffic(environment: &Environment) -> Vec<Family> {
     let mut spaces = environment.spaces.all();
     // Sorted, so that every scrape keeps the same ones.
     spaces.sort_unstable_by(|one, other| one.id.as_str().cmp(other.id.as_str()));
-    for space in spaces.iter().take(SPACES_MAX) {
+    for space in spaces.iter().take(fleet_samples::SPACES_MAX) {
         let (first, label, id) = match &space.id {
             SpaceId::Registry(id) => (0, "registry", id.as_str()),
             SpaceId::Broker(id) => (1, "broker", id.as_str()),
@@ -168,9 +168,6 @@ fn traffic(environment: &Environment) -> Vec<Family> {
     }
     families.into()
 }
-
-/// Series of more registries and brokers than this are left out: a scrape must stay small.
-pub const SPACES_MAX: usize = 10_000;
 
 /// How a number of a space is read.
 type Reading = fn(&Traffic) -> SampleValue;

@@ -12,7 +12,7 @@ use serde_json::{Map, Value as Json};
 use tokio::time::{Instant, timeout_at};
 
 use super::DemoError;
-use super::story::{Incoming, WAIT_MAX, acknowledge, open, publish_packet, subscribe_packet};
+use super::story::{Incoming, WAIT_MAX, acknowledge, now, open, publish_packet, subscribe_packet};
 
 const CONFIG: &str = "$me/device/config";
 const COMMANDS: &str = "$me/device/commands/";
@@ -117,13 +117,13 @@ impl<'memory> AwakeDevice<'memory> {
 
     /// Acts upon messages until none has come for `quiet`, and disconnects.
     pub async fn fall_asleep(mut self, quiet: Duration) -> Result<(), DemoError> {
-        while self.react(Instant::now() + quiet).await?.is_some() {}
+        while self.react(now() + quiet).await?.is_some() {}
         Ok(self.session.close().await?)
     }
 
     async fn next_message(&mut self, deadline: Instant) -> Result<Option<Incoming>, DemoError> {
-        while self.inbox.is_empty() && Instant::now() < deadline {
-            let ping_at = Instant::now() + self.session.ping_interval();
+        while self.inbox.is_empty() && now() < deadline {
+            let ping_at = now() + self.session.ping_interval();
             match timeout_at(deadline.min(ping_at), self.receive()).await {
                 Ok(received) => _ = received?,
                 Err(_) if ping_at < deadline => {
@@ -140,7 +140,7 @@ impl<'memory> AwakeDevice<'memory> {
     /// Sends a packet and waits for its answer, which is the next packet that is no message.
     async fn exchange(&mut self, packet: &[u8], answer: &'static str) -> Result<(), DemoError> {
         self.session.send(packet).await?;
-        let deadline = Instant::now() + WAIT_MAX;
+        let deadline = now() + WAIT_MAX;
         let late = |_| DemoError::NotDelivered(answer, WAIT_MAX.as_secs());
         while timeout_at(deadline, self.receive()).await.map_err(late)?? {}
         Ok(())

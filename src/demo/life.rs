@@ -11,12 +11,12 @@ use rookery_cli::arguments::mqtt::MqttConnection;
 use rookery_cli::client::Client;
 use rookery_engine::verify::generate;
 use serde_json::json;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{sleep, timeout_at};
 
 use super::DemoError;
 use super::device::{AwakeDevice, DeviceMemory};
 use super::fleet::{DemoFleet, self_signed};
-use super::story::{Incoming, acknowledge, certificate, login, open, publish, subscribe};
+use super::story::{Incoming, acknowledge, certificate, login, now, open, publish, subscribe};
 
 /// Name, area, what it measures, and around which value.
 const SENSORS: [(&str, &str, &str, f64); 8] = [
@@ -107,7 +107,7 @@ async fn measure(
     let mut sensor = AwakeDevice::wake(client, connection, memory).await?;
     let usual_temperature = if measures == "temperature" { around } else { 18.0 + f64::from(number) };
     for step in 0_u32.. {
-        let (payload, began) = (format!("{{\"{measures}\": {:.1}}}", wander(around, step)), Instant::now());
+        let (payload, began) = (format!("{{\"{measures}\": {:.1}}}", wander(around, step)), now());
         sensor.publish(&format!("$me/device/events/{measures}"), &payload).await?;
         sensor.memory.temperature = wander(usual_temperature, step);
         if step.is_multiple_of(VALUES_PER_STATE) {
@@ -149,7 +149,7 @@ async fn archive(client: &ClientArguments, mqtts: SocketAddr, fleet: &DemoFleet)
         if is_first {
             subscribe(&mut session, "$devices/+/events/#").await?;
         }
-        let deadline = Instant::now() + connected;
+        let deadline = now() + connected;
         while let Ok(message) = timeout_at(deadline, session.receive(|packet| Incoming::of(&packet))).await {
             if let Some(message) = message? {
                 acknowledge(&mut session, &message).await?;

@@ -10,11 +10,11 @@ use prost_reflect::{DynamicMessage, Value};
 use rookery_cli::arguments::ClientArguments;
 use rookery_cli::client::Client;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::device::{AwakeDevice, DeviceMemory};
 use super::fleet::{DemoFleet, text_of};
-use super::story::{WAIT_MAX, login};
+use super::story::{WAIT_MAX, login, now};
 use super::{DemoError, say};
 
 const COMMANDS: &str = "rookery.devices.v1.CommandService";
@@ -53,7 +53,7 @@ pub async fn tell(
 
     let mut sprinkler = AwakeDevice::wake(client, &connection, &mut memory).await?;
     say("  sprinkler    woke up")?;
-    let deadline = Instant::now() + WAIT_MAX;
+    let deadline = now() + WAIT_MAX;
     for _ in ["config", "command"] {
         let late = DemoError::NotDelivered("what waited for the sprinkler", WAIT_MAX.as_secs());
         let reaction = sprinkler.react(deadline).await?.ok_or(late)?;
@@ -100,8 +100,8 @@ fn expect(what: &'static str, found: &str, expected: &'static str) -> Result<(),
 
 /// Waits until a chart of the registry has the story's messages.
 async fn show_history(api: &mut Client, fleet: &DemoFleet) -> Result<(), DemoError> {
-    let deadline = Instant::now() + WAIT_MAX;
-    while Instant::now() < deadline {
+    let deadline = now() + WAIT_MAX;
+    while now() < deadline {
         let history = api.call(HISTORY, "GetHistory", json!({ "space_id": fleet.registry })).await?;
         let points = history.get_field_by_name("points");
         let points = points.as_deref().and_then(Value::as_list).unwrap_or_default();

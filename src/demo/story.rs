@@ -9,10 +9,12 @@ use rookery_cli::arguments::ClientArguments;
 use rookery_cli::arguments::mqtt::MqttConnection;
 use rookery_cli::error::CliError;
 use rookery_cli::mqtt::connection::{MqttSession, failed};
+use rookery_engine::clock;
 use rookery_engine::mqtt::client_side::{ServerPacket, encode_puback, encode_publish, encode_subscribe};
 use rookery_engine::mqtt::packet::publish::PublishRef;
 use rookery_engine::mqtt::packet::subscribe::{SubscribeOptions, SubscribeRequest};
 use rookery_engine::mqtt::qos::{PacketIdentifier, QoS};
+use tokio::time::Instant;
 
 use super::fleet::DemoFleet;
 use super::{DemoError, say};
@@ -49,6 +51,11 @@ pub async fn tell(client: &ClientArguments, mqtts: SocketAddr, fleet: &DemoFleet
         session.close().await?;
     }
     Ok(())
+}
+
+/// The time from which deadlines are counted.
+pub fn now() -> Instant {
+    clock::monotonic().into()
 }
 
 /// A client with a password.

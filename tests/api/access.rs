@@ -127,7 +127,8 @@ fn a_contractor_changes_one_folder_and_learns_nothing_of_others() {
         let (channel, bearer) = contractor.parts();
         let request = admin::GetCallerRequest {};
         let caller = AccessServiceClient::with_interceptor(channel, bearer).get_caller(request).await;
-        assert_eq!(caller.expect("everybody may").into_inner().token, Some(made));
+        let caller = caller.expect("everybody may").into_inner().token;
+        assert_eq!(caller.map(|token| admin::Token { last_used_at: None, ..token }), Some(made));
     });
 }
 

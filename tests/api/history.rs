@@ -101,7 +101,8 @@ fn a_token_of_one_folder_learns_no_count_of_another() {
         }
         assert_eq!(code(history(&viewer, foreign.id(), Range::Hour).await), Code::NotFound);
         let (_, publisher) = plants.token("history-publisher", &[Role::DeviceWriter]).await;
-        assert_eq!(code(history(&publisher, "", Range::Hour).await), Code::PermissionDenied);
+        assert_eq!(code(history(&publisher, own.id(), Range::Hour).await), Code::PermissionDenied);
+        assert!(hour(&publisher, "").await.iter().all(|it| it.devices == 0.0), "it may read nothing");
         assert_eq!(code(history(api, plants.devices[0].id(), Range::Hour).await), Code::NotFound);
         assert_eq!(code(history(api, "", 9).await), Code::InvalidArgument);
     });

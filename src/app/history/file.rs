@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 use smol_str::SmolStr;
 
 use super::ledger::{Curves, Ledger, RANGES, SPACES_MAX};
-use super::ring::{Curve, Figures, Ring, RingStep};
+use super::ring::{Figures, Ring, RingCurve, RingStep};
 
 /// Its number changes with the layout, and with the length of a step.
 const MAGIC: &[u8] = b"rookery history 1\n";
@@ -85,7 +85,7 @@ pub fn encode(ledger: &Ledger) -> Vec<u8> {
 }
 
 fn put_curves(content: &mut Vec<u8>, curves: &Curves) {
-    for Curve(points) in curves {
+    for RingCurve(points) in curves {
         content.put_u32(points.len() as u32);
         for (number, figures) in points {
             let Figures { devices, devices_online, backlog, messages_per_second, refusals_per_second } =
@@ -121,7 +121,7 @@ fn length(rest: &mut &[u8], max: usize) -> Option<usize> {
 
 fn curves(rest: &mut &[u8]) -> Option<Curves> {
     let mut curves = Curves::default();
-    for (Curve(points), (_, steps_max)) in curves.iter_mut().zip(RANGES) {
+    for (RingCurve(points), (_, steps_max)) in curves.iter_mut().zip(RANGES) {
         // One point may be older than the oldest step.
         let count = length(rest, steps_max + 1)?;
         points.reserve_exact(count);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use rookery_proto::rookery::fleet::v1::get_history_request::Range;
 use smol_str::SmolStr;
 
-use super::ring::{Curve, Figures, Ring, RingStep};
+use super::ring::{Figures, Ring, RingCurve, RingStep};
 use crate::api::grpc::history::{NodeStep, step_s};
 
 /// The ranges, each with the number of its steps.
@@ -17,7 +17,7 @@ pub const RANGES: [(Range, usize); 3] = [(Range::Hour, 360), (Range::Day, 288), 
 pub const SPACES_MAX: usize = 2000;
 
 /// A curve for each of [`RANGES`].
-pub type Curves = [Curve; RANGES.len()];
+pub type Curves = [RingCurve; RANGES.len()];
 
 /// The time between two samples.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -77,7 +77,7 @@ impl Ledger {
     /// The steps of the range that ends at `now_s`, oldest first: the sums over `spaces`, or without them the totals.
     pub fn read(&self, range: Range, now_s: u64, spaces: Option<&[String]>) -> Vec<NodeStep> {
         let index = RANGES.iter().position(|(known, _)| *known == range).unwrap_or_default();
-        let curves: Vec<&Curve> = match spaces {
+        let curves: Vec<&RingCurve> = match spaces {
             Some(ids) => ids.iter().filter_map(|id| Some(&self.spaces.get(id.as_str())?[index])).collect(),
             None => vec![&self.total[index]],
         };
@@ -99,7 +99,7 @@ fn number_at(at_s: u64, range: Range) -> u32 {
     u32::try_from(at_s / u64::from(step_s(range))).unwrap_or(u32::MAX)
 }
 
-fn sum(step: &RingStep, range: Range, curves: &[&Curve]) -> NodeStep {
+fn sum(step: &RingStep, range: Range, curves: &[&RingCurve]) -> NodeStep {
     let mut sums = NodeStep {
         begins_s: u64::from(step.number) * u64::from(step_s(range)),
         recorded_ms: step.recorded_ms,

@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, spawn_blocking};
 
 use self::ledger::Ledger;
-use self::sampler::Sampler;
+use self::sampler::HistorySampler;
 pub use self::sampler::SpaceBacklogs;
 use super::disk;
 use super::usage::ProcessUsage;
@@ -51,7 +51,7 @@ pub struct HistoryRecorder {
     path: PathBuf,
     status: watch::Receiver<NodeStatus>,
     /// Locked before `ledger`.
-    sampler: Mutex<Sampler>,
+    sampler: Mutex<HistorySampler>,
     ledger: Mutex<Ledger>,
     /// Held while the file is written, and before `ledger`.
     saving: Mutex<()>,
@@ -71,7 +71,7 @@ impl HistoryRecorder {
         Self {
             path,
             status: store.status(),
-            sampler: Mutex::new(Sampler::new(environment, store.queues())),
+            sampler: Mutex::new(HistorySampler::new(environment, store.queues())),
             ledger: Mutex::new(ledger),
             saving: Mutex::default(),
             has_failed_to_save: AtomicBool::new(false),

@@ -1,7 +1,7 @@
 //! Averages over the steps of one range.
 //!
-//! A [`Ring`] says in which steps the node has recorded, and for how long. Each [`Curve`] beside it has a point only
-//! where its figures change, so a registry at rest costs one point however long it rests.
+//! A [`Ring`] says in which steps the node has recorded, and for how long. Each [`RingCurve`] beside it has a point
+//! only where its figures change, so a registry at rest costs one point however long it rests.
 
 use std::collections::VecDeque;
 
@@ -79,9 +79,9 @@ impl Ring {
 
 /// Numbers of steps, rising, each with the figures that hold from there on. Before the first all figures are 0.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Curve(pub VecDeque<(u32, Figures)>);
+pub struct RingCurve(pub VecDeque<(u32, Figures)>);
 
-impl Curve {
+impl RingCurve {
     /// Takes a sample into the average of its step. A curve must be given every sample that its ring is.
     pub fn add(&mut self, entry: RingEntry, sample: Figures) {
         while self.0.pop_back_if(|(number, _)| *number > entry.number).is_some() {}
@@ -133,7 +133,7 @@ mod tests {
     const STEPS_MAX: usize = 4;
 
     #[derive(Default)]
-    struct Chart(Ring, Curve);
+    struct Chart(Ring, RingCurve);
 
     impl Chart {
         fn add(&mut self, number: u32, duration_ms: u32, is_served: bool, value: f32) {
@@ -166,7 +166,7 @@ mod tests {
         assert_eq!(chart.rates(), [96, 97, 98, 99].map(|number| (number, 50_001.0)));
         (100..104).for_each(|number| chart.add(number, 5000, true, 0.0));
         chart.add(103, 5000, true, 0.0);
-        assert_eq!(chart.1, Curve::default());
+        assert_eq!(chart.1, RingCurve::default());
     }
 
     #[test]

@@ -49,7 +49,7 @@ impl Counted {
 }
 
 /// Remembers the counters as of the last sample.
-pub struct Sampler {
+pub struct HistorySampler {
     environment: Arc<Environment>,
     queues: Queues,
     taken_at: Instant,
@@ -57,7 +57,7 @@ pub struct Sampler {
     spaces: HashMap<SpaceId, Counted>,
 }
 
-impl Sampler {
+impl HistorySampler {
     /// For a node that has served no client yet.
     pub fn new(environment: Arc<Environment>, queues: Queues) -> Self {
         Self {
