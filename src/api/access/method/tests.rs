@@ -59,7 +59,7 @@ fn reached_by(method: &Method) -> String {
 /// For each service the letters of the roles, and the methods that they reach. `-`: a role in a folder is no use there.
 const REACHED: &str = "
 rookery.admin.v1.AccessService
-  avdrEA: GetCaller
+  avdrEA: GetCaller GetServerAuthority
 rookery.admin.v1.AuditService
   -: List
 rookery.admin.v1.BackupService
@@ -86,8 +86,21 @@ rookery.admin.v1.SpaceService
   vEA: GetRoutes
 rookery.admin.v1.TokenService
   -: AddKey Create List Revoke
+rookery.devices.v1.AuthorityService
+  -: Add
+  EA: Remove Unblock
+  vEA: List
+rookery.devices.v1.CommandService
+  EA: Cancel Get List Send
+rookery.devices.v1.CredentialService
+  EA: DisableDevice EnableDevice
+  vEA: ListCertificates
+rookery.devices.v1.TwinService
+  EA: Get Update
 rookery.fleet.v1.FleetService
   EA: Apply Export
+rookery.fleet.v1.HistoryService
+  vEA: GetHistory
 rookery.fleet.v1.RetainedService
   EA: SetRetained
   vEA: GetRetained

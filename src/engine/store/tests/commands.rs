@@ -64,7 +64,7 @@ fn what_a_newer_version_wrote_is_refused_and_not_skipped() {
         assert_eq!(read, Ok(limits.clone()), "a release that knows a format reads it and the older ones");
     }
     // A body of a kind that this version does not know reads as none.
-    let unknown_body = Bytes::from_static(&[0x08, 0x01, 0xfa, 0x01, 0x00]);
+    let unknown_body = Bytes::from_static(&[0x08, 0x01, 0xfa, 0x7f, 0x00]);
     assert_eq!(decode_command(unknown_body), Err(WireError::Missing { field: "command body" }));
     let revoke = Command::RevokeToken { id: crate::domain::id::TokenId::new("t") };
     let mut cut = encode_command(&revoke).to_vec();

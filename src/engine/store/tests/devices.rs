@@ -48,16 +48,21 @@ fn mailbox() -> Vec<Command> {
         };
         MailboxChange::send(device(), command)
     };
-    let connection = sample::open_session(1, 100).id;
-    let steps = [
-        MailboxStep::Written(connection),
-        MailboxStep::Skipped(connection),
-        MailboxStep::Acknowledged,
-        MailboxStep::Replied(Bytes::from_static(b"no"), true),
-        MailboxStep::Cancel,
+    let connection = sample::open_session(2, 100).id;
+    let then = |id, step| MailboxChange { step, ..send(id) };
+    let changes = [
+        send(1),
+        then(1, MailboxStep::Skipped(connection)),
+        send(u64::MAX),
+        then(u64::MAX, MailboxStep::Written(connection)),
+        then(u64::MAX, MailboxStep::Acknowledged),
+        then(u64::MAX, MailboxStep::Replied(Bytes::from_static(b"no"), true)),
+        send(2),
+        then(2, MailboxStep::Skipped(connection)),
+        then(2, MailboxStep::Cancel),
+        send(3),
     ];
-    let steps = steps.map(|step| MailboxChange { device: device(), id: CommandId(u64::MAX), at: NOW, step });
-    [send(1), send(u64::MAX)].into_iter().chain(steps).chain([send(2)]).map(Command::ChangeMailbox).collect()
+    changes.map(Command::ChangeMailbox).into()
 }
 
 fn onboarding() -> Vec<Command> {
@@ -68,7 +73,7 @@ fn onboarding() -> Vec<Command> {
         subject_digest: [1; 32],
         key_digest: [2; 32],
         admits_any: true,
-        labels: [("batch".into(), "7".into())].into(),
+        labels: sample::labels(),
         per_minute: 9,
         rested_at: Timestamp::default(),
     };

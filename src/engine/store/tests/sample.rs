@@ -48,7 +48,7 @@ fn password(id: &str) -> NewPassword {
     NewPassword { id: PasswordId::new(id), hash: "$argon2id$v=19$m=8$c2FsdA$aGFzaA".into() }
 }
 
-fn labels() -> Labels {
+pub(super) fn labels() -> Labels {
     Labels::parse([("key", "value"), ("empty", "")]).expect("valid")
 }
 

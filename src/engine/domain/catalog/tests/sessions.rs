@@ -432,7 +432,7 @@ fn a_broker_has_as_many_clients_as_its_quota_allows() {
 }
 
 #[test]
-fn a_token_of_an_editor_opens_sessions_of_registries_and_they_end_with_it() {
+fn a_token_of_an_editor_opens_views_and_they_end_with_it() {
     let mut fixture = fixture();
     let in_folder = |folder: &str| vec![FolderGrant { folder_id: FolderId::new(folder), role: Role::Editor }];
     let tokens = [
@@ -460,16 +460,16 @@ fn a_token_of_an_editor_opens_sessions_of_registries_and_they_end_with_it() {
         let credential = CredentialReference::Token(TokenId::new(token));
         Command::OpenSession(OpenSession { credential, ..open(fixture, id(1, index), entity, "view") })
     };
-    for (token, entity) in [("viewer", "r"), ("foreign", "r"), ("unknown", "r"), ("editor", "d1")] {
+    for (token, entity) in [("viewer", "r"), ("foreign", "r"), ("unknown", "r"), ("viewer", "d1")] {
         let refused = fixture.apply(by(&fixture, token, 1, entity));
         assert_eq!(refused, Err(Rejection::NotAdmitted(NotAdmitted::CredentialRemoved)), "{token} {entity}");
     }
     fixture.open(id(1, 9), "r", "view");
-    for (index, entity) in [(1, "r"), (2, "r"), (3, "b")] {
+    for (index, entity) in [(1, "r"), (2, "r"), (3, "b"), (4, "d1")] {
         fixture.apply(by(&fixture, "editor", index, entity)).expect("allowed");
     }
     fixture.apply(by(&fixture, "contractor", 5, "r")).expect("the registry is in its folder");
-    assert_eq!(fixture.catalog.session_count(), 5, "none takes over from another");
+    assert_eq!(fixture.catalog.session_count(), 6, "none takes over from another");
     assert_eq!(fixture.catalog.online(), (1, 0, 0), "who only looks is not online");
     fixture.apply(Command::RevokeToken { id: TokenId::new("editor") }).expect("allowed");
     let left: Vec<_> = fixture.catalog.all_sessions().map(|session| session.id).collect();
