@@ -55,7 +55,7 @@ use self::arguments::broker::BrokerCommand;
 use self::arguments::cluster::{ClusterCommand, NodeCommand, SessionCommand, SpaceCommand, TopArguments};
 use self::arguments::credential::AllCertificatesCommand;
 use self::arguments::device::DeviceCommand;
-use self::arguments::device_command::MailboxCommand;
+use self::arguments::device_command::MailboxAction;
 use self::arguments::fleet::{ApplyArguments, ExportArguments};
 use self::arguments::group::GroupCommand;
 use self::arguments::import::ImportCommand;
@@ -111,7 +111,7 @@ pub enum CliCommand {
     #[command(subcommand, visible_alias = "twins")]
     Twin(TwinCommand),
     #[command(subcommand, visible_alias = "commands")]
-    Command(MailboxCommand),
+    Command(MailboxAction),
     #[command(subcommand, visible_alias = "certificates")]
     Certificate(AllCertificatesCommand),
     Apply(ApplyArguments),

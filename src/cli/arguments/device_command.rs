@@ -8,7 +8,7 @@ use crate::period;
 
 /// Commands: messages that wait for their device, and have a status
 #[derive(Subcommand, Clone, Debug)]
-pub enum MailboxCommand {
+pub enum MailboxAction {
     /// Send a command. It waits until the device subscribes to its commands, even with a clean session
     #[command(after_help = "Examples:\n  \
         rookery command send pump-1 -m reboot --expires 24h\n  \

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::CommandContext;
 use crate::arguments::Format;
-use crate::arguments::device_command::{CommandToSend, MailboxCommand, NamedCommand};
+use crate::arguments::device_command::{CommandToSend, MailboxAction, NamedCommand};
 use crate::arguments::target::Reference;
 use crate::error::CliError;
 use crate::output::print_object;
@@ -45,17 +45,17 @@ const COLUMNS: &[Column] = &[
 
 impl CommandContext {
     /// Runs one command.
-    pub async fn device_command(&mut self, command: &MailboxCommand) -> Result<(), CliError> {
+    pub async fn device_command(&mut self, command: &MailboxAction) -> Result<(), CliError> {
         match command {
-            MailboxCommand::Send(arguments) => {
+            MailboxAction::Send(arguments) => {
                 let sent = self.send_command(arguments).await?;
                 self.report_command(sent, arguments.wait.wait_s).await
             }
-            MailboxCommand::Get { command, wait } => {
+            MailboxAction::Get { command, wait } => {
                 let found = self.call_for_command("Get", command).await?;
                 self.report_command(found, wait.wait_s).await
             }
-            MailboxCommand::List { device } => {
+            MailboxAction::List { device } => {
                 let id = self.device_id(device).await?;
                 let answer = self.client.call(COMMANDS, "List", DEVICE.by_id(&id)).await?;
                 let commands = entries(&answer, "commands");
@@ -65,7 +65,7 @@ impl CommandContext {
                 });
                 self.print_rows(COLUMNS, rows.collect::<Result<_, _>>()?)
             }
-            MailboxCommand::Cancel(command) => {
+            MailboxAction::Cancel(command) => {
                 let canceled = self.call_for_command("Cancel", command).await?;
                 self.print_command(&canceled)
             }
