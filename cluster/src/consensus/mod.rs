@@ -1,10 +1,11 @@
 //! Leader election, and replication of the log from the leader to its followers.
 //!
-//! The Raft library decides; this module gives it its [`config`], its calls to other nodes ([`raft_client`]) and the
-//! snapshots that arrive ([`snapshot_intake`]), and handles what the library leaves open: [`heard`] (is there a
-//! leader), [`history`] (what a process can rely on after a restart), [`ballot`] (can an election be held) and
-//! [`election`] (when to ask for votes).
+//! The Raft library decides; this module gives it its [`config`], its calls to other nodes ([`raft_client`],
+//! [`append_calls`]) and the snapshots that arrive ([`snapshot_intake`]), and handles what the library leaves open:
+//! [`heard`] (is there a leader), [`history`] (what a process can rely on after a restart), [`ballot`] (can an election
+//! be held) and [`election`] (when to ask for votes).
 
+mod append_calls;
 pub(crate) mod ballot;
 pub(crate) mod config;
 pub(crate) mod election;

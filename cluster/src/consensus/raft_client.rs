@@ -21,6 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::transport::Channel;
 
+use super::append_calls::AppendCalls;
 use crate::entries::convert::{self, ConvertError};
 use crate::entries::raft::{RaftMember, Snapshot, TypeConfig, Vote};
 use crate::transport::{ChannelError, Channels, MESSAGE_BYTES_MAX, Purpose};
@@ -47,6 +48,7 @@ pub(crate) struct RaftClients {
 pub(crate) struct RaftPeer {
     channels: Channels,
     target: u64,
+    appends: AppendCalls,
     /// `None` if the last call to replicate was answered.
     outage: Option<Outage>,
 }
@@ -79,7 +81,7 @@ impl RaftNetworkFactory<TypeConfig> for RaftClients {
     type Network = RaftPeer;
 
     async fn new_client(&mut self, target: u64, _peer: &RaftMember) -> RaftPeer {
-        RaftPeer { channels: self.channels.clone(), target, outage: None }
+        RaftPeer { channels: self.channels.clone(), target, appends: AppendCalls::default(), outage: None }
     }
 }
 
@@ -96,11 +98,11 @@ impl RaftPeer {
     }
 
     async fn append(
-        &self,
+        &mut self,
         request: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<u64>, CallFailure> {
-        let answer = self.client(Purpose::Raft)?.append_entries(convert::append_message(request)).await?;
-        Ok(convert::append_answer(answer.into_inner())?)
+        let answer = self.appends.call(self.client(Purpose::Raft)?, convert::append_message(request)).await?;
+        Ok(convert::append_answer(answer)?)
     }
 
     /// Logs once that a member is unreachable, and once that it is back.

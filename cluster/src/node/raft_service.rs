@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use futures::stream::BoxStream;
+use futures::stream::{self, BoxStream};
 use openraft::ServerState;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use rookery_proto::rookery::cluster::v1 as proto;
@@ -29,6 +29,7 @@ use crate::transport::admission::PeerInfo;
 use crate::transport::authenticated;
 
 /// The service of replication. It exists before the node belongs to a cluster, and outlives its Raft cores.
+#[derive(Clone)]
 pub(crate) struct RaftService {
     node_name: String,
     raft: watch::Receiver<Option<Raft>>,
@@ -58,6 +59,25 @@ impl RaftService {
     fn raft(&self) -> Result<Raft, Status> {
         let raft = self.raft.borrow().clone();
         raft.ok_or_else(|| Status::unavailable("this node does not replicate at the moment"))
+    }
+
+    async fn append(
+        &self,
+        from: u64,
+        request: proto::AppendEntriesRequest,
+    ) -> Result<proto::AppendEntriesResponse, Status> {
+        let request = convert::append_request(request).map_err(|error| invalid(&error))?;
+        own_vote(from, &request.vote)?;
+        self.refuse_contradiction(&request)?;
+        let (of_leader, proof) = (request.vote.is_committed(), history::proof(&request));
+        let answer = self.raft()?.append_entries(request).await.map_err(stopped)?;
+        if of_leader && !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+            self.elections.heard.note();
+        }
+        if let (Some(committed), AppendEntriesResponse::Success) = (proof, &answer) {
+            self.elections.history.prove(committed);
+        }
+        Ok(convert::append_answer_message(&answer))
     }
 
     /// Whether this node can vote for a node whose log ends with `candidate`. Always, once this node is proven.
@@ -105,18 +125,26 @@ impl raft_server::Raft for RaftService {
         request: Request<proto::AppendEntriesRequest>,
     ) -> Result<Response<proto::AppendEntriesResponse>, Status> {
         let from = authenticated(&request)?;
-        let request = convert::append_request(request.into_inner()).map_err(|error| invalid(&error))?;
-        own_vote(from, &request.vote)?;
-        self.refuse_contradiction(&request)?;
-        let (of_leader, proof) = (request.vote.is_committed(), history::proof(&request));
-        let answer = self.raft()?.append_entries(request).await.map_err(stopped)?;
-        if of_leader && !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-            self.elections.heard.note();
-        }
-        if let (Some(committed), AppendEntriesResponse::Success) = (proof, &answer) {
-            self.elections.history.prove(committed);
-        }
-        Ok(Response::new(convert::append_answer_message(&answer)))
+        self.append(from, request.into_inner()).await.map(Response::new)
+    }
+
+    type ReplicateStream = BoxStream<'static, Result<proto::AppendEntriesResponse, Status>>;
+
+    async fn replicate(
+        &self,
+        request: Request<Streaming<proto::AppendEntriesRequest>>,
+    ) -> Result<Response<Self::ReplicateStream>, Status> {
+        let (metadata, extensions, requests) = request.into_parts();
+        let call = Request::from_parts(metadata, extensions, ());
+        authenticated(&call)?;
+        let answers =
+            stream::try_unfold((self.clone(), call, requests), |(service, call, mut requests)| async {
+                let Some(request) = requests.message().await? else { return Ok(None) };
+                // The node may have been removed since the stream began.
+                let answer = service.append(authenticated(&call)?, request).await?;
+                Ok(Some((answer, (service, call, requests))))
+            });
+        Ok(Response::new(Box::pin(answers)))
     }
 
     async fn vote(

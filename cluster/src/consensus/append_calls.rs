@@ -1,0 +1,73 @@
+//! How entries and heartbeats travel to one node: on one stream, as long as they are answered.
+//!
+//! A call of its own for each costs both nodes headers, a task and its wake-ups, and a lone entry needs two of them per
+//! follower: one to replicate it, and one to say that it is committed.
+
+use rookery_proto::rookery::cluster::v1::raft_client::RaftClient;
+use rookery_proto::rookery::cluster::v1::{AppendEntriesRequest, AppendEntriesResponse};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
+use tonic::{Code, Status, Streaming};
+
+/// How the next request is sent.
+#[derive(Default)]
+pub(super) enum AppendCalls {
+    /// By a call of its own. The Raft library makes clients for single questions, and a node may be out of reach.
+    #[default]
+    Single,
+    /// On a new stream: the last one was answered.
+    Answered,
+    /// On this stream, on which nothing is unanswered.
+    Streamed(Box<AppendStream>),
+    /// By calls of their own, to a node of an older release. Its upgrade makes one fail.
+    Older,
+}
+
+pub(super) struct AppendStream {
+    requests: mpsc::Sender<AppendEntriesRequest>,
+    answers: Streaming<AppendEntriesResponse>,
+}
+
+impl AppendCalls {
+    /// Sends a request and waits for its answer. If that fails, or the caller gives up, the stream is dropped: a late
+    /// answer must not be taken for that of the next request.
+    pub(super) async fn call(
+        &mut self,
+        mut client: RaftClient<Channel>,
+        request: AppendEntriesRequest,
+    ) -> Result<AppendEntriesResponse, Status> {
+        let next = match std::mem::take(self) {
+            Self::Single => Self::Answered,
+            Self::Older => Self::Older,
+            Self::Streamed(stream) => return self.exchange(stream, request).await,
+            Self::Answered => {
+                let (requests, waiting) = mpsc::channel(1);
+                match client.replicate(ReceiverStream::new(waiting)).await {
+                    Ok(answers) => {
+                        let stream = AppendStream { requests, answers: answers.into_inner() };
+                        return self.exchange(Box::new(stream), request).await;
+                    }
+                    Err(status) if status.code() == Code::Unimplemented => Self::Older,
+                    Err(status) => return Err(status),
+                }
+            }
+        };
+        let answer = client.append_entries(request).await?.into_inner();
+        *self = next;
+        Ok(answer)
+    }
+
+    async fn exchange(
+        &mut self,
+        mut stream: Box<AppendStream>,
+        request: AppendEntriesRequest,
+    ) -> Result<AppendEntriesResponse, Status> {
+        // If the stream has ended, its answers say why.
+        let _ended = stream.requests.send(request).await;
+        let answer =
+            stream.answers.message().await?.ok_or_else(|| Status::unavailable("the stream ended"))?;
+        *self = Self::Streamed(stream);
+        Ok(answer)
+    }
+}
