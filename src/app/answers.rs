@@ -25,9 +25,9 @@ use rookery_outputs::Outputs;
 use rookery_proto::rookery::admin::v1::{
     DrainNodeResponse, LinkDetails, NodeDetails, NodeStatus, SessionQueues, ShedNodeResponse, StateHash,
 };
-use rookery_proto::rookery::fleet::v1::History;
+
 use rookery_proto::rookery::node::v1::{
-    Answer, AskHistory, Backlog, Backlogs, Done, Question, SecretKeys, answer, question,
+    Answer, AskHistory, Backlog, Backlogs, Done, NodeHistory, Question, SecretKeys, answer, question,
 };
 use tokio::time::timeout;
 use tonic::{Code, Status};
@@ -230,7 +230,7 @@ impl NodeAnswers {
         })
     }
 
-    async fn history(&self, asked: AskHistory) -> Result<History, Status> {
+    async fn history(&self, asked: AskHistory) -> Result<NodeHistory, Status> {
         let history = Arc::clone(&self.history);
         tokio::task::spawn_blocking(move || history.answer(&asked)).await.map_err(unavailable)
     }

@@ -880,6 +880,34 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("rookery.cluster.v1.Raft", "AppendEntries"));
             self.inner.unary(req, path, codec).await
         }
+        /// `AppendEntries` again and again, each answered before the next is read. It ends with the first that fails. Releases
+        /// before format 3 do not have it.
+        pub async fn replicate(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<
+                Message = super::AppendEntriesRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::AppendEntriesResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.cluster.v1.Raft/Replicate",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.cluster.v1.Raft", "Replicate"));
+            self.inner.streaming(req, path, codec).await
+        }
         /// With term 0, which nobody grants, it asks whether an election would be welcome; a node that hears a leader answers
         /// FAILED_PRECONDITION.
         pub async fn vote(
@@ -1050,6 +1078,19 @@ pub mod raft_server {
         ) -> impl Future<
             Output = Result<Response<super::AppendEntriesResponse>, Status>,
         > + Send;
+        type ReplicateStream: tonic::codegen::tokio_stream::Stream<
+                Item = Result<super::AppendEntriesResponse, Status>,
+            >
+            + Send
+            + 'static;
+        /// `AppendEntries` again and again, each answered before the next is read. It ends with the first that fails. Releases
+        /// before format 3 do not have it.
+        fn replicate(
+            &self,
+            request: Request<tonic::Streaming<super::AppendEntriesRequest>>,
+        ) -> impl Future<
+            Output = Result<Response<Self::ReplicateStream>, Status>,
+        > + Send;
         /// With term 0, which nobody grants, it asks whether an election would be welcome; a node that hears a leader answers
         /// FAILED_PRECONDITION.
         fn vote(
@@ -1141,6 +1182,11 @@ pub mod raft_server {
                         append_entries_codec(),
                         |it, request| async move { it.append_entries(request).await },
                     )
+                }
+                "/rookery.cluster.v1.Raft/Replicate" => {
+                    call.streaming(|it, request| async move {
+                        it.replicate(request).await
+                    })
                 }
                 "/rookery.cluster.v1.Raft/Vote" => {
                     call.unary(

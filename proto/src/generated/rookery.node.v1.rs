@@ -252,7 +252,7 @@ pub mod answer {
         #[prost(message, tag = "34")]
         SecretKeys(super::SecretKeys),
         #[prost(message, tag = "35")]
-        History(super::super::super::fleet::v1::History),
+        History(super::NodeHistory),
     }
 }
 impl ::prost::Name for Answer {
@@ -501,5 +501,77 @@ impl ::prost::Name for SecretKeys {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.node.v1.SecretKeys".into()
+    }
+}
+/// What one node has recorded for the charts.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeHistory {
+    #[prost(uint32, tag = "1")]
+    pub step_s: u32,
+    /// The oldest first.
+    #[prost(message, repeated, tag = "2")]
+    pub recorded: ::prost::alloc::vec::Vec<NodeStep>,
+}
+impl ::prost::Name for NodeHistory {
+    const NAME: &'static str = "NodeHistory";
+    const PACKAGE: &'static str = "rookery.node.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.node.v1.NodeHistory".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.node.v1.NodeHistory".into()
+    }
+}
+/// One step, as one node has seen it. The figures are averages over the time that it has recorded.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct NodeStep {
+    /// When the step began, in seconds since 1970.
+    #[prost(uint64, tag = "1")]
+    pub begins_s: u64,
+    /// How much of it the node has recorded.
+    #[prost(uint32, tag = "2")]
+    pub recorded_ms: u32,
+    /// Absent if the node had no lease.
+    #[prost(message, optional, tag = "3")]
+    pub devices: ::core::option::Option<node_step::Devices>,
+    /// In the partitions that the node led.
+    #[prost(double, tag = "4")]
+    pub backlog: f64,
+    /// On the node.
+    #[prost(double, tag = "5")]
+    pub messages_per_second: f64,
+    /// On the node.
+    #[prost(double, tag = "6")]
+    pub refusals_per_second: f64,
+}
+/// Nested message and enum types in `NodeStep`.
+pub mod node_step {
+    /// The devices of the whole cluster.
+    #[derive(Clone, Copy, PartialEq, ::prost::Message)]
+    pub struct Devices {
+        #[prost(double, tag = "1")]
+        pub all: f64,
+        #[prost(double, tag = "2")]
+        pub online: f64,
+    }
+    impl ::prost::Name for Devices {
+        const NAME: &'static str = "Devices";
+        const PACKAGE: &'static str = "rookery.node.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.node.v1.NodeStep.Devices".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.node.v1.NodeStep.Devices".into()
+        }
+    }
+}
+impl ::prost::Name for NodeStep {
+    const NAME: &'static str = "NodeStep";
+    const PACKAGE: &'static str = "rookery.node.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.node.v1.NodeStep".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.node.v1.NodeStep".into()
     }
 }

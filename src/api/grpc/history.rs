@@ -1,8 +1,4 @@
 //! `rookery.fleet.v1.HistoryService`: asks every node for what it has recorded, and puts that together.
-//!
-//! Nodes answer each other with the messages of the API, in which two things mean more ([`node_point`]): a point's
-//! `time` is later than the beginning of its step by as much of the step as the node has not recorded, and its devices
-//! are NaN if the node had no lease.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +7,7 @@ use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::domain::token::{ApiAction, ApiToken};
 use rookery_proto::rookery::fleet::v1::get_history_request::Range;
 use rookery_proto::rookery::fleet::v1::{self as pb, history_service_server::HistoryService};
-use rookery_proto::rookery::node::v1::{AskHistory, answer, question};
+use rookery_proto::rookery::node::v1::{AskHistory, NodeStep, answer, node_step::Devices, question};
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept, space_of};
@@ -27,53 +23,6 @@ pub const fn step_s(range: Range) -> u32 {
         Range::Day => 5 * 60,
         Range::Week => 60 * 60,
     }
-}
-
-/// One step, as one node has seen it. The figures are averages over the time that it has recorded.
-#[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub struct NodeStep {
-    /// When the step began, in seconds since 1970.
-    pub begins_s: u64,
-    /// How much of it the node has recorded.
-    pub recorded_ms: u32,
-    /// The devices of the whole cluster, and those online; `None` if the node had no lease.
-    pub devices: Option<(f64, f64)>,
-    /// In the partitions that the node led.
-    pub backlog: f64,
-    /// On the node.
-    pub messages_per_second: f64,
-    /// On the node.
-    pub refusals_per_second: f64,
-}
-
-/// A step as it travels to the node that has asked.
-pub fn node_point(step: &NodeStep, step_s: u32) -> pb::HistoryPoint {
-    let missing_ms = (step_s * 1000).saturating_sub(step.recorded_ms.max(1));
-    let time_ms = step.begins_s.saturating_mul(1000).saturating_add(missing_ms.into());
-    let (devices, devices_online) = step.devices.unwrap_or((f64::NAN, f64::NAN));
-    pb::HistoryPoint {
-        time: Some(timestamp(Timestamp::from_nanoseconds(time_ms.saturating_mul(1_000_000)))),
-        devices,
-        devices_online,
-        backlog: step.backlog,
-        messages_per_second: step.messages_per_second,
-        refusals_per_second: step.refusals_per_second,
-    }
-}
-
-/// The reverse of [`node_point`].
-fn node_step(point: &pb::HistoryPoint, step_s: u32) -> Option<NodeStep> {
-    let time = point.time?;
-    let (seconds, nanos) = (u64::try_from(time.seconds).ok()?, u32::try_from(time.nanos).ok()?);
-    let missing_s = (seconds % u64::from(step_s)) as u32;
-    Some(NodeStep {
-        begins_s: seconds - u64::from(missing_s),
-        recorded_ms: ((step_s - missing_s) * 1000).saturating_sub(nanos / 1_000_000).max(1),
-        devices: (!point.devices.is_nan()).then_some((point.devices, point.devices_online)),
-        backlog: point.backlog,
-        messages_per_second: point.messages_per_second,
-        refusals_per_second: point.refusals_per_second,
-    })
 }
 
 /// The service.
@@ -106,11 +55,14 @@ impl HistoryService for HistoryApi {
         let question = question::Question::History(AskHistory { range: request.range, is_total, space_ids });
         let answers = ask_all(&*self.backend.operators, &question, |answer| match answer {
             // The steps of another release could not be added to ours.
-            answer::Answer::History(history) if history.step_s == step_s => Some(history.points),
+            answer::Answer::History(history) if history.step_s == step_s => Some(history.recorded),
             _ => None,
         });
         let ClusterAnswers { told, silent_nodes } = answers.await;
-        let steps = told.iter().flat_map(|(_, points)| points).filter_map(|point| node_step(point, step_s));
+        // After a pause a node has recorded more than the step is long.
+        let within =
+            |step: NodeStep| NodeStep { recorded_ms: step.recorded_ms.clamp(1, step_s * 1000), ..step };
+        let steps = told.into_iter().flat_map(|(_, steps)| steps).map(within);
         let points = merge(steps, silent_nodes.is_empty());
         Ok(Response::new(pb::History { step_s, points, silent_nodes }))
     }
@@ -128,11 +80,11 @@ fn readable_spaces(token: &ApiToken, catalog: &Catalog) -> Vec<String> {
 fn merge(steps: impl Iterator<Item = NodeStep>, has_all_nodes: bool) -> Vec<pb::HistoryPoint> {
     let mut by_time: BTreeMap<u64, Vec<NodeStep>> = BTreeMap::new();
     steps.for_each(|step| by_time.entry(step.begins_s).or_default().push(step));
-    let mut last_devices = by_time.values().find_map(|nodes| devices(nodes)).map_or(0.0, |(all, _)| all);
+    let mut last_devices = by_time.values().find_map(|nodes| devices(nodes)).map_or(0.0, |it| it.all);
     let mut points = Vec::with_capacity(by_time.len());
     for (begins_s, nodes) in by_time {
         let (devices, devices_online) = match devices(&nodes) {
-            Some(known) => known,
+            Some(known) => (known.all, known.online),
             // No node had a lease, so none served a device.
             None if has_all_nodes => (last_devices, 0.0),
             None => continue,
@@ -157,10 +109,10 @@ fn merge(steps: impl Iterator<Item = NodeStep>, has_all_nodes: bool) -> Vec<pb::
 
 /// Every node counts the devices of the whole cluster, so one speaks for all: that which has seen most of the step. Of
 /// several it is that with the most devices, since a node may have been a cluster of its own before it joined.
-fn devices(nodes: &[NodeStep]) -> Option<(f64, f64)> {
+fn devices(nodes: &[NodeStep]) -> Option<Devices> {
     let known = nodes.iter().filter_map(|node| Some(((node.recorded_ms + 500) / 1000, node.devices?)));
     let best =
-        known.max_by(|(one_s, one), (other_s, other)| one_s.cmp(other_s).then(one.0.total_cmp(&other.0)));
+        known.max_by(|(one_s, one), (other_s, other)| one_s.cmp(other_s).then(one.all.total_cmp(&other.all)));
     best.map(|(_, devices)| devices)
 }
 
@@ -172,7 +124,7 @@ mod tests {
         NodeStep {
             begins_s,
             recorded_ms,
-            devices,
+            devices: devices.map(|(all, online)| Devices { all, online }),
             backlog: own,
             messages_per_second: own,
             refusals_per_second: own,
@@ -181,7 +133,6 @@ mod tests {
 
     /// Time, devices, those online, and what the nodes count each for itself.
     fn merged(steps: &[NodeStep], has_all_nodes: bool) -> Vec<(i64, f64, f64, f64)> {
-        let travelled = steps.iter().map(|step| node_step(&node_point(step, 10), 10).unwrap());
         let row = |it: pb::HistoryPoint| {
             assert_eq!(
                 (it.backlog, it.refusals_per_second),
@@ -189,17 +140,7 @@ mod tests {
             );
             (it.time.unwrap().seconds, it.devices, it.devices_online, it.messages_per_second)
         };
-        merge(travelled, has_all_nodes).into_iter().map(row).collect()
-    }
-
-    #[test]
-    fn a_step_travels_unchanged_and_never_counts_for_more_than_its_length() {
-        for (recorded_ms, arrives_ms) in [(1, 1), (4321, 4321), (10_000, 10_000), (600_000, 10_000)] {
-            for devices in [None, Some((5.0, 0.5))] {
-                let arrived = node_step(&node_point(&step(100, recorded_ms, devices, 2.0), 10), 10);
-                assert_eq!(arrived, Some(step(100, arrives_ms, devices, 2.0)));
-            }
-        }
+        merge(steps.iter().copied(), has_all_nodes).into_iter().map(row).collect()
     }
 
     #[test]

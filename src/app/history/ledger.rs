@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 
 use rookery_proto::rookery::fleet::v1::get_history_request::Range;
+use rookery_proto::rookery::node::v1::{NodeStep, node_step::Devices};
 use smol_str::SmolStr;
 
 use super::ring::{Figures, Ring, RingCurve, RingStep};
-use crate::api::grpc::history::{NodeStep, step_s};
+use crate::api::grpc::history::step_s;
 
 /// The ranges, each with the number of its steps.
 pub const RANGES: [(Range, usize); 3] = [(Range::Hour, 360), (Range::Day, 288), (Range::Week, 168)];
@@ -113,7 +114,7 @@ fn sum(step: &RingStep, range: Range, curves: &[&RingCurve]) -> NodeStep {
         sums.messages_per_second += f64::from(figures.messages_per_second);
         sums.refusals_per_second += f64::from(figures.refusals_per_second);
     }
-    NodeStep { devices: (step.served_ms > 0).then_some((devices, online)), ..sums }
+    NodeStep { devices: (step.served_ms > 0).then_some(Devices { all: devices, online }), ..sums }
 }
 
 #[cfg(test)]
@@ -161,8 +162,11 @@ pub(super) mod tests {
         let mut ledger = Ledger::default();
         ledger.record(START_S, &period(&[("a", 2.0)]));
         ledger.record(START_S + 10, &SampledPeriod { is_served: false, ..period(&[]) });
-        let devices: Vec<_> =
-            ledger.read(Range::Hour, START_S + 10, None).iter().map(|it| it.devices).collect();
+        let devices: Vec<_> = ledger
+            .read(Range::Hour, START_S + 10, None)
+            .iter()
+            .map(|it| it.devices.map(|it| (it.all, it.online)))
+            .collect();
         assert_eq!(devices, [Some((2.0, 0.0)), None]);
     }
 

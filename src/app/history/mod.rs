@@ -21,8 +21,8 @@ use parking_lot::Mutex;
 use rookery_engine::actors::environment::Environment;
 use rookery_engine::clock;
 use rookery_engine::store::{NodeStatus, Store};
-use rookery_proto::rookery::fleet::v1::History;
-use rookery_proto::rookery::node::v1::AskHistory;
+
+use rookery_proto::rookery::node::v1::{AskHistory, NodeHistory};
 use tokio::sync::watch;
 use tokio::task::{JoinError, spawn_blocking};
 
@@ -31,7 +31,7 @@ use self::sampler::HistorySampler;
 pub use self::sampler::SpaceBacklogs;
 use super::disk;
 use super::usage::ProcessUsage;
-use crate::api::grpc::history::{node_point, step_s};
+use crate::api::grpc::history::step_s;
 use crate::pki::validity;
 
 /// The file in the data directory.
@@ -145,14 +145,12 @@ impl HistoryRecorder {
     }
 
     /// This node's part of a history, with the step in progress. May block.
-    pub fn answer(&self, asked: &AskHistory) -> History {
+    pub fn answer(&self, asked: &AskHistory) -> NodeHistory {
         self.sample(SAMPLE_AGE_MIN);
         let range = asked.range();
         let spaces = (!asked.is_total).then_some(asked.space_ids.as_slice());
         let steps = self.ledger.lock().read(range, clock::now().seconds(), spaces);
-        let step_s = step_s(range);
-        let points = steps.iter().map(|step| node_point(step, step_s)).collect();
-        History { step_s, points, silent_nodes: Vec::new() }
+        NodeHistory { step_s: step_s(range), recorded: steps }
     }
 
     /// The messages that waited in the partitions that this node leads, at the last sample.
