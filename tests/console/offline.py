@@ -46,6 +46,17 @@ LEFT_OUT = {
     "taken-over": "the session of the other client is newer",
     "refused-credential-removed": "needs a removal in the middle of a login",
     "refused-takeovers-too-often": "the winner is online, and the end of its session is newer",
+    **dict.fromkeys(
+        (
+            "refused-not-listed",
+            "refused-name-taken",
+            "refused-blocked",
+            "refused-certificate-dates",
+            "refused-certificate-name",
+            "refused-onboarding-limit",
+        ),
+        "needs a factory's CA; tests/devices has it",
+    ),
 }
 
 
@@ -153,6 +164,10 @@ class Device:
         self.node.call("POST", f"{REGISTRIES}/{self.registry}:{verb}")
         return self
 
+    def switch(self, verb):
+        self.node.call("POST", f"/rookery/v1/devices/{self.id}:{verb}")
+        return self
+
     def certificate(self):
         """A new one, and what shows it."""
         pem, key = (self.node.folder / f"{self.name}.{ending}" for ending in ("pem", "key"))
@@ -211,9 +226,9 @@ def kick(device):
     device.node.call("DELETE", f"/rookery/v1/sessions/{session['id']}")
 
 
-def try_while_disabled(device):
-    device.switch_registry("disable").tries().sockets[-1].recv(4)
-    device.switch_registry("enable")
+def try_while_disabled(switch):
+    switch("disable").tries().sockets[-1].recv(4)
+    switch("enable")
 
 
 def come_from_a_page(device):
@@ -236,6 +251,7 @@ REASONS = {
     "never-seen": ("has never connected", lambda it: None),
     "no-credential": ("neither a password nor a certificate, so it cannot log in", lose_password),
     "disabled": ("is disabled, so none of its devices can connect", lambda it: it.switch_registry("disable")),
+    "device-disabled": ("The device is disabled, so it cannot connect", lambda it: it.switch("disable")),
     "unexplained": ("no record says why", leave_no_record),
     "disconnected": ("ended its connection itself", Device.was_here),
     "stream-ended": ("without a goodbye", lambda it: it.online().sockets[-1].close()),
@@ -255,7 +271,8 @@ REASONS = {
         lambda it: it.dial("mqtts", it.certificate()[1]).send(it.hello(login=())),
     ),
     "refused-nothing-shown": ("it showed neither", lambda it: it.tries(login=())),
-    "refused-registry-disabled": ("its registry was disabled", try_while_disabled),
+    "refused-registry-disabled": ("its registry was disabled", lambda it: try_while_disabled(it.switch_registry)),
+    "refused-device-disabled": ("the device was disabled", lambda it: try_while_disabled(it.switch)),
     "refused-foreign-page": ("it is a web page", come_from_a_page),
     "refused-other-version": ("speaks a version of MQTT", lambda it: it.was_here().tries(version=6)),
     "refused-bad-client-id": ("client identifier is too long", lambda it: it.was_here().tries(client="x" * 257)),
