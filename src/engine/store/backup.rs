@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, Read};
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_cluster::partitions::backup as pieces;
@@ -18,9 +19,9 @@ use rookery_cluster::{
 use super::departure;
 use super::open::{STORAGE_DIRECTORY, Store};
 use super::queues::{QueueError, Queues, check_record};
-use super::replica::{View, read_catalog, state_hash};
+use super::replica::{View, hash_of, read_catalog};
 use super::wire::SESSIONS_FORMAT;
-use crate::domain::catalog::Catalog;
+use crate::domain::catalog::{Catalog, Record};
 
 impl Store {
     /// Makes a snapshot and opens its file: everything that the cluster remembers, at the returned log index.
@@ -155,7 +156,7 @@ pub fn verify(path: &Path, formats: Formats) -> Result<BackupContent, BackupErro
         brokers,
         stored_messages,
         queues,
-        hash: state_hash(&content),
+        hash: hash_of(content.records().map(without_token_use)),
     })
 }
 
@@ -196,4 +197,12 @@ pub fn restore(
         mark.put_back().map_err(using)?;
     }
     restored
+}
+
+/// Making a backup uses a token, which must not make its content differ from that of the one before.
+fn without_token_use(mut record: Record) -> Record {
+    if let Record::Token(token) = &mut record {
+        Arc::make_mut(token).last_used_at = None;
+    }
+    record
 }

@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::waits::Waits;
 use super::wire::{self, SnapshotError};
-use crate::domain::catalog::{Catalog, Event, LogPosition, Outcome, Rejection};
+use crate::domain::catalog::{Catalog, Event, LogPosition, Outcome, Record, Rejection};
 
 /// Notified of everything that an applied command means for the rest of the server.
 ///
@@ -167,7 +167,11 @@ impl SnapshotView for View {
 /// SHA-256 over the records of a state: equal on all nodes that applied the same commands. Takes time in the order of
 /// the state, so it is computed on a clone.
 pub fn state_hash(catalog: &Catalog) -> [u8; 32] {
+    hash_of(catalog.records())
+}
+
+pub(super) fn hash_of(records: impl Iterator<Item = Record>) -> [u8; 32] {
     let mut hasher = Sha256::new();
-    wire::encode_records(catalog, |bytes| hasher.update(bytes));
+    wire::encode_records(records, |bytes| hasher.update(bytes));
     hasher.finalize().into()
 }

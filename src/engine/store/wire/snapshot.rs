@@ -115,9 +115,9 @@ fn encode_item(item: Item, buffer: &mut Vec<u8>) {
 }
 
 /// Encodes one record after the other and hands the bytes of each to `sink`: what the hash of a state is made of.
-pub(crate) fn encode_records(catalog: &Catalog, mut sink: impl FnMut(&[u8])) {
+pub(crate) fn encode_records(records: impl Iterator<Item = Record>, mut sink: impl FnMut(&[u8])) {
     let mut buffer = Vec::new();
-    for record in catalog.records() {
+    for record in records {
         encode_item(record_to_wire(&record), &mut buffer);
         sink(&buffer);
     }
