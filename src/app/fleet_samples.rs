@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_engine::actors::environment::Environment;
-use rookery_engine::domain::catalog::{Catalog, SpaceAttributes};
+use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::observe::metrics::{Family, FamilySource, Sample, SampleValue, Source};
 
@@ -14,8 +14,7 @@ use super::parts::ListenerParts;
 pub const SPACES_MAX: usize = 10_000;
 
 /// Names and help of the metrics of a registry, in the order of [`values`].
-const OF_REGISTRIES: [(&str, &str); 6] = [
-    ("rookery_registry_info", "Always 1; has the `name` and `folder` of a `registry`"),
+const OF_REGISTRIES: [(&str, &str); 5] = [
     ("rookery_registry_messages_received", "Messages that clients of a `registry` have published"),
     ("rookery_registry_refusals", "Refused CONNECTs and publishes of a `registry`"),
     ("rookery_registry_backlog_messages", "Messages of a `registry` in the partitions that this node leads"),
@@ -24,8 +23,7 @@ const OF_REGISTRIES: [(&str, &str); 6] = [
 ];
 
 /// As [`OF_REGISTRIES`].
-const OF_BROKERS: [(&str, &str); 4] = [
-    ("rookery_broker_info", "Always 1; has the `name` and `folder` of a `broker`"),
+const OF_BROKERS: [(&str, &str); 3] = [
     ("rookery_broker_messages_received", "Messages that clients of a `broker` have published"),
     ("rookery_broker_refusals", "Refused CONNECTs and publishes of a `broker`"),
     ("rookery_broker_backlog_messages", "Messages of a `broker` in the partitions that this node leads"),
@@ -81,20 +79,16 @@ fn families(environment: &Environment, backlogs: &SpaceBacklogs) -> Vec<Family> 
     let catalog = environment.catalog.view();
     let empty = |(name, help)| Family { name, help, values: Vec::new() };
     let (mut of_registries, mut of_brokers) = (OF_REGISTRIES.map(empty), OF_BROKERS.map(empty));
-    let add = |families: &mut [Family], label, space: SpaceId, attributes: &SpaceAttributes| {
-        let mut more =
-            vec![("name", attributes.name.to_string()), ("folder", attributes.folder_id.to_string())];
+    let add = |families: &mut [Family], label, space: SpaceId| {
         for (family, value) in families.iter_mut().zip(values(&space, environment, &catalog, backlogs)) {
-            // Only the first family gets the further labels.
-            let labels = std::iter::once((label, space.as_str().to_owned())).chain(more.drain(..));
-            family.values.push((labels.collect(), value));
+            family.values.push((vec![(label, space.as_str().to_owned())], value));
         }
     };
     for registry in catalog.all_registries().take(SPACES_MAX) {
-        add(&mut of_registries, "registry", SpaceId::Registry(registry.id.clone()), &registry.attributes);
+        add(&mut of_registries, "registry", SpaceId::Registry(registry.id.clone()));
     }
     for broker in catalog.all_brokers().take(SPACES_MAX.saturating_sub(catalog.counts().0)) {
-        add(&mut of_brokers, "broker", SpaceId::Broker(broker.id.clone()), &broker.attributes);
+        add(&mut of_brokers, "broker", SpaceId::Broker(broker.id.clone()));
     }
     of_registries.into_iter().chain(of_brokers).collect()
 }
@@ -104,7 +98,7 @@ fn values(
     environment: &Environment,
     catalog: &Catalog,
     backlogs: &SpaceBacklogs,
-) -> [SampleValue; 6] {
+) -> [SampleValue; 5] {
     let in_use = environment.spaces.find(space);
     let (messages, refusals) = in_use.map_or((0, 0), |it| (it.traffic.messages(), it.traffic.refusals()));
     let (devices, online) = match space {
@@ -112,7 +106,6 @@ fn values(
         SpaceId::Broker(_) => (0, 0),
     };
     [
-        SampleValue::Gauge(1),
         SampleValue::Counter(messages),
         SampleValue::Counter(refusals),
         SampleValue::Gauge(backlogs.get(space).copied().unwrap_or_default()),

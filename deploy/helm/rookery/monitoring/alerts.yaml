@@ -47,19 +47,16 @@ groups:
       - alert: RookeryDevicesWentOffline
         # Against the registry's own usual share, since many fleets sleep. Small registries are too jumpy to judge.
         expr: >-
-          (
-            max without (instance, pod) (rookery_registry_devices_online / rookery_registry_devices)
-            < 0.7 * max without (instance, pod) (
-              avg_over_time(rookery_registry_devices_online[1h] offset 15m)
-              / avg_over_time(rookery_registry_devices[1h] offset 15m)
-            )
-            and max without (instance, pod) (avg_over_time(rookery_registry_devices_online[1h] offset 15m)) >= 10
-          ) * ignoring (name, folder) group_left (name, folder)
-          topk without (instance, pod, name, folder) (1, max without (instance, pod) (rookery_registry_info))
+          max without (instance, pod) (rookery_registry_devices_online / rookery_registry_devices)
+          < 0.7 * max without (instance, pod) (
+            avg_over_time(rookery_registry_devices_online[1h] offset 15m)
+            / avg_over_time(rookery_registry_devices[1h] offset 15m)
+          )
+          and max without (instance, pod) (avg_over_time(rookery_registry_devices_online[1h] offset 15m)) >= 10
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "only {{ $value | humanizePercentage }} of the devices of {{ $labels.name }} ({{ $labels.registry }}) are online, far fewer than in the last hour"
+          summary: "only {{ $value | humanizePercentage }} of the devices of registry {{ $labels.registry }} are online, far fewer than in the last hour"
           action: "rookery refused shows whether they are turned away, and rookery device why NAME what became of one."
       - alert: RookerySlowSubscribers
         expr: >-
