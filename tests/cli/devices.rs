@@ -31,7 +31,7 @@ fn report(folder: &Folder, device: &str, state: &str) {
 }
 
 fn output(folder: &Folder, arguments: &[&str]) -> Output {
-    folder.command(arguments).output().unwrap()
+    folder.command(arguments).output().expect("the program starts")
 }
 
 /// The cells of a table, with its headings.

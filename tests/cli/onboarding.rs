@@ -9,7 +9,7 @@ use crate::devices::cells;
 use crate::{Folder, field, id, text, unique};
 
 fn path(directory: &Path, name: &str) -> String {
-    directory.join(name).to_str().unwrap().to_owned()
+    directory.join(name).to_str().expect("the path is UTF-8").to_owned()
 }
 
 #[test]
