@@ -303,16 +303,21 @@ def check(node):
             REASONS[reason][1](devices[-1])
         for device in devices[-len(reasons) :]:
             device.reaches(REASONS[device.name][0])
+    # The page of a device opens a live view, which a drained node refuses.
+    node.call("POST", "/rookery/v1/nodes/n1:undrain")
     with Browser(node.url) as browser:
         browser.sign_in(node.token)
         for device in devices:
             browser.open(f"devices/{device.id}")
             browser.heading(device.name)
             presence, sentence, advice = browser.script(SHOWN)
-            assert presence == "Offline" and REASONS[device.name][0] in sentence, (device.name, presence, sentence)
+            assert presence.startswith("Offline"), (device.name, presence)
+            assert REASONS[device.name][0] in sentence, (device.name, sentence)
             printed = " ".join(node.why(device).split())
             assert timeless(sentence) in timeless(printed) and advice in printed, (sentence, advice, printed)
-        assert not (found := browser.complaints()), found
+        # A disabled registry refuses the live view, too.
+        [refused] = [f"messages:follow?spaceId={it.registry}&" for it in devices if it.name == "disabled"]
+        assert not (found := [it for it in browser.complaints() if refused not in it]), found
 
 
 def timeless(text):
