@@ -18,7 +18,10 @@ use crate::actors::close::CloseReason;
 
 /// Starts the flusher and the clock of the shard on the current thread. The clock calls `on_tick` at each tick.
 pub fn start(state: &Rc<RefCell<ShardState>>, on_tick: fn()) {
-    actix_rt::spawn(task::essential("flusher", Flusher { state: Rc::clone(state) }));
+    // Tokio lets a task make 128 writes in one poll. Each further connection would be told that its socket is full, be
+    // woken, and ask again, turn after turn: work that grows with the square of the connections that wait.
+    let flusher = tokio::task::unconstrained(Flusher { state: Rc::clone(state) });
+    actix_rt::spawn(task::essential("flusher", flusher));
     actix_rt::spawn(task::essential("timers", run_clock(Rc::clone(state), on_tick)));
 }
 

@@ -1,6 +1,6 @@
 //! One shard alone, without a node around it.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -428,4 +428,27 @@ async fn connects_wait_for_the_next_round_and_then_all_get_their_turn_in_order()
         assert!(waiting.len() < before);
         shard.next_round();
     }
+}
+
+/// Past the runtime's budget of 128 writes, connections counted as blocked although their sockets had room.
+#[test]
+fn one_turn_writes_to_every_connection_that_has_room() {
+    actix_rt::System::new().block_on(async {
+        let mut shard = ShardState::new(0, shards(1), LIMITS, FakeLinks::default().forwarding(BACKLOG));
+        let connect = |_| {
+            let (near, far) = tokio::io::duplex(64);
+            let link = Rc::new(Link::new(Box::new(far)));
+            let slot = shard.insert(Rc::clone(&link));
+            shard.send_packet(slot, b"\xd0\0");
+            (near, link)
+        };
+        let connections: Vec<_> = (0..500).map(connect).collect();
+        let shard = Rc::new(RefCell::new(shard));
+        super::flusher::start(&shard, || {});
+        while !shard.borrow().dirty.is_empty() {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(connections.iter().filter(|(_, link)| link.write_blocked.get()).count(), 0);
+        assert_eq!(shard.borrow().handle().counters.bytes_sent.get(), 1000);
+    });
 }
