@@ -1198,7 +1198,7 @@ impl ::prost::Name for OnboardingChange {
 pub struct OnboardingItem {
     #[prost(string, tag = "1")]
     pub registry_id: ::prost::alloc::string::String,
-    #[prost(oneof = "onboarding_item::Item", tags = "2, 3, 4, 5")]
+    #[prost(oneof = "onboarding_item::Item", tags = "2, 3, 4, 5, 6")]
     pub item: ::core::option::Option<onboarding_item::Item>,
 }
 /// Nested message and enum types in `OnboardingItem`.
@@ -1243,6 +1243,9 @@ pub mod onboarding_item {
         /// A device that has lost a credential.
         #[prost(string, tag = "5")]
         Stripped(::prost::alloc::string::String),
+        /// The digest of the key of an authority that the registry has or had.
+        #[prost(bytes, tag = "6")]
+        Key(::prost::bytes::Bytes),
     }
 }
 impl ::prost::Name for OnboardingItem {

@@ -54,6 +54,8 @@ pub enum OnboardingItem {
     Retired(CertificateDigest),
     /// A device that has lost a credential.
     Stripped(DeviceId),
+    /// The digest of the key of an authority that the registry has or had.
+    Key([u8; 32]),
 }
 
 /// What one registry knows. It stays when the last authority is removed, so that adding that again lets nobody back in.
@@ -67,6 +69,8 @@ pub(super) struct Onboarding {
     /// By [`crate::domain::authority::identity`].
     pub(super) retired: OrdSet<CertificateDigest>,
     pub(super) stripped: OrdSet<DeviceId>,
+    /// Of the authorities that it has or had.
+    keys: OrdSet<[u8; 32]>,
     /// Derived from `names`.
     pub(super) name_of_device: OrdMap<DeviceId, SmolStr>,
 }
@@ -84,6 +88,7 @@ impl Onboarding {
             .chain(self.names.iter().map(|(name, record)| OnboardingItem::Name(name.clone(), record.clone())))
             .chain(self.retired.iter().copied().map(OnboardingItem::Retired))
             .chain(self.stripped.iter().cloned().map(OnboardingItem::Stripped))
+            .chain(self.keys.iter().copied().map(OnboardingItem::Key))
     }
 }
 
@@ -111,32 +116,37 @@ impl OnboardingTable {
     /// Gives a registry authorities that were checked.
     pub(super) fn replace(&mut self, registry: &RegistryId, mut authorities: Vec<Authority>) {
         authorities.sort_by(|one, other| one.name.cmp(&other.name));
-        let known = &mut Arc::make_mut(self.by_registry.entry(registry.clone()).or_default()).authorities;
-        for old in std::mem::replace(known, authorities) {
+        let known = Arc::make_mut(self.by_registry.entry(registry.clone()).or_default());
+        for old in std::mem::replace(&mut known.authorities, authorities) {
             self.by_subject.remove(&(old.subject_digest, registry.clone()));
             self.by_key.remove(&old.key_digest);
         }
-        for new in known.iter() {
+        for new in &known.authorities {
+            known.keys.insert(new.key_digest);
             self.by_subject.insert((new.subject_digest, registry.clone()));
             self.by_key.insert(new.key_digest, registry.clone());
         }
     }
 
-    /// Whether any registry has seen a certificate go. Its authority may have moved to another since.
-    pub(super) fn is_retired(&self, identity: &CertificateDigest) -> bool {
-        self.by_registry.values().any(|known| known.retired.contains(identity))
+    /// The registries that have or had the authority with this key. What others have removed does not count for its
+    /// certificates: their editors could otherwise keep out the devices of another folder.
+    pub(super) fn of_key(&self, key: [u8; 32]) -> impl Iterator<Item = &Onboarding> {
+        self.by_registry.values().map(Arc::as_ref).filter(move |known| known.keys.contains(&key))
     }
 
-    /// A registry is deleted. Only its removed certificates are remembered.
+    /// A registry is deleted. Which certificates it has seen go stays, for the next registry of its authorities.
     pub(super) fn remove(&mut self, registry: &RegistryId) {
-        let Some(retired) = self.get(registry).map(|known| known.retired.clone()) else { return };
+        let Some(Onboarding { names, retired, keys, .. }) = self.get(registry).cloned() else { return };
         self.replace(registry, Vec::new());
         if retired.is_empty() {
             self.by_registry.remove(registry);
-        } else {
-            self.by_registry
-                .insert(registry.clone(), Arc::new(Onboarding { retired, ..Onboarding::default() }));
+            return;
         }
+        let onboarded = names.into_iter().filter(|(_, record)| record.not_before_s.is_some());
+        let names =
+            onboarded.map(|(name, record)| (name, NameRecord { is_blocked: false, ..record })).collect();
+        self.by_registry
+            .insert(registry.clone(), Arc::new(Onboarding { names, retired, keys, ..Onboarding::default() }));
     }
 }
 
@@ -209,6 +219,7 @@ impl Catalog {
             }
             (OnboardingItem::Retired(identity), Some(known)) => drop(known.retired.insert(identity)),
             (OnboardingItem::Stripped(device), Some(known)) => drop(known.stripped.insert(device)),
+            (OnboardingItem::Key(key), Some(known)) => drop(known.keys.insert(key)),
             _ => {
                 return Err(Rejection::IdTaken {
                     resource: Resource::Authority,

@@ -147,10 +147,9 @@ impl Catalog {
         if record.is_blocked {
             return Err(NotOnboarded::Blocked);
         }
-        if [applicant.certificate.digest, identity(&applicant.certificate)]
-            .iter()
-            .any(|it| self.onboarding.is_retired(it))
-        {
+        let marks = [applicant.certificate.digest, identity(&applicant.certificate)];
+        let holders = || self.onboarding.of_key(applicant.key_digest);
+        if holders().any(|holder| marks.iter().any(|mark| holder.retired.contains(mark))) {
             return Err(NotOnboarded::Removed);
         }
         let begins = Some(applicant.not_before_s);
@@ -162,7 +161,12 @@ impl Catalog {
         if listed.is_some_and(|it| known.stripped.contains(&it.id) || self.shows_a_credential(&it.id)) {
             return Err(NotOnboarded::NameTaken);
         }
-        if begins < record.not_before_s { Err(NotOnboarded::Removed) } else { Ok(listed) }
+        let mut records = holders().filter_map(|holder| holder.names.get(&applicant.name));
+        if records.any(|record| begins < record.not_before_s) {
+            Err(NotOnboarded::Removed)
+        } else {
+            Ok(listed)
+        }
     }
 
     /// Whether a device has a credential, or there are traces of one from before its registry had an authority.

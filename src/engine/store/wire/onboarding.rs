@@ -96,6 +96,7 @@ pub(super) fn onboarding_item_to_wire(registry: &RegistryId, item: &OnboardingIt
         }),
         OnboardingItem::Retired(identity) => Item::Retired(Bytes::copy_from_slice(identity)),
         OnboardingItem::Stripped(device) => Item::Stripped(device.to_string()),
+        OnboardingItem::Key(key) => Item::Key(Bytes::copy_from_slice(key)),
     };
     pb::OnboardingItem { registry_id: registry.to_string(), item: Some(item) }
 }
@@ -118,6 +119,7 @@ pub(super) fn onboarding_item_from_wire(wire: pb::OnboardingItem) -> Result<Reco
         }
         Item::Retired(identity) => OnboardingItem::Retired(digest(&identity, "removed certificate")?),
         Item::Stripped(device) => OnboardingItem::Stripped(DeviceId::new(device)),
+        Item::Key(key) => OnboardingItem::Key(digest(&key, "key of an authority")?),
     };
     Ok(Record::Onboarding { registry: RegistryId::new(wire.registry_id), item })
 }

@@ -104,3 +104,33 @@ fn a_disabled_device_does_not_become_a_new_one_by_another_signature_on_its_certi
     let again = Command::ChangeOnboarding(registry, OnboardingChange::Admit(applicant));
     assert_eq!(refusal(&mut fixture, again), Some(NotOnboarded::Removed));
 }
+
+#[test]
+fn a_replaced_certificate_stays_out_when_its_authority_moves() {
+    let mut fixture = Fixture::new();
+    fixture.done(super::create_registry("old", ""));
+    fixture.apply(add_authority("old")).expect("a first authority");
+    assert_eq!([5, 7].map(|number| refusal(&mut fixture, admit("old", "pump", number))), [None, None]);
+    let remove = OnboardingChange::Remove("factory".into());
+    fixture.apply(Command::ChangeOnboarding(RegistryId::new("old"), remove)).expect("it is there");
+    fixture.apply(add_authority("r")).expect("its key is free");
+    assert_eq!(refusal(&mut fixture, admit("r", "pump", 5)), Some(NotOnboarded::Removed));
+}
+
+#[test]
+fn a_registry_cannot_keep_out_the_certificates_of_an_authority_that_it_never_had() {
+    let mut fixture = Fixture::new();
+    let Command::ChangeOnboarding(registry, OnboardingChange::Add(mut own)) = add_authority("r") else {
+        unreachable!()
+    };
+    own.key_digest = [3; 32];
+    fixture
+        .apply(Command::ChangeOnboarding(registry, OnboardingChange::Add(own)))
+        .expect("a first authority");
+    fixture.done(add_certificate("d1", 5));
+    fixture.done(Change::DeleteDevice { id: DeviceId::new("d1") });
+
+    fixture.done(super::create_registry("other", ""));
+    fixture.apply(add_authority("other")).expect("another key");
+    assert_eq!(refusal(&mut fixture, admit("other", "pump", 5)), None);
+}
