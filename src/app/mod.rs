@@ -180,6 +180,7 @@ pub async fn start(
     first_start::rejoin(data_dir, &config.cluster)?;
     first_start::prepare_data_dir(data_dir)?;
     let origin = first_start::NodeOrigin::of(config)?;
+    // With one thread a lone entry of the log costs a fifth less, but a long one would hold up heartbeats and leases.
     let service = Threads::start("service", 2)?;
     // A wave of handshakes may take every core; it is bounded elsewhere.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);

@@ -12,11 +12,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 /// Waits for all registered nodes; clones share their state.
 #[derive(Clone, Default)]
 pub struct Barrier {
     state: Arc<Mutex<State>>,
+    /// Changed under the lock of `state`.
+    has_waiters: watch::Sender<bool>,
 }
 
 type Done = Box<dyn FnOnce() + Send>;
@@ -46,6 +49,7 @@ impl Barrier {
             done();
         } else {
             state.waiting.entry(index).or_default().push(Box::new(done));
+            self.has_waiters.send_if_modified(|has| !std::mem::replace(has, true));
         }
     }
 
@@ -53,6 +57,11 @@ impl Barrier {
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.state.lock().waiting.values().map(Vec::len).sum()
+    }
+
+    /// Whether anybody waits. Only the first waiter is announced as a change.
+    pub(crate) fn watch_waiters(&self) -> watch::Receiver<bool> {
+        self.has_waiters.subscribe()
     }
 
     /// The node has reported that everything up to `index` is in effect.
@@ -88,6 +97,13 @@ impl Barrier {
             None => BTreeMap::new(),
         };
         let done = std::mem::replace(&mut state.waiting, later);
+        if state.waiting.is_empty() {
+            // Nobody has to wake up for this.
+            self.has_waiters.send_if_modified(|has| {
+                *has = false;
+                false
+            });
+        }
         drop(state);
         done.into_values().flatten().for_each(|done| done());
     }

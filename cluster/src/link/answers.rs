@@ -13,7 +13,11 @@ use super::HEARTBEAT;
 pub(crate) struct LinkAnswers {
     /// The last accepted sequence; `None` until it is known.
     accepted: watch::Receiver<Option<u64>>,
+    /// The sender may wait until this node has put the log into effect as far as the sender has.
+    asked: watch::Receiver<u64>,
     effective: watch::Receiver<u64>,
+    /// The last effective index that was sent.
+    told: u64,
     /// Delivers what comes on the connection; ends with the reason why it stopped. `None` once that was sent.
     delivering: Option<JoinHandle<Status>>,
     heartbeat: Instant,
@@ -23,11 +27,19 @@ impl LinkAnswers {
     /// Answers for what `delivering` does, which publishes `accepted` and drops its sender at its end.
     pub(crate) fn new(
         accepted: watch::Receiver<Option<u64>>,
+        asked: watch::Receiver<u64>,
         mut effective: watch::Receiver<u64>,
         delivering: JoinHandle<Status>,
     ) -> LinkAnswers {
         effective.mark_changed();
-        LinkAnswers { accepted, effective, delivering: Some(delivering), heartbeat: Instant::now() }
+        LinkAnswers {
+            accepted,
+            asked,
+            effective,
+            told: 0,
+            delivering: Some(delivering),
+            heartbeat: Instant::now(),
+        }
     }
 
     /// The answers as gRPC wants them.
@@ -41,13 +53,18 @@ impl LinkAnswers {
     async fn next(&mut self) -> Option<Result<DeliverResponse, Status>> {
         self.delivering.as_ref()?;
         let mut has_accepted = false;
+        // Most entries are awaited by nobody, and their index goes with the next answer or heartbeat.
+        let has_news_that_is_asked_for = async {
+            drop(self.asked.wait_for(|asked| *asked > self.told).await?);
+            self.effective.wait_for(|effective| *effective > self.told).await.map(drop)
+        };
         tokio::select! {
             biased;
             changed = self.accepted.changed() => match changed {
                 Ok(()) => has_accepted = true,
                 Err(_ended) => return Some(Err(self.end().await?)),
             },
-            // A new effective index is sent at once on this node's own link; here it only goes with other answers.
+            Ok(()) = has_news_that_is_asked_for => self.effective.mark_changed(),
             () = sleep_until(self.heartbeat) => {}
         }
         self.heartbeat = Instant::now() + HEARTBEAT;
@@ -55,11 +72,41 @@ impl LinkAnswers {
         let accepted_sequence = if has_accepted { *self.accepted.borrow_and_update() } else { None };
         let has_advanced = self.effective.has_changed().unwrap_or(false);
         let effective_index = if has_advanced { *self.effective.borrow_and_update() } else { 0 };
+        self.told = self.told.max(effective_index);
         Some(Ok(DeliverResponse { accepted_sequence, effective_index }))
     }
 
     async fn end(&mut self) -> Option<Status> {
         let ended = self.delivering.take()?.await;
         Some(ended.unwrap_or_else(|_panic| Status::internal("the receiver of the link failed")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_effective_index_is_sent_at_once_only_until_the_sender_has_what_it_asked_for() {
+        let (accepted, asked, effective) =
+            (watch::Sender::new(None), watch::Sender::new(0), watch::Sender::new(3));
+        let delivering = tokio::spawn(std::future::pending());
+        let mut answers =
+            LinkAnswers::new(accepted.subscribe(), asked.subscribe(), effective.subscribe(), delivering);
+        let index =
+            |answer: Option<Result<DeliverResponse, Status>>| answer.unwrap().unwrap().effective_index;
+        assert_eq!(index(answers.next().await), 3);
+        let mut at_once = |asked_now, effective_now| {
+            asked.send_replace(asked_now);
+            effective.send_replace(effective_now);
+            answers.next().now_or_never().map(index)
+        };
+        assert_eq!(at_once(3, 4), None);
+        // The sender may wait for an earlier entry than its own last one.
+        assert_eq!([at_once(6, 4), at_once(6, 4), at_once(6, 5)], [Some(4), None, Some(5)]);
+        assert_eq!([at_once(6, 7), at_once(6, 8)], [Some(7), None]);
+        assert_eq!(index(answers.next().await), 8);
     }
 }

@@ -71,9 +71,11 @@ impl Link for LinkService {
             newest: peer.newest_stream.subscribe(),
             table: self.links.inner.table.subscribe(),
         };
-        let delivery = ChunkDelivery { context: Arc::clone(context), peer, stop, accepted };
+        let (asked, asked_receiver) = watch::channel(0);
+        let delivery = ChunkDelivery { context: Arc::clone(context), peer, stop, accepted, asked };
         let delivering = tokio::spawn(delivery.run(request.into_inner()));
-        let answers = LinkAnswers::new(accepted_receiver, context.effects.watch(), delivering);
+        let answers =
+            LinkAnswers::new(accepted_receiver, asked_receiver, context.effects.watch(), delivering);
         Ok(Response::new(Box::pin(answers.into_stream())))
     }
 
@@ -134,6 +136,8 @@ struct ChunkDelivery {
     stop: Stop,
     /// The last accepted sequence, for the answers.
     accepted: watch::Sender<Option<u64>>,
+    /// The effective index of the sender, for the answers.
+    asked: watch::Sender<u64>,
 }
 
 impl ChunkDelivery {
@@ -250,6 +254,7 @@ impl ChunkDelivery {
         // A node that is not registered is not waited for.
         if epochs.sender != 0 && message.effective_index > 0 {
             self.context.barrier.report(self.peer.node_id, message.effective_index);
+            self.asked.send_replace(message.effective_index);
         }
     }
 }

@@ -162,6 +162,7 @@ struct Requests {
     attempt: LinkAttempt,
     opening: Option<LinkOpening>,
     effective: watch::Receiver<u64>,
+    has_waiters: watch::Receiver<bool>,
     /// When the next message is due if there is nothing to send.
     heartbeat: Instant,
 }
@@ -177,7 +178,15 @@ impl Requests {
         let mut effective = context.effects.watch();
         effective.mark_changed();
         let heartbeat = Instant::now() + HEARTBEAT;
-        Requests { peer: Arc::clone(peer), attempt, opening: Some(opening), effective, heartbeat }
+        let has_waiters = context.barrier.watch_waiters();
+        Requests {
+            peer: Arc::clone(peer),
+            attempt,
+            opening: Some(opening),
+            effective,
+            has_waiters,
+            heartbeat,
+        }
     }
 
     fn into_stream(self) -> impl Stream<Item = DeliverRequest> + Send + 'static {
@@ -200,11 +209,16 @@ impl Requests {
                 SenderStep::End => return None,
                 SenderStep::Sleep => {}
             }
+            // The index asks the other node for its own, so it is worth a message only while somebody waits for that.
+            let is_worth_reporting = async {
+                drop(self.has_waiters.wait_for(|has| *has).await?);
+                self.effective.changed().await
+            };
             tokio::select! {
                 biased;
                 () = self.attempt.wake.notified() => {}
                 // Fails only when the process ends.
-                Ok(()) = self.effective.changed() => {
+                Ok(()) = is_worth_reporting => {
                     self.effective.mark_changed();
                     return Some(self.report());
                 }

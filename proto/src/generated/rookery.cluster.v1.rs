@@ -409,7 +409,8 @@ pub struct DeliverRequest {
     pub first_sequence: u64,
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub chunks: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    /// The highest log index whose effects are in place on the sender; 0 if unchanged.
+    /// The highest log index whose effects are in place on the sender; 0 if unchanged. The receiver reports its own
+    /// without delay until that is as high.
     #[prost(uint64, tag = "4")]
     pub effective_index: u64,
 }
