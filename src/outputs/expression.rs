@@ -115,13 +115,15 @@ pub struct Expression {
     pub variables: BTreeSet<&'static str>,
     /// The parts of a twin that it reads.
     pub parts: BTreeSet<String>,
+    /// Once for each use of a variable: its name, and the key that is selected from it, if any.
+    uses: Vec<(&'static str, Option<String>)>,
 }
 
 /// Checks and rewrites a tree.
 struct Rewriter<'a> {
     places: &'a SourceInfo,
     vocabulary: Vocabulary,
-    variables: BTreeSet<&'static str>,
+    uses: Vec<(&'static str, Option<String>)>,
     parts: BTreeSet<String>,
 }
 
@@ -158,10 +160,17 @@ impl Expression {
                 },
             )
         })?;
-        let mut rewriter =
-            Rewriter { places: &places, vocabulary, variables: BTreeSet::new(), parts: BTreeSet::new() };
+        let mut rewriter = Rewriter { places: &places, vocabulary, uses: Vec::new(), parts: BTreeSet::new() };
         rewriter.visit(&mut tree, 0)?;
-        Ok(Self { tree, variables: rewriter.variables, parts: rewriter.parts })
+        let Rewriter { uses, parts, .. } = rewriter;
+        Ok(Self { tree, variables: uses.iter().map(|(variable, _)| *variable).collect(), parts, uses })
+    }
+
+    /// Whether its value can depend on this key of a variable. Converting the others for it would be wasted.
+    pub fn reads_key(&self, variable: &str, key: &str) -> bool {
+        self.uses
+            .iter()
+            .any(|(name, selected)| *name == variable && selected.as_ref().is_none_or(|it| it == key))
     }
 }
 
@@ -183,14 +192,20 @@ impl Rewriter<'_> {
         let children: Result<Vec<&mut IdedExpr>, String> = match &mut node.expr {
             _ if depth > DEPTH_MAX => Err(format!("must be nested at most {DEPTH_MAX} deep")),
             Expr::Literal(_) => Ok(Vec::new()),
-            Expr::Ident(name) => self.name(name).map(|()| Vec::new()),
+            Expr::Ident(name) => self.name(name, None).map(|()| Vec::new()),
             Expr::Select(select)
                 if matches!(&select.operand.expr, Expr::Ident(it) if it == "device")
                     && !DEVICE_KEYS.contains(&select.field.as_str()) =>
             {
                 Err(format!("device has no {}; it has {}", select.field, DEVICE_KEYS.join(", ")))
             }
-            Expr::Select(select) => Ok(vec![&mut *select.operand]),
+            Expr::Select(select) => match &select.operand.expr {
+                Expr::Ident(name) => {
+                    let used = self.name(name, Some(&select.field));
+                    return used.map_err(|rule| self.refuse(select.operand.id, rule));
+                }
+                _ => Ok(vec![&mut *select.operand]),
+            },
             Expr::List(list) => Ok(list.elements.iter_mut().collect()),
             Expr::Map(map) => {
                 let pairs = map.entries.iter_mut().filter_map(|entry| match &mut entry.expr {
@@ -231,14 +246,14 @@ impl Rewriter<'_> {
         Ok(())
     }
 
-    fn name(&mut self, name: &str) -> Result<(), String> {
+    fn name(&mut self, name: &str, key: Option<&str>) -> Result<(), String> {
         let all: &[&'static str] =
             if self.vocabulary == Vocabulary::Device { &DEVICE_VARIABLES } else { &MESSAGE_VARIABLES };
         match all.iter().copied().find(|known| *known == name) {
             Some("item") if self.vocabulary != Vocabulary::Item => {
                 return Err("item needs `each`, and is not known within it".to_owned());
             }
-            Some(known) => drop(self.variables.insert(known)),
+            Some(known) => self.uses.push((known, key.map(str::to_owned))),
             None if TYPES.contains(&name) => {}
             None => {
                 return Err(format!(
@@ -436,6 +451,19 @@ mod tests {
         variables
             .set("json", &json!({ "t": 21, "f": 21.5, "big": u64::MAX, "s": "a", "n": { "l": [1, 2] } }));
         variables.evaluate(&compile(source).unwrap())
+    }
+
+    #[test]
+    fn it_knows_which_keys_of_a_variable_it_reads() {
+        let compile =
+            || Expression::compile("has(state.a.b) && size(config) > 0", Vocabulary::Device).unwrap();
+        let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(compile);
+        let expression = thread.unwrap().join().unwrap();
+        let asked = [("state", "a"), ("state", "b"), ("config", "b"), ("device", "id")];
+        assert_eq!(
+            asked.map(|(variable, key)| expression.reads_key(variable, key)),
+            [true, false, true, false]
+        );
     }
 
     #[test]

@@ -175,8 +175,8 @@ impl<'a> Scan<'a> {
         set("offline_s", &|| self.offline_s(device).into());
         if OF_TWINS.into_iter().any(|it| self.reads(it)) {
             let twin = StoredTwin::read(self.catalog, device, "", self.now);
-            set("config", &|| object(twin.config.as_deref()));
-            set("state", &|| object(twin.state.as_deref()));
+            set("config", &|| self.only_read("config", object(twin.config.as_deref())));
+            set("state", &|| self.only_read("state", object(twin.state.as_deref())));
             set("in_sync", &|| twin.is_in_sync().into());
         }
         for part in self.expressions().flat_map(|expression| &expression.parts) {
@@ -188,6 +188,13 @@ impl<'a> Scan<'a> {
             );
         }
         variables
+    }
+
+    fn only_read(&self, variable: &str, mut value: Json) -> Json {
+        if let Json::Object(entries) = &mut value {
+            entries.retain(|key, _| self.expressions().any(|it| it.reads_key(variable, key)));
+        }
+        value
     }
 
     /// A device that was never online has been offline since it exists. The end of a connection is known some seconds
