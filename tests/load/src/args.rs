@@ -7,6 +7,7 @@ use clap::{Args, Parser, Subcommand};
 use rookery_test_packets::codec::Version;
 
 use crate::broker::Kind;
+use crate::broker::SESSIONS_MAX;
 use crate::queues::Part;
 use crate::run::Durations;
 
@@ -38,6 +39,8 @@ pub enum Command {
     Loss(LossArguments),
     /// Measure persistent sessions and shared subscriptions; print one table of figures beside their goals.
     Queues(QueuesArguments),
+    /// Fill a node with devices and start it again; print what that costs at each size.
+    Size(SizeArguments),
     /// Be one of several drivers: what `--drivers` starts.
     #[command(hide = true)]
     Drive,
@@ -52,6 +55,21 @@ pub struct LossArguments {
     /// How often each kind of loss happens.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub rounds: u32,
+    /// End the whole program after this many seconds, whatever happens.
+    #[arg(long, default_value_t = 1200.0)]
+    pub hard_stop: f64,
+}
+
+/// Arguments of `size`.
+#[derive(Debug, Args)]
+pub struct SizeArguments {
+    /// The `rookery` program.
+    #[arg(long)]
+    pub rookery: PathBuf,
+    /// The sizes: devices with a certificate each.
+    #[arg(long, value_delimiter = ',', default_value = "50000,500000")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub devices: Vec<u32>,
     /// End the whole program after this many seconds, whatever happens.
     #[arg(long, default_value_t = 1200.0)]
     pub hard_stop: f64,
@@ -82,7 +100,7 @@ pub struct QueuesArguments {
     #[arg(long, default_value_t = 3.0)]
     pub measure: f64,
     /// Sleeping sessions.
-    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..=i64::from(SESSIONS_MAX)))]
     pub sessions: u32,
     /// Messages for each of them.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=10_000))]

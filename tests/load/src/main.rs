@@ -56,7 +56,7 @@ use rustix::thread::{CpuSet, sched_setaffinity};
 
 use crate::args::{
     AccessArguments, Arguments, Command, FleetArguments, LossArguments, Overrides, QueuesArguments,
-    RelayArguments, ReportArguments, RunArguments, SuiteArguments,
+    RelayArguments, ReportArguments, RunArguments, SizeArguments, SuiteArguments,
 };
 use crate::broker::Kind;
 use crate::plan::{Access, Addressing, Login};
@@ -82,6 +82,7 @@ fn main() -> ExitCode {
         Command::Fleet(arguments) => make_fleet(&arguments),
         Command::Loss(arguments) => lose_nodes(&arguments),
         Command::Queues(arguments) => measure_queues(&arguments),
+        Command::Size(arguments) => measure_size(&arguments),
         Command::Drive => crew::drive().map(|()| ExitCode::SUCCESS),
     };
     result.unwrap_or_else(|error| {
@@ -194,6 +195,16 @@ fn prepare_process(scenario: &Scenario, drivers: u32, cpu: Option<usize>) -> any
         sched_setaffinity(None, &cpus)?;
     }
     Ok(())
+}
+
+fn measure_size(arguments: &SizeArguments) -> anyhow::Result<ExitCode> {
+    run::hard_stop(arguments.hard_stop, children::kill_all);
+    for curve in growth::state(&arguments.rookery, &arguments.devices)? {
+        for (devices, figure) in curve.points {
+            println!("{devices} devices, {}: {figure:.1}", curve.figure.label());
+        }
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 fn lose_nodes(arguments: &LossArguments) -> anyhow::Result<ExitCode> {

@@ -29,6 +29,9 @@ use crate::tls::authority::Authority;
 
 use self::node::Node;
 
+/// Most persistent sessions of a run. They share one login, whose quota is raised for them.
+pub const SESSIONS_MAX: u32 = 1_000_000;
+
 /// After this time a new cluster has made all nodes voters, and no lease from before its first settings is out any
 /// more.
 pub const SETTLING: Duration = Duration::from_secs(12);
@@ -176,6 +179,9 @@ impl Broker {
                     command.envs(
                         scenario.partitions.map(|count| ("ROOKERY_QUEUES__PARTITIONS", count.to_string())),
                     );
+                    if scenario.persistent && matches!(kind, Kind::Rookery(_)) {
+                        command.env("ROOKERY_QUOTAS__SESSIONS_PER_LOGIN_MAX", SESSIONS_MAX.to_string());
+                    }
                     command
                 })?;
                 if scenario.persistent {
