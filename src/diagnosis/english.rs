@@ -4,7 +4,7 @@ use rookery_engine::domain::connection_event::{End, MessageFault, Refusal};
 use rookery_engine::domain::timestamp::Timestamp;
 
 use super::message::RefusedMessage;
-use super::sessions::{KeptSession, WaitingCommands};
+use super::sessions::{CommandObstacle, KeptSession, WaitingCommands};
 use super::words::{Words, minute, short};
 use super::{Finding, Permission, Resemblance, Rival};
 
@@ -97,11 +97,15 @@ pub(super) fn kept_session(session: &KeptSession) -> Words {
     )
 }
 
-pub(super) fn waiting_commands(WaitingCommands { count, unsubscribed }: &WaitingCommands) -> Words {
+pub(super) fn waiting_commands(WaitingCommands { count, obstacle }: &WaitingCommands) -> Words {
     let waiting = if *count == 1 { "1 command waits".to_owned() } else { format!("{count} commands wait") };
-    match unsubscribed {
-        None => Words::new(format!("{waiting} for it."), ""),
-        Some(topic) => Words::new(
+    match obstacle {
+        CommandObstacle::Offline => Words::new(format!("{waiting} for it."), ""),
+        CommandObstacle::TooLarge(bytes) => Words::new(
+            format!("{waiting}: its client takes no packet with a payload of {bytes} bytes."),
+            "Raise the Maximum Packet Size in its CONNECT, or cancel that command.",
+        ),
+        CommandObstacle::Unsubscribed(topic) => Words::new(
             format!("{waiting} because it has no subscription to {}.", short(topic)),
             "Have it subscribe to $me/device/commands/# with QoS 1.",
         ),

@@ -4,7 +4,7 @@ use rookery_engine::domain::connection_event::{End, MessageFault, Refusal};
 use rookery_engine::domain::timestamp::Timestamp;
 
 use super::message::RefusedMessage;
-use super::sessions::{KeptSession, WaitingCommands};
+use super::sessions::{CommandObstacle, KeptSession, WaitingCommands};
 use super::words::{Words, minute, short};
 use super::{Finding, Permission, Resemblance, Rival};
 
@@ -101,10 +101,14 @@ pub(super) fn kept_session(session: &KeptSession) -> Words {
     }
 }
 
-pub(super) fn waiting_commands(WaitingCommands { count, unsubscribed }: &WaitingCommands) -> Words {
-    match unsubscribed {
-        None => Words::new(format!("Его ждут команды: {count}."), ""),
-        Some(topic) => Words::new(
+pub(super) fn waiting_commands(WaitingCommands { count, obstacle }: &WaitingCommands) -> Words {
+    match obstacle {
+        CommandObstacle::Offline => Words::new(format!("Его ждут команды: {count}."), ""),
+        CommandObstacle::TooLarge(bytes) => Words::new(
+            format!("Команды ждут (всего {count}): его клиент не принимает пакет с данными в {bytes} байт."),
+            "Увеличьте Maximum Packet Size в его CONNECT или отмените эту команду.",
+        ),
+        CommandObstacle::Unsubscribed(topic) => Words::new(
             format!("Команды ждут (всего {count}), потому что у него нет подписки на {}.", short(topic)),
             "Подпишите его на $me/device/commands/# с QoS 1.",
         ),

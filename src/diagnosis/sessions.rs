@@ -25,8 +25,19 @@ pub struct KeptSession {
 pub struct WaitingCommands {
     /// How many.
     pub count: usize,
-    /// If the device is online: the topic of the first, to which it has not subscribed.
-    pub unsubscribed: Option<String>,
+    /// Why the first one does.
+    pub obstacle: CommandObstacle,
+}
+
+/// Why a command waits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CommandObstacle {
+    /// The device is offline.
+    Offline,
+    /// It has not subscribed to this topic.
+    Unsubscribed(String),
+    /// Its client takes only smaller packets. The payload has this many bytes.
+    TooLarge(usize),
 }
 
 /// What is known of a queue.

@@ -40,6 +40,7 @@ cases!(commands {
     lifecycle_event,
     outputs_get_commands_and_replies,
     why_names_the_missing_subscription,
+    why_names_a_command_that_is_too_large,
     deleting_a_device,
     restart,
     backup_and_restore,

@@ -253,6 +253,15 @@ def why_names_the_missing_subscription(stage):
     assert "commands/valve" not in json.dumps(fleet.api.get("devices/d1/status") | {"evidence": []})
 
 
+def why_names_a_command_that_is_too_large(stage):
+    fleet = Fleet(stage)
+    fleet.listener(version=5, MaximumPacketSize=KIB)
+    command = fleet.send(b"x" * 2 * KIB)
+    fleet.until_command(command, status="waiting", attempts=1)
+    said = fleet.node.run("device", "why", "d1")
+    assert "2048 bytes" in said and "Maximum Packet Size" in said and "no subscription" not in said, said
+
+
 def deleting_a_device(stage):
     """Its commands go with it: a new device with its id has none, and their bytes are free."""
     fleet = Fleet(stage, with_quotas(stage, command_bytes_max=100 * KIB))

@@ -23,7 +23,7 @@ use crate::api::operators::{ClusterAnswers, ask_all};
 use crate::api::queue_reports::QueueReports;
 use crate::diagnosis::language::{self, Language};
 use crate::diagnosis::message::{RefusedMessage, refused_message};
-use crate::diagnosis::sessions::{KeptSession, QueueFacts, WaitingCommands};
+use crate::diagnosis::sessions::{CommandObstacle, KeptSession, QueueFacts, WaitingCommands};
 use crate::diagnosis::{DeviceFacts, Finding, Happening, Permission, Resemblance, diagnose};
 use rookery_engine::domain::address::DEVICES;
 use rookery_engine::domain::device_command::CommandStatus;
@@ -172,14 +172,21 @@ impl Inquiry {
         }
     }
 
-    /// With a connection that subscribed to them they would not wait.
+    /// A connection that subscribes to a command gets it at once, and gives it back only if it is too large or late.
     fn waiting_commands(&self, is_online: bool) -> Option<WaitingCommands> {
-        let all = self.catalog.commands_of(&self.device.id).iter().filter(|_| self.stale_since.is_none());
-        let mut waiting = all.filter(|command| command.status == CommandStatus::Waiting);
+        let (device, now) = (&self.device, clock::now());
+        let all = self.catalog.commands_of(&device.id).iter().filter(|_| self.stale_since.is_none());
+        let mut waiting = all.filter(|it| it.status == CommandStatus::Waiting && now < it.expires_at);
         let first = waiting.next()?;
-        let topic =
-            first.topic(&self.device.id).replacen(&format!("{DEVICES}/{}", self.device.id), "$me/device", 1);
-        Some(WaitingCommands { count: 1 + waiting.count(), unsubscribed: is_online.then_some(topic) })
+        let obstacle = if !is_online {
+            CommandObstacle::Offline
+        } else if self.catalog.has_recipient(device, first) {
+            CommandObstacle::TooLarge(first.payload.len())
+        } else {
+            let own = format!("{DEVICES}/{}", device.id);
+            CommandObstacle::Unsubscribed(first.topic(&device.id).replacen(&own, "$me/device", 1))
+        };
+        Some(WaitingCommands { count: 1 + waiting.count(), obstacle })
     }
 
     /// What one node knows.

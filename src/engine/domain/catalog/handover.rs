@@ -46,6 +46,11 @@ impl Catalog {
         }
     }
 
+    /// Whether a connection of the device subscribes to the command.
+    pub fn has_recipient(&self, device: &Device, command: &Arc<MailboxCommand>) -> bool {
+        self.recipients(device, false).iter().any(|it| self.handover_to(it, device, command).is_some())
+    }
+
     /// Gives the live views of a device a command that was just accepted.
     pub(super) fn show_command(
         &self,
