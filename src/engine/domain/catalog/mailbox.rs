@@ -92,7 +92,7 @@ impl Catalog {
     /// How many commands are not done, and the bytes that all count for.
     pub fn command_totals(&self) -> (u64, u64) {
         let (open, done) = (&self.mailboxes.open, &self.mailboxes.done);
-        (open.by_time.len() as u64, open.bytes + done.bytes)
+        (open.count, open.bytes + done.bytes)
     }
 
     /// Whether a connection has commands that it has not reported on.
@@ -233,7 +233,7 @@ impl Catalog {
 
     fn forget_beyond_quota(&mut self) {
         while self.command_totals().1 > self.limits.command_bytes_max
-            && let Some((_, device, id)) = self.mailboxes.done.by_time.get_min().cloned()
+            && let Some((_, device, id)) = self.mailboxes.done.first().cloned()
         {
             self.mailboxes.remove(&device, id);
         }
@@ -260,14 +260,14 @@ impl Catalog {
 
     /// When the next command expires, or is forgotten.
     pub(super) fn next_command_due(&self) -> Option<Timestamp> {
-        let expires = self.mailboxes.open.by_time.get_min().map(|(at, ..)| *at);
-        let forgotten = self.mailboxes.done.by_time.get_min().map(|(at, ..)| at.plus_seconds(DONE_KEPT_S));
+        let expires = self.mailboxes.open.first().map(|(at, ..)| *at);
+        let forgotten = self.mailboxes.done.first().map(|(at, ..)| at.plus_seconds(DONE_KEPT_S));
         expires.into_iter().chain(forgotten).min()
     }
 
     /// Lets one command expire, or forgets one. Returns whether one was due.
     pub(super) fn advance_commands(&mut self, now: Timestamp, events: &mut Vec<Event>) -> bool {
-        let (open, done) = (self.mailboxes.open.by_time.get_min(), self.mailboxes.done.by_time.get_min());
+        let (open, done) = (self.mailboxes.open.first(), self.mailboxes.done.first());
         if let Some((at, device, id)) = open.filter(|(at, ..)| *at <= now).cloned() {
             self.change_command(&device, id, |it| it.finish(CommandStatus::Expired, Some(at)), events);
         } else if let Some((_, device, id)) = done.filter(|it| it.0.plus_seconds(DONE_KEPT_S) <= now).cloned()

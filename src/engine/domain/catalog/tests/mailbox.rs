@@ -105,3 +105,23 @@ fn a_reply_counts_once_the_command_was_sent_and_until_its_deadline() {
         .for_each(|it| fixture.take(it));
     assert_eq!(fixture.statuses(), [(CommandStatus::Succeeded, 1), (CommandStatus::Expired, 1)]);
 }
+
+#[test]
+fn commands_expire_by_their_deadlines_and_are_forgotten_a_week_later() {
+    const WEEK_S: u32 = 7 * 24 * 60 * 60;
+    let mut fixture = fixture();
+    [send(1, 30), send(3, 10), send(5, 20)].into_iter().for_each(|command| fixture.take(command));
+    let catalog = &mut fixture.catalog;
+    let steps =
+        [(70, 2, 3), (80, 1, 3), (90, 0, 3), (WEEK_S + 70, 0, 2), (WEEK_S + 80, 0, 1), (WEEK_S + 90, 0, 0)];
+    for (seconds, open, known) in steps {
+        assert_eq!(catalog.next_command_due(), Some(at(seconds)));
+        assert!(!catalog.advance_commands(at(seconds - 1), &mut Vec::new()));
+        assert!(catalog.advance_commands(at(seconds), &mut Vec::new()));
+        assert_eq!(
+            (catalog.command_totals().0, catalog.commands_of(&DeviceId::new("d1")).len()),
+            (open, known)
+        );
+    }
+    assert_eq!((catalog.next_command_due(), catalog.command_totals()), (None, (0, 0)));
+}
