@@ -343,7 +343,7 @@ impl Groups {
         while let Some(item) = self.deferred.pop_front_if(|_| !self.checkpoints.is_congested) {
             self.deliver(item, around);
         }
-        Ok(goes_on)
+        Ok(goes_on || self.intake.is_throttling(around.peers.now))
     }
 
     pub(super) fn tick(&mut self, around: &mut Surroundings) -> io::Result<()> {

@@ -9,8 +9,8 @@ use rookery_proto::rookery::cluster::v1::FrameItem;
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use tokio::time::Instant;
 
-/// How far ahead of its rate a transfer may be: the loop may sleep for so long.
-const AHEAD: Duration = Duration::from_millis(100);
+/// How far ahead of its rate a transfer may be. So much arrives in one burst.
+const AHEAD: Duration = Duration::from_millis(5);
 /// A transfer whose next piece stays away for so long loses its turn.
 const STALLED: Duration = Duration::from_secs(3);
 
@@ -39,6 +39,11 @@ impl PieceIntake {
             Some(known) => *known = item,
             None => self.waiting.push_back(item),
         }
+    }
+
+    /// Whether a piece may be waiting for the rate.
+    pub(super) fn is_throttling(&self, now: Instant) -> bool {
+        !self.waiting.is_empty() && self.paid_at > now
     }
 
     /// The next piece that may be written now.
@@ -81,7 +86,7 @@ mod tests {
         intake.offer(piece(1, 1, true));
         assert_eq!(intake.next(at(1000)), Some(piece(1, 1, true)));
         assert_eq!(intake.next(at(1800)), None, "the last piece is not paid for");
-        assert_eq!(intake.next(at(1900)), Some(piece(2, 0, false)));
+        assert_eq!(intake.next(at(1995)), Some(piece(2, 0, false)));
     }
 
     #[test]

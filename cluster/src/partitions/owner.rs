@@ -134,8 +134,8 @@ pub trait PartitionOwner: Send + 'static {
     /// A request to a partition that this node leads. It may come more than once, and be answered at any later time.
     fn request(&mut self, partition: u16, asker: Asker, request: Bytes);
 
-    /// Lets the machine act, after anything has happened and ten times a second. `elapsed` is a steady clock. Returns
-    /// whether work is left for another turn soon.
+    /// Lets the machine act, after anything has happened and ten times a second. `elapsed` is a steady clock, which
+    /// stands still until the node has sent its frames. Returns whether work is left for another turn soon.
     ///
     /// # Errors
     /// Those of the records.

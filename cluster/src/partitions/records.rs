@@ -27,8 +27,8 @@ pub(super) const ARRIVING: u8 = b'a';
 const GARBAGE: u8 = b'g';
 
 const PREFIX_BYTES: usize = 8;
-/// Bytes of records in one piece of a snapshot or backup.
-const PIECE_BYTES: usize = 512 * 1024;
+/// Bytes of records in one piece of a snapshot or backup. Entries wait behind a piece, on the thread and on the stream.
+const PIECE_BYTES: usize = 128 * 1024;
 /// Keys that are removed in one write, and between two flushes.
 const REMOVED_AT_ONCE: usize = 1024;
 const REMOVED_PER_FLUSH: usize = 256 * REMOVED_AT_ONCE;

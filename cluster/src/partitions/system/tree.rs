@@ -17,11 +17,14 @@ use crate::partitions::environment::{Scan, Tree, TreeWrite, damaged};
 
 const CACHE_BYTES: u64 = 16 << 20;
 const BLOCK_BYTES: u32 = 16 * 1024;
-const TABLE_BYTES: u64 = 64 << 20;
+/// A table is synced in one piece, and syncs of the log wait for the disk meanwhile.
+const TABLE_BYTES: u64 = 16 << 20;
+/// A compaction keeps a core busy for seconds, and nobody waits for it. Where it has to compete, it gets a tenth.
+const COMPACTION_NICENESS: i32 = 10;
 /// Less garbage than this is not worth writing all files again.
 const GARBAGE_BYTES_MIN: u64 = 1 << 20;
 /// Steps of compaction after one flush; each moves tables one level down.
-const COMPACTIONS_MAX: usize = 16;
+const COMPACTIONS_MAX: usize = 64;
 
 pub(super) struct LsmTree {
     path: PathBuf,
@@ -32,6 +35,49 @@ pub(super) struct LsmTree {
     turn: Mutex<()>,
     /// What was removed since all files were last written again.
     garbage_bytes: AtomicU64,
+    /// Counts the compactions that have replaced files.
+    compactions: Arc<AtomicU64>,
+}
+
+/// A scan that outlives a compaction is the last to hold the replaced files, which are deleted when it is dropped. The
+/// thread of the partitions must not wait for that.
+struct TreeScan {
+    items: Scan,
+    compactions: Arc<AtomicU64>,
+    compactions_before: u64,
+}
+
+impl Iterator for TreeScan {
+    type Item = io::Result<(Bytes, Bytes)>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.items.next()
+    }
+}
+
+impl Drop for TreeScan {
+    fn drop(&mut self) {
+        if self.compactions.load(Ordering::Relaxed) != self.compactions_before
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let items = std::mem::replace(&mut self.items, Box::new(std::iter::empty()));
+            runtime.spawn_blocking(move || drop(items));
+        }
+    }
+}
+
+/// Waits for `work`, which gets a thread of its own: one that has lowered its priority may not raise it again.
+fn with_low_priority<T: Send>(work: impl FnOnce() -> T + Send) -> io::Result<T> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("compaction".to_owned()).spawn_scoped(scope, || {
+            // Other systems have one priority for the whole process.
+            if cfg!(target_os = "linux") {
+                let _refused = rustix::process::nice(COMPACTION_NICENESS);
+            }
+            work()
+        })?;
+        thread.join().map_err(|_panic| io::Error::other("a compaction has panicked"))
+    })
 }
 
 fn converted(error: lsm_tree::Error) -> io::Error {
@@ -56,6 +102,7 @@ impl LsmTree {
             sequence,
             turn: Mutex::new(()),
             garbage_bytes: AtomicU64::new(0),
+            compactions: Arc::default(),
         })
     }
 
@@ -66,7 +113,18 @@ impl LsmTree {
         self.sequence.get()
     }
 
-    /// Lets go of earlier versions, which hold memtables and files.
+    /// Runs one compaction, and returns whether it has changed anything.
+    fn merge(&self, compaction: impl FnOnce(u64) -> lsm_tree::Result<()> + Send) -> io::Result<bool> {
+        let (replaced, watermark) = (self.tree.current_version(), self.watermark());
+        with_low_priority(|| compaction(watermark))?.map_err(converted)?;
+        self.release()?;
+        let has_changed = self.tree.current_version().id() != replaced.id();
+        self.compactions.fetch_add(has_changed.into(), Ordering::Relaxed);
+        Ok(has_changed)
+    }
+
+    /// Lets go of earlier versions, which hold memtables and files. Every read and write waits meanwhile, so the caller
+    /// holds on to what was replaced: freeing or deleting that takes long.
     fn release(&self) -> io::Result<()> {
         let watermark = self.watermark();
         self.tree.get_version_history_lock().maintenance(&self.path, watermark).map_err(converted)
@@ -80,11 +138,13 @@ impl Tree for LsmTree {
 
     fn scan(&self, from: &[u8], to: &[u8]) -> Scan {
         let _turn = self.turn.lock();
+        let compactions_before = self.compactions.load(Ordering::Relaxed);
         let guards = self.tree.range(from..to, self.sequence.get(), None);
-        Box::new(guards.map(|guard| {
+        let items = Box::new(guards.map(|guard| {
             let (key, value) = guard.into_inner().map_err(converted)?;
             Ok((Bytes::from_owner(key), Bytes::from_owner(value)))
-        }))
+        }));
+        Box::new(TreeScan { items, compactions: Arc::clone(&self.compactions), compactions_before })
     }
 
     fn write(&self, writes: Vec<TreeWrite>) {
@@ -101,7 +161,7 @@ impl Tree for LsmTree {
     fn flush(&self) -> io::Result<()> {
         let flushing = self.tree.get_flush_lock();
         let turn = self.turn.lock();
-        self.tree.rotate_memtable();
+        let _replaced = self.tree.rotate_memtable();
         drop(turn);
         self.tree.flush(&flushing, self.watermark()).map_err(converted)?;
         drop(flushing);
@@ -113,18 +173,16 @@ impl Tree for LsmTree {
         // Levels are merged only as they grow, so queues that were drained would keep their space.
         if garbage_bytes >= GARBAGE_BYTES_MIN.max(self.tree.disk_space() / 2) {
             self.flush()?;
-            self.tree.major_compact(TABLE_BYTES, self.watermark()).map_err(converted)?;
+            self.merge(|watermark| self.tree.major_compact(TABLE_BYTES, watermark))?;
             self.garbage_bytes.store(0, Ordering::Relaxed);
         }
-        let strategy = Arc::new(Leveled::default());
+        let strategy = Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES));
         for _ in 0..COMPACTIONS_MAX {
-            let before = self.tree.current_version().id();
-            self.tree.compact(strategy.clone(), self.watermark()).map_err(converted)?;
-            if self.tree.current_version().id() == before {
+            if !self.merge(|watermark| self.tree.compact(strategy.clone(), watermark))? {
                 break;
             }
         }
-        self.release()
+        Ok(())
     }
 }
 
@@ -161,6 +219,27 @@ mod tests {
         assert_eq!(values(tree.scan(&key(0), &key(9))), ["new"]);
         tree.write(vec![(key(1), Some("newer".into()))]);
         assert_eq!(tree.get(&key(1)).unwrap().unwrap(), "newer");
+    }
+
+    /// The end of a snapshot deleted them on the thread of the partitions, which stood still for 100 ms and more.
+    #[test]
+    fn files_that_only_a_scan_held_are_deleted_beside_its_thread() {
+        let directory = tempfile::tempdir().unwrap();
+        let tree = LsmTree::open(directory.path()).unwrap();
+        tree.write(vec![(key(1), Some("kept".into()))]);
+        tree.flush().unwrap();
+        let scan = tree.scan(&key(0), &key(9));
+        tree.compact(u64::from(u32::MAX)).unwrap();
+        let with_replaced = files_bytes(directory.path());
+
+        let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+        let (gate, closed) = std::sync::mpsc::channel::<()>();
+        runtime.spawn_blocking(move || closed.recv());
+        runtime.block_on(async { drop(scan) });
+        assert_eq!(files_bytes(directory.path()), with_replaced);
+        drop(gate);
+        runtime.block_on(runtime.spawn_blocking(|| ())).unwrap();
+        assert!(files_bytes(directory.path()) < with_replaced);
     }
 
     #[test]
