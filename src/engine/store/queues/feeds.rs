@@ -13,7 +13,7 @@ use super::turn::LeaderTurn;
 use crate::domain::queue::command::{QueueChange, QueueCommand};
 use crate::domain::queue::feed::QueuePage;
 use crate::domain::queue::state::Queue;
-use crate::domain::queue::{QueueId, SPAN};
+use crate::domain::queue::{QueueId, QueuePosition, SPAN};
 use crate::store::wire::queue_request::{Fetch, QueueAnswer};
 
 /// How long a new connection waits for the one before to say how far it has come. Without that, messages that it was
@@ -25,6 +25,8 @@ pub(super) struct Feeds {
     waiting: BTreeMap<QueueId, Waiting>,
     /// Those to look at, each once.
     due: VecDeque<QueueId>,
+    /// Those of them whose next page is on disk. They wait apart, so that live messages need not wait for backlogs.
+    behind: VecDeque<QueueId>,
     /// Those that wait for the connection before, with the time up to which they do.
     patient: VecDeque<(Duration, QueueId)>,
 }
@@ -64,48 +66,82 @@ impl Feeds {
         self.waiting.remove(&id);
     }
 
-    /// Returns whether some could not be served yet.
+    /// Serves those that need no disk. Returns whether some could not be served yet.
     pub(super) fn serve(&mut self, turn: &mut LeaderTurn<'_>) -> io::Result<bool> {
         while let Some((_, id)) = self.patient.pop_front_if(|(until, _)| *until <= turn.elapsed) {
             self.look_at(id);
         }
         for _ in 0..self.due.len() {
             let Some(id) = self.due.pop_front_if(|_| turn.step()) else { break };
-            let Some(waiting) = self.waiting.get_mut(&id) else { continue };
-            if !turn.actions.has_room(waiting.asker.node_id) {
+            let found = self.waiting.get(&id).zip(turn.saved.machine.queue(id));
+            if found.is_some_and(|(waiting, queue)| is_behind(&waiting.fetch, queue)) {
+                self.behind.push_back(id);
+            } else if !self.serve_one(id, turn)? {
                 self.due.push_back(id);
-                continue;
-            }
-            waiting.is_due = false;
-            let (connection, queue) = (waiting.fetch.connection, turn.saved.machine.queue(id));
-            let is_over = match queue.filter(|queue| queue.state.connection >= connection) {
-                Some(queue) if queue.state.connection > connection || queue.state.node.is_none() => true,
-                Some(queue) => answer(waiting, queue, turn)?,
-                None => {
-                    let is_taken = queue.is_some_and(|queue| queue.state.node.is_some());
-                    if is_taken && waiting.waits_until.is_none() {
-                        self.patient.push_back((*waiting.waits_until.insert(turn.elapsed + DETACH_WAIT), id));
-                    }
-                    let waits = is_taken && waiting.waits_until > Some(turn.elapsed);
-                    if !waits && !std::mem::replace(&mut waiting.is_attaching, true) {
-                        let attach = QueueChange::Attach { connection, node: waiting.asker.node_id as u32 };
-                        turn.propose(connection, vec![QueueCommand::Change(id, attach)]);
-                    }
-                    false
-                }
-            };
-            if is_over {
-                self.waiting.remove(&id);
             }
         }
         Ok(!self.due.is_empty())
     }
+
+    /// Serves the others.
+    pub(super) fn catch_up(&mut self, turn: &mut LeaderTurn<'_>) -> io::Result<()> {
+        for _ in 0..self.behind.len() {
+            let Some(id) = self.behind.pop_front_if(|_| turn.step()) else { break };
+            if !self.serve_one(id, turn)? {
+                self.behind.push_back(id);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn are_behind(&self) -> bool {
+        !self.behind.is_empty()
+    }
+
+    /// Returns false if the way to its node has no room.
+    fn serve_one(&mut self, id: QueueId, turn: &mut LeaderTurn<'_>) -> io::Result<bool> {
+        let Some(waiting) = self.waiting.get_mut(&id) else { return Ok(true) };
+        if !turn.actions.has_room(waiting.asker.node_id) {
+            return Ok(false);
+        }
+        waiting.is_due = false;
+        let (connection, queue) = (waiting.fetch.connection, turn.saved.machine.queue(id));
+        let is_over = match queue.filter(|queue| queue.state.connection >= connection) {
+            Some(queue) if queue.state.connection > connection || queue.state.node.is_none() => true,
+            Some(queue) => answer(waiting, queue, turn)?,
+            None => {
+                let is_taken = queue.is_some_and(|queue| queue.state.node.is_some());
+                if is_taken && waiting.waits_until.is_none() {
+                    self.patient.push_back((*waiting.waits_until.insert(turn.elapsed + DETACH_WAIT), id));
+                }
+                let waits = is_taken && waiting.waits_until > Some(turn.elapsed);
+                if !waits && !std::mem::replace(&mut waiting.is_attaching, true) {
+                    let attach = QueueChange::Attach { connection, node: waiting.asker.node_id as u32 };
+                    turn.propose(connection, vec![QueueCommand::Change(id, attach)]);
+                }
+                false
+            }
+        };
+        if is_over {
+            self.waiting.remove(&id);
+        }
+        Ok(true)
+    }
+}
+
+/// Where the page begins.
+fn first_wanted(fetch: &Fetch, queue: &Queue) -> QueuePosition {
+    fetch.from.map_or(queue.state.head, |from| from.max(queue.state.head))
+}
+
+fn is_behind(fetch: &Fetch, queue: &Queue) -> bool {
+    queue.state.connection == fetch.connection && first_wanted(fetch, queue).number < queue.first_unsaved()
 }
 
 /// Sends the next page, if there is one. The first is sent even if it is empty: the connection needs its exchanges.
 fn answer(waiting: &Waiting, queue: &Queue, turn: &mut LeaderTurn<'_>) -> io::Result<bool> {
     let (state, fetch) = (&queue.state, waiting.fetch);
-    let first = fetch.from.map_or(state.head, |from| from.max(state.head));
+    let first = first_wanted(&fetch, queue);
     let count = state.end.number.min(state.head.number + SPAN).saturating_sub(first.number);
     if count == 0 && fetch.from.is_some() {
         return Ok(false);

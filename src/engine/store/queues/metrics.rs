@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
 
-use crate::domain::queue::state::Queue;
-use crate::domain::queue::{QueueAddress, QueueId};
+use super::census::WaitingQueues;
+use crate::domain::queue::QueueId;
 use crate::domain::timestamp::Timestamp;
 use crate::observe::histogram::Histogram;
 
@@ -20,9 +20,8 @@ pub struct QueueMetrics {
     pub queued_bytes: AtomicU64,
     /// The age of the oldest. Of a queue that is being read it may be that of the message before.
     pub oldest_seconds: AtomicU64,
-    /// The queues of sessions and groups that are not empty, with their messages. Looking up whose they are is left to
-    /// the reader, so that it does not hold up the partitions.
-    pub waiting: Mutex<Arc<Vec<(QueueAddress, u64)>>>,
+    /// By partition. Looking up whose they are is left to the reader, so that it does not hold up the partitions.
+    pub waiting: Mutex<Vec<WaitingQueues>>,
     /// Messages, bytes and age for each group that has queues.
     pub groups: Mutex<BTreeMap<QueueId, GroupBacklog>>,
     /// The same for the messages and for the dead letters of each output.
@@ -61,10 +60,15 @@ pub struct GroupBacklog {
 }
 
 impl GroupBacklog {
-    pub(super) fn add(&mut self, queue: &Queue, now: Timestamp) {
-        let age_s = queue.oldest_at().map_or(0, |at| now.seconds().saturating_sub(at.seconds()));
-        self.messages += queue.state.messages();
-        self.bytes += queue.state.bytes();
+    pub(super) fn add(
+        &mut self,
+        (messages, bytes): (u64, u64),
+        oldest_at: Option<Timestamp>,
+        now: Timestamp,
+    ) {
+        let age_s = oldest_at.map_or(0, |at| now.seconds().saturating_sub(at.seconds()));
+        self.messages += messages;
+        self.bytes += bytes;
         self.oldest_seconds = self.oldest_seconds.max(age_s);
     }
 }

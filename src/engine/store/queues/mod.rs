@@ -3,11 +3,12 @@
 //! [`Queues`] is how the rest of the node adds to them and reads them, wherever their leaders are. On the nodes that
 //! hold replicas, [`owner`] is the machine: each partition with what is [`saved`] of it, and in each [`turn`] of a
 //! leader its [`feeds`], [`dealers`] and [`readers`], the [`spool`], its [`upkeep`] and the [`inspection`] by
-//! operators. The [`directory`] is its view of the catalog; [`metrics`] and [`drops`] count.
+//! operators. The [`directory`] is its view of the catalog; [`census`], [`metrics`] and [`drops`] count.
 //!
 //! Invariants: applying a command reads no catalog, clock or disk; the catalog never waits for a partition; a message
 //! leaves a queue only by an acknowledgement, or for a reason that is counted.
 
+mod census;
 mod dealers;
 mod directory;
 mod drops;

@@ -13,6 +13,7 @@ use rookery_cluster::partitions::{
     RecordChanges, ReplicaSet,
 };
 
+use super::census::Census;
 use super::dealers::Dealers;
 use super::directory::{QueueDirectory, QueueSignals};
 use super::drops::{DropLog, LOG_TARGET};
@@ -22,7 +23,7 @@ use super::metrics::{GroupBacklog, QueueMetrics};
 use super::readers::Readers;
 use super::saved::{self, SavedPartition, damaged};
 use super::spool::{SpoolReader, SpooledCopies};
-use super::turn::LeaderTurn;
+use super::turn::{BacklogBudget, LeaderTurn};
 use super::upkeep::Upkeep;
 use crate::domain::catalog::Catalog;
 use crate::domain::placement::Placement;
@@ -39,6 +40,8 @@ const REPORT_PAUSE: Duration = Duration::from_secs(1);
 const URGENT_REPORT_PAUSE: Duration = Duration::from_millis(20);
 /// How often the gauges are set.
 const GAUGE_PAUSE: Duration = Duration::from_secs(1);
+/// After so many queues, the census of further partitions waits for the next turn.
+const COUNTED_AT_ONCE: usize = 4096;
 
 #[derive(Default)]
 struct Leader {
@@ -48,6 +51,7 @@ struct Leader {
     upkeep: Upkeep,
     spool: SpoolReader,
     inspections: Inspections,
+    census: Census,
     /// How far the catalog was told that the spool is taken.
     reported: Stamp,
 }
@@ -80,6 +84,9 @@ pub(super) struct QueueOwner {
     settled: BTreeMap<u16, (Stamp, bool)>,
     reported_at: Duration,
     checked_at: Duration,
+    /// While a census is under way: the next partition, and when the last was counted.
+    counting: (u16, Duration),
+    backlog_budget: BacklogBudget,
 }
 
 impl QueueOwner {
@@ -101,6 +108,8 @@ impl QueueOwner {
             settled: BTreeMap::new(),
             reported_at: Duration::ZERO,
             checked_at: Duration::ZERO,
+            counting: (0, Duration::ZERO),
+            backlog_budget: BacklogBudget::default(),
         }
     }
 
@@ -164,6 +173,20 @@ impl QueueOwner {
         false
     }
 
+    /// Goes on with the census. Returns whether it is complete.
+    fn count(&mut self, elapsed: Duration, catalog: &Catalog) -> bool {
+        let ((next, counted_at), mut visited) = (self.counting, 0);
+        for (&partition, Replica { saved, leader }) in self.replicas.range_mut(next..) {
+            if visited >= COUNTED_AT_ONCE || counted_at == elapsed {
+                self.counting = (partition, elapsed);
+                return false;
+            }
+            visited += leader.as_mut().map_or(0, |it| it.census.renew(partition, &saved.machine, catalog));
+        }
+        self.counting = (0, elapsed);
+        true
+    }
+
     /// Sets the gauges, and has the reports repeated that the catalog lacks.
     fn check(&mut self, catalog: &Catalog) {
         let (now, mut all) = (self.directory.now(), GroupBacklog::default());
@@ -173,16 +196,11 @@ impl QueueOwner {
             leader.reported = catalog.spool_taken(*partition);
             leader.dealers.tidy(saved, catalog);
             leader.readers.tidy(catalog);
-            // Outputs have gauges of their own, and a dead letter waits for nobody.
-            let of_clients = saved.machine.queues().filter(|(id, _)| catalog.output_of_queue(*id).is_none());
-            for (id, queue) in of_clients {
-                all.add(queue, now);
-                if queue.state.messages() > 0 {
-                    waiting.push((QueueAddress { partition: *partition, queue: id }, queue.state.messages()));
-                }
-            }
+            let census = &leader.census;
+            all.add((census.messages, census.bytes), census.oldest_at, now);
+            waiting.push(Arc::clone(&census.waiting));
         }
-        *self.metrics.waiting.lock() = Arc::new(waiting);
+        *self.metrics.waiting.lock() = waiting;
         self.settled.values_mut().for_each(|(_, is_told)| *is_told = false);
         self.metrics.queued_messages.store(all.messages, Ordering::Relaxed);
         self.metrics.queued_bytes.store(all.bytes, Ordering::Relaxed);
@@ -206,7 +224,9 @@ impl QueueOwner {
                     state.end.number - state.head.number,
                     state.end.offset.saturating_sub(state.head.offset),
                 ));
-                replica.leader.iter().for_each(|_| backlog.add(queue, now));
+                if replica.leader.is_some() {
+                    backlog.add((state.messages(), state.bytes()), queue.oldest_at(), now);
+                }
             }
             backlogs.insert(id, backlog);
             let all = catalog.joint_queue_limits(id);
@@ -279,6 +299,7 @@ impl PartitionOwner for QueueOwner {
         let batch = decode_batch(Bytes::copy_from_slice(&command)).map_err(damaged)?;
         saved.machine.apply(origin, batch, |queue, effect| {
             let Some(leader) = leader else { return };
+            leader.census.is_current = false;
             leader.upkeep.look_at(queue);
             leader.feeds.look_at(queue);
             leader.dealers.look_at(queue);
@@ -330,6 +351,7 @@ impl PartitionOwner for QueueOwner {
     fn turn(&mut self, elapsed: Duration, actions: &mut dyn PartitionActions) -> io::Result<bool> {
         let (catalog, mut copies, mut is_busy) = (OnceCell::new(), SpooledCopies::new(), false);
         let (directory, now) = (&*self.directory, self.directory.now());
+        self.backlog_budget.renew(elapsed);
         for (&partition, Replica { saved, leader }) in &mut self.replicas {
             let Some(Leader { feeds, dealers, readers, upkeep, spool, inspections, .. }) = leader else {
                 continue;
@@ -358,10 +380,21 @@ impl PartitionOwner for QueueOwner {
             is_busy |= upkeep.run(turn)?;
             turn.spent_bytes = 0;
             is_busy |= inspections.answer(turn)?;
+            if let Some(spent_bytes) = self.backlog_budget.offer(partition) {
+                turn.spent_bytes = spent_bytes;
+                feeds.catch_up(turn)?;
+                self.backlog_budget.settle(partition, turn.spent_bytes);
+            }
+            is_busy |= feeds.are_behind();
         }
         if elapsed - self.checked_at >= GAUGE_PAUSE {
-            self.checked_at = elapsed;
-            self.check(&self.directory.view());
+            let catalog = self.directory.view();
+            if self.count(elapsed, &catalog) {
+                self.checked_at = elapsed;
+                self.check(&catalog);
+            } else {
+                is_busy = true;
+            }
         }
         Ok(self.report(elapsed) | is_busy)
     }

@@ -80,3 +80,54 @@ impl<'a> LeaderTurn<'a> {
         self.actions.propose(self.partition, encode_batch(&QueueBatch { stamp, commands }));
     }
 }
+
+/// One budget for all leaders of a node to send backlogs, until the node next sends its frames. When a fleet wakes
+/// every leader has thousands, and a budget for each would hold up all commits for most of a second.
+#[derive(Default)]
+pub(super) struct BacklogBudget {
+    renewed_at: Duration,
+    spent_bytes: usize,
+    /// Leaders take turns: those before this one have had theirs.
+    next_partition: u16,
+}
+
+impl BacklogBudget {
+    /// Called before the first leader.
+    pub(super) fn renew(&mut self, elapsed: Duration) {
+        if self.spent_bytes <= BUDGET_BYTES {
+            self.next_partition = 0;
+        }
+        if std::mem::replace(&mut self.renewed_at, elapsed) != elapsed {
+            self.spent_bytes = 0;
+        }
+    }
+
+    /// How much is spent, if this leader may go on from there.
+    pub(super) fn offer(&self, partition: u16) -> Option<usize> {
+        (partition >= self.next_partition && self.spent_bytes <= BUDGET_BYTES).then_some(self.spent_bytes)
+    }
+
+    /// The leader is done. One that found less than half left begins the next time.
+    pub(super) fn settle(&mut self, partition: u16, spent_bytes: usize) {
+        self.next_partition = partition + u16::from(self.spent_bytes < BUDGET_BYTES / 2);
+        self.spent_bytes = spent_bytes;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leaders_share_one_budget_for_backlogs_and_take_turns() {
+        let mut budget = BacklogBudget::default();
+        let mut served = |elapsed_ms, each_bytes| {
+            budget.renew(Duration::from_millis(elapsed_ms));
+            let mut serve = |it| budget.offer(it).map(|spent| budget.settle(it, spent + each_bytes));
+            (0..3).filter(|partition| serve(*partition).is_some()).collect::<Vec<u16>>()
+        };
+        assert_eq!(served(1, STEP_BYTES), [0, 1, 2]);
+        let endless = [2, 2, 3, 4, 5, 5].map(|elapsed_ms| served(elapsed_ms, BUDGET_BYTES + 1));
+        assert_eq!(endless, [vec![0], vec![], vec![1], vec![2], vec![], vec![0]]);
+    }
+}

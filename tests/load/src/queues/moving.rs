@@ -50,7 +50,14 @@ pub(super) fn measure(arguments: &QueuesArguments, table: &mut Table) -> anyhow:
         others::note_latency(name, "others' PUBACKs", &felt, |it| &it.acknowledgement, table)?;
         others::note_latency(name, "others' deliveries", &felt, |it| &it.delivery, table)?;
         others::note_faults(name, &felt, table);
-        note_arrivals(name, &*sleepers.wake(each, SLEEPERS)?, all, table);
+
+        let name = "the sessions fetch them";
+        let fetch = || timed(|| sleepers.wake(each, SLEEPERS));
+        let ((found, fetching_s), felt) = others::beside(broker, &pairs, arguments.measure, fetch)?;
+        table.figure(&format!("{name}: s until all have their messages"), fetching_s);
+        others::note_latency(name, "others' deliveries", &felt, |it| &it.delivery, table)?;
+        others::note_faults(name, &felt, table);
+        note_arrivals(name, &found, all, table);
         Ok(())
     })
 }
