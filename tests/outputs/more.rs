@@ -1,4 +1,4 @@
-//! Outputs with the targets whose servers are large: InfluxDB, ClickHouse and Kafka.
+//! Outputs with the targets whose servers are large: InfluxDB, ClickHouse and Kafka. And the faults that need root.
 
 mod python;
 
@@ -9,4 +9,5 @@ every_target!(clickhouse);
 every_target!(kafka);
 
 cases!(particulars in particulars { influx_points(influx), kafka_loses_a_leader });
+cases!(faults in faults { all_targets_at_once, full_disk });
 cases!(recipes in recipes { rows_in_clickhouse(clickhouse) });

@@ -12,11 +12,11 @@ TOKEN = "an-administrators-token-of-the-tests"
 
 
 class Node(Server):
-    def __init__(self, stage, name="n1", *, ports=None, arguments=(), settings=None):
-        self.stage, self.data = stage, stage.folder / name
+    def __init__(self, stage, name="n1", *, ports=None, arguments=(), settings=None, peer_host=HOST):
+        self.stage, self.data, self.peer_host = stage, stage.folder / name, peer_host
         self.ports = {listener: stage.port() for listener in LISTENERS} | (ports or {})
         self.token_file = stage.file("admin.token", TOKEN)
-        listeners = [f"--{listener}={HOST}:{port}" for listener, port in self.ports.items()]
+        listeners = [f"--{it}={peer_host if it == 'peer' else HOST}:{port}" for it, port in self.ports.items()]
         own = ["--data-dir", self.data, "--node-name", name, "--admin-token-file", self.token_file]
         super().__init__(stage, name, [stage.program, "serve", *own, *listeners, *arguments], environment=settings)
 
@@ -79,12 +79,15 @@ class Node(Server):
         return self.json("token", "create", f"token-{next(self.stage.numbers)}", *rights)["secret"]
 
 
-def cluster(stage):
-    """Three nodes that all vote."""
-    peers = [stage.port() for _ in range(3)]
-    joining = ["--join", ",".join(f"{HOST}:{port}" for port in peers), "--expect-voters", "3"]
+def cluster(stage, hosts=(HOST,) * 3):
+    """Three nodes that all vote. They talk to each other from and to `hosts`."""
+    peers = [(host, stage.port()) for host in hosts]
+    joining = ["--join", ",".join(f"{host}:{port}" for host, port in peers), "--expect-voters", "3"]
     joining += ["--join-secret-file", stage.file("join.secret", "a-join-secret-of-the-tests")]
-    nodes = [Node(stage, f"n{at + 1}", ports={"peer": port}, arguments=joining) for at, port in enumerate(peers)]
+    nodes = [
+        Node(stage, f"n{at + 1}", ports={"peer": port}, arguments=joining, peer_host=host)
+        for at, (host, port) in enumerate(peers)
+    ]
     for node in nodes:
         node.start()
     for node in nodes:

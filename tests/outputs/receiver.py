@@ -91,6 +91,17 @@ class Receiver:
             with contextlib.suppress(OSError):
                 socket.socket.shutdown(connection, socket.SHUT_RDWR)
 
+    @contextlib.contextmanager
+    def paused(self):
+        """Meanwhile it answers no request."""
+        judge, is_over = self.judge, threading.Event()
+        self.judge = lambda request: is_over.wait() and judge(request)
+        try:
+            yield
+        finally:
+            self.judge = judge
+            is_over.set()
+
     def output(self, http=None, **keys):
         """The keys of an output that sends here."""
         return {**keys, "http": {"url": self.url, **(http or {})}}

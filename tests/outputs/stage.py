@@ -71,6 +71,20 @@ class Server:
 
         until(check, f"{self.name} is ready")
 
+    @contextlib.contextmanager
+    def paused(self):
+        """With its children: PostgreSQL has one for each connection."""
+        pid = self.process.pid
+        os.kill(pid, signal.SIGSTOP)
+        children = [int(it) for it in pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+        try:
+            for child in children:
+                os.kill(child, signal.SIGSTOP)
+            yield
+        finally:
+            for stopped in (*children, pid):
+                os.kill(stopped, signal.SIGCONT)
+
     def stop(self):
         if self.process:
             self.process.send_signal(self.ending)

@@ -1,7 +1,6 @@
 """PostgreSQL has each message once, whatever fails."""
 
 import json
-import signal
 
 from nodes import Node, cluster, until_serving, until_whole
 from plant import DEVICES, Plant, check_arrivals, numbered, payload_of, without_repeats
@@ -70,9 +69,8 @@ def failing_cluster(stage, database):
 
     traffic.move_to(nodes)
     lose_answers()
-    nodes[1].process.send_signal(signal.SIGSTOP)
-    go_on_without(nodes[1])
-    nodes[1].process.send_signal(signal.SIGCONT)
+    with nodes[1].paused():
+        go_on_without(nodes[1])
     until_whole(nodes)
 
     traffic.move_to(nodes)

@@ -3,8 +3,8 @@
 output(port=…, password=…, …)   the keys of an output that takes payloads such as {"n": 7}; right ones by default
 mistakes()                      for each: the step that `output test` must name, a word of its answer, and the keys
 arrivals()                      pairs of device and number, in the order in which the server has them
-stop(), start()
-is_exactly_once
+stop(), start(), paused()
+port, is_exactly_once
 """
 
 import secrets

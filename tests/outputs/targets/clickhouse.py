@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import signal
 import urllib.parse
 
 from stage import HOST, PATIENCE_S, Server, installed, listens
@@ -34,9 +35,9 @@ class Target(Server):
             host=HOST, port=self.port, home=home, users=stage.file("clickhouse/users.xml", USERS)
         )
         path = stage.file("clickhouse/config.xml", text)
-        super().__init__(
-            stage, "clickhouse", [installed("clickhouse-server", "clickhouse-server"), f"--config-file={path}"]
-        )
+        command = [installed("clickhouse-server", "clickhouse-server"), f"--config-file={path}"]
+        # The table below does not survive a kill in the middle of an INSERT.
+        super().__init__(stage, "clickhouse", command, ending=signal.SIGTERM)
         self.start()
         # This engine keeps rows in the order in which they came.
         self.query("CREATE TABLE readings (device String, n Int32) ENGINE = Log")

@@ -1,5 +1,6 @@
 """Kafka with TLS and SCRAM, and the topic `readings`. Each broker takes 400 MB and a while, so `Target` has one."""
 
+import contextlib
 import fcntl
 import json
 import pathlib
@@ -83,7 +84,7 @@ class Target:
             number: {it: stage.port() for it in ("client", "peer", "controller")} for number in range(1, count + 1)
         }
         self.ports = [it["client"] for it in ports.values()]
-        self.plain = ports[1]["peer"]
+        self.port, self.plain = ports[1]["client"], ports[1]["peer"]
         shared = {"host": HOST, "scram": SCRAM, "majority": count // 2 + 1}
         shared["keys"] = stage.file("kafka.pem", key.read_text() + certificate.read_text())
         shared["voters"] = ",".join(f"{number}@{HOST}:{it['controller']}" for number, it in ports.items())
@@ -111,6 +112,13 @@ class Target:
     def stop(self):
         for broker in self.brokers.values():
             broker.stop()
+
+    @contextlib.contextmanager
+    def paused(self):
+        with contextlib.ExitStack() as pauses:
+            for broker in self.brokers.values():
+                pauses.enter_context(broker.paused())
+            yield
 
     def topic(self, *arguments):
         return succeed(*self.java, "Topic", self.client, *arguments).splitlines()
