@@ -43,13 +43,13 @@ def compared(own: float, peer: float, name: str) -> str:
     return f"{own:,.0f}/s, {name} {peer:,.0f}/s: {own / peer:.2f} times"
 
 
-def paused_with_backlog(plant: Plant) -> None:
+def paused_with_backlog(plant: Plant, count: int = MESSAGES) -> None:
     plant.node.run("output", "pause", "out")
-    fill(connected(plant.node.ports["mqtt"]), MESSAGES)
+    fill(connected(plant.node.ports["mqtt"]), count)
 
 
-def drain(plant: Plant) -> None:
-    sent = plant.status()["sent"] + MESSAGES
+def drain(plant: Plant, count: int = MESSAGES) -> None:
+    sent = plant.status()["sent"] + count
     plant.node.rest("POST", f"{OUTPUTS}/out:resume", {})
     plant.until_status(sent=sent)
 
@@ -118,13 +118,15 @@ def kafka(stage: Stage) -> Iterator[tuple[str, str]]:
     # Both without TLS and login: Debian's kcat cannot log in at this Kafka with SCRAM.
     broker = f"{HOST}:{server.plain}"
     plant.apply(out={"format": "raw", "kafka": {"brokers": [broker], "topic": "readings", "tls": False}})
-    lines = stage.file("lines", f"{payload()}\n" * MESSAGES)
+    # Fewer would be gone in about the time that an output takes to resume.
+    count = 4 * MESSAGES
+    lines = stage.file("lines", f"{payload()}\n" * count)
     command = [installed("kcat", "kcat"), "-X", "acks=all", "-P", "-b", broker, "-t", "readings"]
     # The first turn warms up the server's compiler.
     for _ in range(2):
-        paused_with_backlog(plant)
-        own = rate(MESSAGES, lambda: drain(plant))
-        peer = rate(MESSAGES, lambda: succeed(*command, "-z", "snappy", "-l", lines))
+        paused_with_backlog(plant, count)
+        own = rate(count, lambda: drain(plant, count))
+        peer = rate(count, lambda: succeed(*command, "-z", "snappy", "-l", lines))
     yield compared(own, peer, "kcat"), "0.5 times"
 
 
@@ -139,3 +141,4 @@ def bridge(stage: Stage) -> Iterator[tuple[str, str]]:
 
     own = through(plant.node.ports["mqtt"], "$devices/{}/events")
     yield compared(own, through(peer, "site/{}"), "Mosquitto's bridge"), "3 times"
+    yield compared(own, through(remote, "site/{}"), "the remote without any bridge"), "none"
