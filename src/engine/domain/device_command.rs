@@ -135,10 +135,24 @@ pub struct MailboxCommand {
     pub delivered_at: Option<Timestamp>,
     /// When its status became final. The deadline stands in where the log has no time.
     pub done_at: Option<Timestamp>,
-    /// The beginning of the reply.
-    pub reply: Box<[u8]>,
+    /// In a box, because commands that wait are many and have none.
+    pub ending: Option<Box<CommandEnding>>,
+}
+
+/// What has ended a command, where its status does not say it all.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CommandEnding {
+    /// The beginning of the reply; never empty.
+    Reply(Box<[u8]>),
     /// The command that has canceled it.
-    pub replaced_by: Option<CommandId>,
+    ReplacedBy(CommandId),
+}
+
+impl CommandEnding {
+    /// `None` for an empty reply.
+    pub fn of_reply(reply: &[u8]) -> Option<Box<Self>> {
+        (!reply.is_empty()).then(|| Box::new(Self::Reply(reply.into())))
+    }
 }
 
 impl MailboxCommand {
@@ -158,9 +172,18 @@ impl MailboxCommand {
             carrier: None,
             delivered_at: None,
             done_at: None,
-            reply: Box::default(),
-            replaced_by: None,
+            ending: None,
         }
+    }
+
+    /// The beginning of its reply; empty without one.
+    pub fn reply(&self) -> &[u8] {
+        if let Some(CommandEnding::Reply(reply)) = self.ending.as_deref() { reply } else { &[] }
+    }
+
+    /// The command that has canceled it.
+    pub fn replaced_by(&self) -> Option<CommandId> {
+        if let CommandEnding::ReplacedBy(id) = self.ending.as_deref()? { Some(*id) } else { None }
     }
 
     /// Whether its status is final.
@@ -176,7 +199,7 @@ impl MailboxCommand {
     /// What it counts for in `quotas.command_bytes_max`.
     pub fn counted_bytes(&self) -> u64 {
         let texts = self.subtopic.as_deref().map_or(0, str::len) + self.key.len();
-        (OVERHEAD_BYTES + texts + self.payload.len() + self.properties.len() + self.reply.len()) as u64
+        (OVERHEAD_BYTES + texts + self.payload.len() + self.properties.len() + self.reply().len()) as u64
     }
 
     /// Its canonical topic.

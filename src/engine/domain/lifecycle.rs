@@ -130,8 +130,8 @@ impl<'a> CommandFields<'a> {
             created_time: command.created_at.rfc3339(),
             delivered_time: command.delivered_at.map(Timestamp::rfc3339),
             expires_time: command.expires_at.rfc3339(),
-            reply: STANDARD.encode(&command.reply),
-            replaced_by: command.replaced_by.map(|id| id.to_string()).unwrap_or_default(),
+            reply: STANDARD.encode(command.reply()),
+            replaced_by: command.replaced_by().map(|id| id.to_string()).unwrap_or_default(),
             subtopic: command.subtopic.as_deref().unwrap_or_default(),
             key: &command.key,
         }

@@ -14,7 +14,9 @@ use super::rejection::{Limit, Rejection};
 use super::spool::SpoolItem;
 use super::state::{Catalog, not_found};
 use crate::domain::address::{CanonicalTopic, TopicClass};
-use crate::domain::device_command::{CommandId, CommandStatus, MailboxCommand, MailboxUse, REPLY_BYTES_MAX};
+use crate::domain::device_command::{
+    CommandEnding, CommandId, CommandStatus, MailboxCommand, MailboxUse, REPLY_BYTES_MAX,
+};
 use crate::domain::id::DeviceId;
 use crate::domain::kind::Kind;
 use crate::domain::principal::SpaceId;
@@ -154,7 +156,7 @@ impl Catalog {
 
         for older in replaced {
             let replace = |older: &mut MailboxCommand| {
-                older.replaced_by = Some(id);
+                older.ending = Some(Box::new(CommandEnding::ReplacedBy(id)));
                 older.finish(CommandStatus::Canceled, Some(at));
             };
             self.change_command(device, older, replace, events);
@@ -317,7 +319,7 @@ fn take_report(command: &mut MailboxCommand, report: MailboxStep, at: Timestamp)
             }
         }
         MailboxStep::Replied(reply, has_failed) if command.awaits_reply() => {
-            command.reply = reply[..].into();
+            command.ending = CommandEnding::of_reply(&reply);
             command.delivered_at.get_or_insert(at);
             command
                 .finish(if has_failed { CommandStatus::Failed } else { CommandStatus::Succeeded }, Some(at));

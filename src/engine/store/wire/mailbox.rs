@@ -9,7 +9,9 @@ use super::resource::{own, qos_from_wire, time};
 use super::session::{id_from_wire, id_to_wire};
 use super::{WireError, required};
 use crate::domain::catalog::{MailboxChange, MailboxStep};
-use crate::domain::device_command::{CommandCarrier, CommandId, CommandStatus, MailboxCommand};
+use crate::domain::device_command::{
+    CommandCarrier, CommandEnding, CommandId, CommandStatus, MailboxCommand,
+};
 use crate::domain::id::DeviceId;
 use pb::mailbox_change::{Reply, Step};
 
@@ -33,8 +35,8 @@ pub(super) fn device_command_to_wire(command: &MailboxCommand) -> pb::DeviceComm
         }),
         delivered_at: command.delivered_at.map(|at| at.nanoseconds),
         done_at: command.done_at.map(|at| at.nanoseconds),
-        reply: Bytes::copy_from_slice(&command.reply),
-        replaced_by: command.replaced_by.map(|id| id.0),
+        reply: Bytes::copy_from_slice(command.reply()),
+        replaced_by: command.replaced_by().map(|id| id.0),
     }
 }
 
@@ -56,8 +58,10 @@ pub(super) fn device_command_from_wire(command: pb::DeviceCommand) -> Result<Arc
         carrier: command.carrier.map(carrier).transpose()?,
         delivered_at: command.delivered_at.map(time),
         done_at: command.done_at.map(time),
-        reply: command.reply[..].into(),
-        replaced_by: command.replaced_by.map(CommandId),
+        ending: match command.replaced_by {
+            Some(id) => Some(Box::new(CommandEnding::ReplacedBy(CommandId(id)))),
+            None => CommandEnding::of_reply(&command.reply),
+        },
     }))
 }
 
