@@ -19,8 +19,9 @@ const CACHE_BYTES: u64 = 16 << 20;
 const BLOCK_BYTES: u32 = 16 * 1024;
 /// A table is synced in one piece, and syncs of the log wait for the disk meanwhile.
 const TABLE_BYTES: u64 = 16 << 20;
-/// A compaction keeps a core busy for seconds, and nobody waits for it. Where it has to compete, it gets a tenth.
-const COMPACTION_NICENESS: i32 = 10;
+/// A compaction keeps a core busy for seconds, and nobody waits for it. Against another thread it gets a quarter: with
+/// much less, tables would pile up on a busy machine, and every read looks into each.
+const COMPACTION_NICENESS: i32 = 5;
 /// Less garbage than this is not worth writing all files again.
 const GARBAGE_BYTES_MIN: u64 = 1 << 20;
 /// Steps of compaction after one flush; each moves tables one level down.
