@@ -35,6 +35,9 @@ pub(super) struct GroupElection {
     answers: BTreeMap<u64, (VoterAnswer, Instant)>,
     /// Since when a quorum misses the leader.
     leaderless_since: Option<Instant>,
+    /// Since when candidates ask for its vote, which says the same of their quorum. A replica that was away while the
+    /// others moved has only this to go by: the voters that it knows are gone, and never answer.
+    asked_since: Option<Instant>,
     stood_at: Option<Instant>,
     /// How often it has stood since a leader was last known.
     attempts: u32,
@@ -50,6 +53,7 @@ impl GroupElection {
             heard_at: None,
             answers,
             leaderless_since: None,
+            asked_since: None,
             stood_at: None,
             attempts: 0,
         }
@@ -57,13 +61,13 @@ impl GroupElection {
 
     /// There is a leader, or about to be one, that heartbeats may not name yet.
     pub(super) fn note_leader(&mut self, now: Instant) {
-        (self.heard_at, self.leaderless_since) = (Some(now), None);
+        (self.heard_at, self.leaderless_since, self.asked_since) = (Some(now), None, None);
         self.answers.clear();
     }
 
     /// Heartbeats name a leader.
     pub(super) fn note_heard(&mut self) {
-        (self.hears_leader, self.leaderless_since, self.attempts) = (true, None, 0);
+        (self.hears_leader, self.leaderless_since, self.asked_since, self.attempts) = (true, None, None, 0);
         self.answers.clear();
     }
 
@@ -112,9 +116,12 @@ impl GroupElection {
     }
 
     /// Whether the core may be asked to vote for a replica whose log ends with `candidate`.
-    pub(super) fn may_vote(&self, core: &GroupCore, candidate: Option<LogId>, now: Instant) -> bool {
+    pub(super) fn may_vote(&mut self, core: &GroupCore, candidate: Option<LogId>, now: Instant) -> bool {
+        if self.takes_part(core, now) {
+            self.asked_since.get_or_insert(now);
+        }
         self.is_proven
-            || self.leaderless_since.is_some_and(|since| now - since >= WAIT_MAX)
+            || self.leaderless_since.into_iter().chain(self.asked_since).any(|since| now - since >= WAIT_MAX)
             || core.log.last().is_some() && self.poll(core, core.voters(), now).supports(candidate)
     }
 

@@ -24,6 +24,7 @@ use self::checker::Violation;
 use self::clients::Clients;
 use self::faults::Nemesis;
 use self::world::{Safeguard, World};
+use crate::domain::placement::Placement;
 
 const STEP: Duration = Duration::from_millis(4);
 const FAULTS_FOR: Duration = Duration::from_secs(30);
@@ -110,4 +111,32 @@ fn missing_serials_are_noticed() {
 #[test]
 fn a_pubrel_before_the_record_is_noticed() {
     assert!(is_noticed(Safeguard::Receipt, |it| matches!(it, Violation::DeliveredTwice(..))));
+}
+
+/// A restarted replica voted only when a quorum of the voters that it knew missed the leader. If those had been
+/// replaced meanwhile, the partition stayed without a leader for good.
+#[tokio::test(start_paused = true)]
+async fn a_replica_votes_although_all_that_it_knew_have_moved_away() {
+    async fn until(world: &mut World, holds: impl Fn(&World) -> bool) {
+        let end = world.elapsed() + DRAINED_WITHIN;
+        // Heartbeats of the time before must not count.
+        let earliest = world.elapsed() + Duration::from_secs(3);
+        while world.elapsed() < earliest || !holds(world) {
+            assert!(world.elapsed() < end, "{}", world.describe());
+            world.step(5 * STEP).await;
+        }
+    }
+    let mut world = World::new(0, None);
+    let _sessions = Clients::new(&mut world);
+    for hosts in [[1, 2, 3], [2, 3, 4], [3, 4, 5]] {
+        world.nodes.iter_mut().for_each(|(id, node)| node.is_candidate = hosts.contains(id));
+        let is_there = |it: &Placement| it.is_settled && hosts.iter().all(|id| it.replica_on(*id).is_some());
+        until(&mut world, |world| world.catalog.placements().iter().all(is_there)).await;
+        world.crash(3);
+    }
+    world.crash(4);
+    world.crash(5);
+    [3, 5].into_iter().for_each(|id| world.start(id));
+    let leaders = |world: &World| world.serving(3).map(|(process, _)| process.partitions.status().leaders);
+    until(&mut world, |world| leaders(world).is_some_and(|it| !it.is_empty() && !it.contains(&None))).await;
 }

@@ -17,7 +17,7 @@ use crate::domain::catalog::{Catalog, Command, Event, Outcome, Rejection};
 use crate::domain::placement::plan::{HostPresence, PlanSize, ReplicaHost, plan};
 use crate::domain::timestamp::Timestamp;
 
-/// Nodes are numbered from 1. The last never holds a replica.
+/// Nodes are numbered from 1. Under random faults the last never holds a replica.
 pub(super) const NODES: u32 = 5;
 /// A node that is not heard for this long is evicted.
 const LEASE: Duration = Duration::from_secs(2);
