@@ -10,8 +10,9 @@ use std::{
 };
 
 use rookery_harness::cluster::{Cluster, disk::SmallDisk, holds_within, name};
+use serde_json::Value;
 
-use super::schedule::{Fault, Limits, Part, Step, Target, schedule};
+use super::schedule::{Fault, Limits, Part, REPLICAS, Step, Target, schedule};
 use crate::{history::What, workload::Shared};
 
 /// How long the leader is asked for before a fixed node is taken.
@@ -201,6 +202,15 @@ impl Breaker<'_> {
         }
     }
 
+    /// Evacuations whose end has reached no node can add up, until only two nodes store. Those survive no lost volume.
+    fn has_all_replicas(&self, asked: usize) -> bool {
+        let listed = || self.cluster().command(asked, &["partition", "list", "--format", "json"]).stdout;
+        let is_short = |nodes: &Value| nodes.as_array().is_some_and(|it| (1..REPLICAS).contains(&it.len()));
+        let partitions = || serde_json::from_slice::<Vec<Value>>(&listed()).unwrap_or_default();
+        self.cluster().size() <= REPLICAS
+            || !partitions().iter().any(|it| is_short(&it["replicas"]) || is_short(&it["wanted"]))
+    }
+
     fn end(&self, fault: &Fault, node: usize) {
         let cluster = self.cluster();
         match fault {
@@ -218,8 +228,12 @@ impl Breaker<'_> {
             }
             Fault::PutBack(_) => {
                 let _whole = self.hold_network();
+                let has_copies = self.has_all_replicas(node);
                 cluster.kill(node);
-                cluster.put_volume_back(node);
+                match has_copies {
+                    true => cluster.put_volume_back(node),
+                    false => self.note("the volume stays: there are fewer than three replicas"),
+                }
                 cluster.restart(node);
                 // The others must have told it what it has forgotten before one of them is lost: see
                 // docs/guarantees.md.

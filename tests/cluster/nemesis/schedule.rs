@@ -88,7 +88,7 @@ pub struct Limits {
 }
 
 /// Of each partition.
-const REPLICAS: usize = 3;
+pub const REPLICAS: usize = 3;
 /// Longest fault, the end of SIGSTOP's range.
 const FAULT_MAX_MS: u64 = 40_000;
 /// Longest time between two faults.

@@ -49,7 +49,8 @@ pub fn plan(
     let unplaced = Placement::default();
     let before: Vec<&Placement> =
         (0..size.partitions).map(|number| present.get(usize::from(number)).unwrap_or(&unplaced)).collect();
-    let mut layout = Layout::kept(&before, hosts.iter().filter(|host| host.is_candidate).collect());
+    let holders = holders(hosts, size.replicas);
+    let mut layout = Layout::kept(&before, holders.iter().collect());
     for (partition, placement) in before.iter().enumerate() {
         layout.resize(partition, placement, size.replicas);
         while layout.improve(partition) {}
@@ -72,6 +73,18 @@ pub fn plan(
         changes.push(PlacementChange { partition, replaces: before.version, wanted, kind });
     }
     changes
+}
+
+/// The candidates. While too few of them serve and one is expected back, the other nodes count as overdue, and so keep
+/// what nobody can take: an evacuation must not leave two replicas where waiting leaves three.
+fn holders(hosts: &[ReplicaHost], replicas: usize) -> Vec<ReplicaHost> {
+    let candidates = |presence| hosts.iter().filter(|it| it.is_candidate && it.presence == presence).count();
+    let waits = candidates(HostPresence::Serves) < replicas && candidates(HostPresence::Away) > 0;
+    let holder = |host: &ReplicaHost| match host.is_candidate {
+        true => Some(host.clone()),
+        false => waits.then(|| ReplicaHost { presence: HostPresence::Overdue, ..host.clone() }),
+    };
+    hosts.iter().filter_map(holder).collect()
 }
 
 /// A plan in the making. Candidates are given by their positions in `hosts`.

@@ -145,6 +145,20 @@ fn a_cluster_shrinks_to_one_node_by_evacuation() {
     }
 }
 
+/// Partitions were left with two replicas, and stopped when one of those lost its volume.
+#[test]
+fn an_evacuation_waits_for_a_node_that_is_away_if_no_other_is_free() {
+    let (mut cluster, mut members) = (Cluster::settled(4), hosts(1..=4, &[3]));
+    members[3].is_candidate = false;
+    cluster.follow(&members);
+    cluster.settle();
+    assert!(cluster.placements.iter().all(|it| it.voters.len() == 3));
+    assert_eq!(cluster.replicas(4), 6, "it keeps those that the absent node lacks");
+    members[2].presence = HostPresence::Serves;
+    cluster.follow(&members);
+    cluster.assert_even(&[1, 2, 3]);
+}
+
 #[test]
 fn a_node_that_is_down_keeps_its_replicas_and_gets_none() {
     let mut cluster = Cluster::settled(5);
