@@ -13,6 +13,8 @@ from publishers import COUNT, connected, fill, publish
 from stage import HOST, Stage, until
 
 BACKLOG = 1_000_000
+# The home of device d1. The publishers are four devices, so a node may lead none of their partitions.
+USED_PARTITION = 18
 
 # By the number of a message.
 Times = dict[int, float]
@@ -95,12 +97,9 @@ def node_lost(stage: Stage) -> Iterator[tuple[str, str]]:
     nodes, port = cluster(stage), stage.port()
     Plant(stage, nodes[0]).apply(out=output(port))
     until_whole(nodes)
-
-    def led_by_last() -> int:
-        return sum(it["leader"] == nodes[2].name for it in nodes[0].json("partition", "list"))
-
-    led = until(led_by_last, "the last node leads partitions")
-    _, arrived = asyncio.run(exchange(nodes[0], port, 1000, 12, nodes[2].process.kill))
+    leader = until(lambda: nodes[0].json("partition", "list")[USED_PARTITION]["leader"], "the partition has a leader")
+    lost, other, _ = sorted(nodes, key=lambda node: node.name != leader)
+    _, arrived = asyncio.run(exchange(other, port, 1000, 12, lost.process.kill))
     of_publishers = ([arrived[it] for it in range(first, len(arrived), COUNT)] for first in range(COUNT))
     pause = max(after - before for times in of_publishers for before, after in itertools.pairwise(times))
-    yield f"longest pause of a publisher's messages: {pause:.1f} s; the node led {led} partitions", "at most 5 s"
+    yield f"longest pause of a publisher's messages: {pause:.1f} s", "at most 5 s"
