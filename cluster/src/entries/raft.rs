@@ -1,6 +1,7 @@
 //! The types that the Raft library works with here. They stay inside this package.
 
 use std::fmt;
+use std::ops::{Bound, RangeBounds};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -70,4 +71,19 @@ pub(crate) struct RaftMember {
 pub(crate) struct SnapshotFile {
     /// Where the file is.
     pub(crate) path: PathBuf,
+}
+
+/// The first index of a range that the library asks a log for, and the one after its last.
+pub(crate) fn index_bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
+    let start = match range.start_bound() {
+        Bound::Included(index) => *index,
+        Bound::Excluded(index) => *index + 1,
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(index) => *index + 1,
+        Bound::Excluded(index) => *index,
+        Bound::Unbounded => u64::MAX,
+    };
+    (start, end)
 }

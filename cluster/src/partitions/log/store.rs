@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use super::index::ReplicaLog;
 use super::{SharedLog, State, segments};
 use crate::entries::convert;
-use crate::entries::raft::{LogId, StorageError, Vote};
+use crate::entries::raft::{LogId, StorageError, Vote, index_bounds};
 use crate::partitions::environment::damaged;
 use crate::partitions::raft::{self, GroupEntry, GroupTypes};
 
@@ -112,16 +112,7 @@ impl RaftLogReader<GroupTypes> for GroupLog {
         &mut self,
         range: R,
     ) -> Result<Vec<GroupEntry>, StorageError> {
-        let start = match range.start_bound() {
-            Bound::Included(index) => *index,
-            Bound::Excluded(index) => *index + 1,
-            Bound::Unbounded => 0,
-        };
-        let end = match range.end_bound() {
-            Bound::Included(index) => *index + 1,
-            Bound::Excluded(index) => *index,
-            Bound::Unbounded => u64::MAX,
-        };
+        let (start, end) = index_bounds(&range);
         self.read(start, end, usize::MAX).map_err(failed)
     }
 

@@ -1,14 +1,14 @@
 //! The log as the Raft library wants to see it.
 
 use std::fmt::Debug;
-use std::ops::{Bound, RangeBounds};
+use std::ops::RangeBounds;
 
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{AnyError, OptionalSend, RaftLogReader, StorageIOError};
 use tokio::sync::oneshot;
 
 use super::{LogStore, READ_BYTES_MAX, read_error, write_error};
-use crate::entries::raft::{Entry, LogId, StorageError, TypeConfig, Vote};
+use crate::entries::raft::{Entry, LogId, StorageError, TypeConfig, Vote, index_bounds};
 use crate::entries::record;
 use crate::storage::log_store::database::DatabaseError;
 
@@ -17,16 +17,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         &mut self,
         range: RB,
     ) -> Result<Vec<Entry>, StorageError> {
-        let start = match range.start_bound() {
-            Bound::Included(index) => *index,
-            Bound::Excluded(index) => *index + 1,
-            Bound::Unbounded => 0,
-        };
-        let end = match range.end_bound() {
-            Bound::Included(index) => *index + 1,
-            Bound::Excluded(index) => *index,
-            Bound::Unbounded => u64::MAX,
-        };
+        let (start, end) = index_bounds(&range);
         self.read(start, end, usize::MAX).map_err(|error| read_error(&error))
     }
 
