@@ -39,14 +39,21 @@ impl Content {
     }
 }
 
+fn without_padding(segment: &[u8]) -> &[u8] {
+    &segment[..segment.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)]
+}
+
 impl MemoryDisk {
     /// The disk after a loss of power. `chance` decides how much of each unsynced end has reached it.
     #[must_use]
     pub fn crash(&self, chance: u64) -> MemoryDisk {
         let mut content = self.0.lock().clone();
         for (read, synced) in content.segments.values_mut() {
-            let unsynced = read.get(synced.len()..).filter(|_| !content.skips_syncs).unwrap_or_default();
-            synced.extend_from_slice(&unsynced[..chance as usize % (unsynced.len() + 1)]);
+            let start = without_padding(synced).len();
+            let unsynced =
+                without_padding(read).get(start..).filter(|_| !content.skips_syncs).unwrap_or_default();
+            let kept = &unsynced[..chance as usize % (unsynced.len() + 1)];
+            synced.splice(start..synced.len().min(start + kept.len()), kept.iter().copied());
             read.clone_from(synced);
         }
         (content.tree, content.fails_after) = (content.flushed.clone(), None);

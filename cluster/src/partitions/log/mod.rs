@@ -24,6 +24,12 @@ use super::environment::{SegmentFiles, damaged};
 use crate::entries::convert;
 use crate::entries::raft::{LogId, Vote};
 
+/// A sync takes half the time if its file has not grown. So after a row of small writes come zeros, which the next ones
+/// replace. Among large writes that would cost more than it saves.
+const SMALL_WRITE_BYTES: usize = 16 * 1024;
+const SMALL_WRITES_MIN: u64 = 32;
+const PADDING_BYTES: u64 = 128 * 1024;
+
 /// Called when a record is on disk, and dropped if it never will be.
 type Confirmation = Box<dyn FnOnce() + Send>;
 
@@ -37,6 +43,10 @@ struct State {
     replicas: BTreeMap<u64, ReplicaLog>,
     /// The segments with their lengths, oldest first. Records that wait count.
     segments: VecDeque<(u64, u64)>,
+    /// Up to where the last one has been filled with zeros.
+    padded_to: u64,
+    /// Writes since the last that was not small.
+    small_writes: u64,
     waiting: Vec<SegmentWrite>,
     confirmations: Vec<Confirmation>,
     unneeded: Vec<u64>,
@@ -92,6 +102,8 @@ impl SharedLog {
             segment_bytes,
             replicas,
             segments: segments.into(),
+            padded_to: 0,
+            small_writes: 0,
             waiting: Vec::new(),
             confirmations: Vec::new(),
             unneeded: Vec::new(),
@@ -141,6 +153,7 @@ impl SharedLog {
     /// What waits to be written or deleted.
     pub(super) fn take_work(&self) -> Option<LogWork> {
         let state = &mut *self.0.lock();
+        state.pad();
         (!state.waiting.is_empty() || !state.unneeded.is_empty()).then(|| LogWork {
             files: Arc::clone(&state.files),
             writes: std::mem::take(&mut state.waiting),
@@ -178,7 +191,8 @@ impl SharedLog {
 impl State {
     fn begin_segment(&mut self) {
         let segment = self.segments.back().map_or(1, |(segment, _)| segment + 1);
-        let mut write = SegmentWrite { segment, offset: HEADER_BYTES, bytes: Vec::new() };
+        let mut write = SegmentWrite::new(segment, HEADER_BYTES);
+        self.padded_to = 0;
         for (&replica, log) in &self.replicas {
             if let Some(vote) = &log.vote {
                 write.push(&SegmentRecord { replica, body: Some(Body::Vote(convert::vote_message(vote))) });
@@ -190,13 +204,23 @@ impl State {
         self.waiting.push(write);
     }
 
+    /// Never beyond the size of a segment, so that records have replaced all zeros when the next one begins.
+    fn pad(&mut self) {
+        let Some(write) = self.waiting.last_mut() else { return };
+        self.small_writes = if write.bytes.len() < SMALL_WRITE_BYTES { self.small_writes + 1 } else { 0 };
+        if self.small_writes >= SMALL_WRITES_MIN && write.end() > self.padded_to {
+            write.padding_bytes = PADDING_BYTES.min(self.segment_bytes.saturating_sub(write.end()));
+            self.padded_to = write.end() + write.padding_bytes;
+        }
+    }
+
     fn push(&mut self, replica: u64, body: Body) -> RecordPlace {
         if self.segments.back().is_none_or(|(_, end)| *end >= self.segment_bytes) {
             self.begin_segment();
         }
         let (segment, end) = self.segments.back_mut().expect("a segment was begun");
         if self.waiting.is_empty() {
-            self.waiting.push(SegmentWrite { segment: *segment, offset: *end, bytes: Vec::new() });
+            self.waiting.push(SegmentWrite::new(*segment, *end));
         }
         let write = self.waiting.last_mut().expect("a write was begun");
         let place = write.push(&SegmentRecord { replica, body: Some(body) });

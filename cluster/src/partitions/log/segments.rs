@@ -3,7 +3,7 @@
 //! A segment begins with `RKQLOG1\0`, a *mark* and its checksum. Records follow: length (four bytes), checksum
 //! and a `SegmentRecord`. Numbers are little-endian, checksums eight bytes of XXH3. After each sync the mark is set to
 //! the end of the records. So a bad record before the mark is damage, and one after it was never confirmed and is cut
-//! off.
+//! off. So are the zeros that may follow the records of the last segment.
 
 use std::io;
 
@@ -33,9 +33,15 @@ pub(super) struct SegmentWrite {
     pub(super) segment: u64,
     pub(super) offset: u64,
     pub(super) bytes: Vec<u8>,
+    /// So many zeros are written behind them.
+    pub(super) padding_bytes: u64,
 }
 
 impl SegmentWrite {
+    pub(super) fn new(segment: u64, offset: u64) -> SegmentWrite {
+        SegmentWrite { segment, offset, bytes: Vec::new(), padding_bytes: 0 }
+    }
+
     pub(super) fn end(&self) -> u64 {
         self.offset + self.bytes.len() as u64
     }
@@ -61,6 +67,9 @@ impl SegmentWrite {
             files.write(self.segment, 0, &header(HEADER_BYTES))?;
         }
         files.write(self.segment, self.offset, &self.bytes)?;
+        if self.padding_bytes > 0 {
+            files.write(self.segment, self.end(), &vec![0; self.padding_bytes as usize])?;
+        }
         files.sync(self.segment)?;
         // It reaches the disk with the next sync at the latest.
         files.write(self.segment, 0, &header(self.end()))

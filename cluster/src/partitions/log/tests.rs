@@ -5,7 +5,7 @@ use futures::FutureExt as _;
 use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader as _};
 use rookery_proto::rookery::cluster::v1::segment_record::Body;
 
-use super::{GroupLog, SharedLog};
+use super::{GroupLog, SMALL_WRITES_MIN, SharedLog};
 use crate::entries::convert;
 use crate::entries::raft::{LogId, Vote};
 use crate::partitions::environment::SegmentFiles as _;
@@ -69,20 +69,46 @@ fn a_flipped_bit_or_a_cut_in_what_was_confirmed_is_damage() {
 
 #[test]
 fn a_write_that_was_cut_at_any_byte_loses_only_itself() {
-    for chance in 0..80 {
+    // The fifth entry leaves zeros behind it, so that the cut write is once at the end of the file and once within it.
+    for (confirmed, chance) in (0..80).flat_map(|chance| [(4, chance), (5, chance)]) {
         let (disk, log) = written();
-        (4..6).for_each(|index| append(&log, 7, id(1, index)));
+        if confirmed == 5 {
+            log.0.lock().small_writes = SMALL_WRITES_MIN;
+            append(&log, 7, id(1, 4));
+            sync(&log).unwrap();
+        }
+        (confirmed..confirmed + 2).for_each(|index| append(&log, 7, id(1, index)));
         disk.fail_after(Some(1));
         assert!(sync(&log).is_err(), "the sync fails");
         let disk = disk.crash(chance);
         let log = open(&disk, 1 << 20).unwrap();
         let found = ids(attach(&log, 7, None));
-        assert!(found.len() >= 4 && found.iter().zip(0..).all(|(found, index)| *found == id(1, index)));
+        assert!(
+            found.len() as u64 >= confirmed
+                && found.iter().zip(0..).all(|(found, index)| *found == id(1, index))
+        );
 
         append(&log, 7, id(2, found.len() as u64));
         sync(&log).unwrap();
         assert_eq!(ids(attach(&open(&disk.crash(0), 1 << 20).unwrap(), 7, None)).len(), found.len() + 1);
     }
+}
+
+#[test]
+fn small_writes_do_not_grow_the_file_and_leave_no_zeros_in_a_full_segment() {
+    let disk = MemoryDisk::default();
+    let log = open(&disk, 1000).unwrap();
+    for index in 0..100 {
+        append(&log, 7, id(1, index));
+        sync(&log).unwrap();
+        let last = disk.read(*disk.list().unwrap().last().unwrap(), 0, usize::MAX).unwrap();
+        assert_eq!(last.len() >= 1000, index + 1 >= SMALL_WRITES_MIN, "write {index}");
+        // The second opening finds the segment that was the last one before another.
+        let crashed = disk.crash(0);
+        sync(&open(&crashed, 1000).unwrap()).unwrap();
+        assert_eq!(ids(attach(&open(&crashed, 1000).unwrap(), 7, None)).len() as u64, index + 1);
+    }
+    assert!(disk.list().unwrap().len() > 2);
 }
 
 #[test]
