@@ -13,7 +13,7 @@ use parking_lot::RwLock;
 use rookery_background::task;
 use rookery_proto::Services;
 use rookery_proto::transport::{self, Connection, ConnectionInfo, HttpService};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinHandle;
@@ -41,6 +41,8 @@ const UNKNOWN_CONNECTIONS_MAX: usize = 64;
 const UNKNOWN_LIFETIME: Duration = Duration::from_secs(60);
 /// Calls of one connection at the same time.
 const CALLS_MAX: u32 = 256;
+/// Bytes of one read from a socket. TLS alone would make a system call for every 4 KiB.
+const READ_BYTES: usize = 64 * 1024;
 /// After the system refused a connection, out of file descriptors for example.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
@@ -150,7 +152,7 @@ impl Acceptor {
     async fn handshake(&self, stream: TcpStream, remote: SocketAddr) -> io::Result<Connection> {
         stream.set_nodelay(true)?;
         let tls = self.tls.read().clone();
-        let stream = TlsAcceptor::from(tls).accept(stream).await?;
+        let stream = TlsAcceptor::from(tls).accept(BufReader::with_capacity(READ_BYTES, stream)).await?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         let identity = certificate.map(PeerIdentity::of_certificate).transpose().map_err(io::Error::other)?;
         let slots = if identity.is_some() { &self.members } else { &self.unknown };
@@ -172,7 +174,7 @@ impl Acceptor {
 
 /// A connection of a peer. It breaks when the peer is removed or the node ends.
 struct PeerStream {
-    stream: TlsStream<TcpStream>,
+    stream: TlsStream<BufReader<TcpStream>>,
     refused: Pin<Box<dyn Future<Output = ()> + Send>>,
     _slot: OwnedSemaphorePermit,
 }
