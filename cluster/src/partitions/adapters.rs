@@ -25,6 +25,9 @@ use crate::entries::raft::{LogId, StorageError, Vote};
 /// The pause after a failed call; the library would repeat it at once.
 const AFTER_FAILURE: Duration = Duration::from_millis(100);
 
+/// Takes a snapshot, and a random number that names its transfer.
+pub(super) type SnapshotAnswer = oneshot::Sender<(ReplicaRecord, Scan, u64)>;
+
 /// What a Raft core, or a task that waits for it, tells the loop.
 pub(super) enum GroupEvent {
     /// A record waits for the log. It may be a vote.
@@ -38,8 +41,8 @@ pub(super) enum GroupEvent {
     Followed,
     /// Whether the log holds what a heartbeat has named.
     Checked(pb::Lead, bool),
-    /// Asks for a snapshot as of now, and a random number.
-    Export(oneshot::Sender<(ReplicaRecord, Scan, u64)>),
+    /// Asks for a snapshot.
+    Export(SnapshotAnswer),
     /// The core has accepted the snapshot that has arrived.
     Install(ReplicaRecord, oneshot::Sender<()>),
     /// The core is done with it, and has this vote.

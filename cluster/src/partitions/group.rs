@@ -8,7 +8,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{self as pb, Empty};
 
-use super::adapters::{CallingReplica, GroupEvent};
+use super::adapters::{CallingReplica, GroupEvent, SnapshotAnswer};
 use super::applied;
 use super::core::{GroupCore, Surroundings};
 use super::election::GroupElection;
@@ -26,6 +26,8 @@ pub(super) struct Group {
     pub(super) core: GroupCore,
     pub(super) leadership: Option<Leadership>,
     pub(super) receiver: SnapshotReceiver,
+    /// One for each replica that is about to be sent a snapshot.
+    pub(super) wanted_snapshots: Vec<SnapshotAnswer>,
     election: GroupElection,
     /// The last entry whose effect is on disk, and the one for which that is under way.
     flushed: Option<LogId>,
@@ -45,6 +47,7 @@ impl Group {
         Ok(Group {
             leadership: None,
             receiver: SnapshotReceiver::default(),
+            wanted_snapshots: Vec::new(),
             election: GroupElection::new(&core),
             flushed: None,
             flushing: None,
@@ -116,11 +119,7 @@ impl Group {
                     self.core.send(&mut around.peers, leader, 0, Body::Behind(Empty {}));
                 }
             }
-            GroupEvent::Export(answer) => {
-                self.core.save(&mut *around.owner)?;
-                let transfer = around.peers.environment.random();
-                let _ended = answer.send((self.core.record.clone(), self.core.records().all()?, transfer));
-            }
+            GroupEvent::Export(answer) => self.wanted_snapshots.push(answer),
             GroupEvent::Install(record, done) => {
                 self.receiver.install(&mut self.core, record);
                 around.owner.open(self.core.partition, self.core.records())?;
@@ -129,6 +128,15 @@ impl Group {
             }
             GroupEvent::Offered(vote) => self.receiver.offered(&self.core, &mut around.peers, vote),
             GroupEvent::Changed => self.leadership.iter_mut().for_each(|it| it.is_changing = false),
+        }
+        Ok(())
+    }
+
+    pub(super) fn begin_snapshots(&mut self, around: &mut Surroundings) -> io::Result<()> {
+        self.core.save(&mut *around.owner)?;
+        for answer in self.wanted_snapshots.drain(..) {
+            let transfer = around.peers.environment.random();
+            let _ended = answer.send((self.core.record.clone(), self.core.records().all()?, transfer));
         }
         Ok(())
     }

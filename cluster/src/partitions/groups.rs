@@ -225,7 +225,9 @@ impl Groups {
     pub(super) fn receive(&mut self, item: FrameItem, around: &mut Surroundings) {
         match item.body {
             Some(Body::Piece(_)) if self.groups.contains_key(&(item.partition as u16)) => {
-                self.intake.offer(item)
+                if let Some(replaced) = self.intake.offer(item) {
+                    refuse(&replaced, around);
+                }
             }
             Some(Body::Append(_)) if self.checkpoints.is_congested => match self.deferred.len() {
                 DEFERRED_MAX.. => refuse(&item, around),
@@ -348,6 +350,14 @@ impl Groups {
 
     pub(super) fn tick(&mut self, around: &mut Surroundings) -> io::Result<()> {
         self.groups.values_mut().for_each(|group| group.tick(around));
+        // One at a time, because an evacuation wants them all at once, and each saves its machine on this thread. By
+        // chance, so that one whose receiver keeps refusing holds up no other.
+        let mut wanting: Vec<_> =
+            self.groups.values_mut().filter(|it| !it.wanted_snapshots.is_empty()).collect();
+        if !wanting.is_empty() {
+            let at = around.peers.environment.random() as usize % wanting.len();
+            wanting[at].begin_snapshots(around)?;
+        }
         if self.groups.values().any(|group| group.has_diverged) {
             self.place(around)?;
         }

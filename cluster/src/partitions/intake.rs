@@ -30,15 +30,17 @@ impl PieceIntake {
         PieceIntake { bytes_per_second, waiting: VecDeque::new(), current: None, paid_at: now }
     }
 
-    /// Takes a piece. If another of its partition waits, the sender has given that one up.
-    pub(super) fn offer(&mut self, item: FrameItem) {
+    /// Takes a piece. If another of its partition waits, that is returned to be refused: after a change of the leader
+    /// either may be the one whose sender still waits.
+    pub(super) fn offer(&mut self, item: FrameItem) -> Option<FrameItem> {
         // A transfer that keeps beginning anew must not keep the turn.
         let begins = matches!(&item.body, Some(Body::Piece(piece)) if piece.number == 0);
         self.current.take_if(|current| begins && *current == item.partition);
-        match self.waiting.iter_mut().find(|known| known.partition == item.partition) {
-            Some(known) => *known = item,
-            None => self.waiting.push_back(item),
+        if let Some(known) = self.waiting.iter_mut().find(|known| known.partition == item.partition) {
+            return Some(std::mem::replace(known, item));
         }
+        self.waiting.push_back(item);
+        None
     }
 
     /// Whether a piece may be waiting for the rate.
@@ -80,7 +82,9 @@ mod tests {
     fn one_snapshot_arrives_at_a_time_and_at_its_rate() {
         let start = Instant::now();
         let (mut intake, at) = (PieceIntake::new(1000, start), |ms| start + Duration::from_millis(ms));
-        [piece(1, 0, false), piece(2, 0, false)].into_iter().for_each(|item| intake.offer(item));
+        [piece(1, 0, false), piece(2, 0, false)]
+            .into_iter()
+            .for_each(|item| assert_eq!(intake.offer(item), None));
         assert_eq!(intake.next(at(0)), Some(piece(1, 0, false)));
         assert_eq!(intake.next(at(1000)), None, "it is not the turn of the other");
         intake.offer(piece(1, 1, true));
@@ -94,7 +98,8 @@ mod tests {
         let start = Instant::now();
         let mut intake = PieceIntake::new(u64::MAX, start);
         let pieces = [piece(1, 0, false), piece(2, 5, false), piece(3, 0, true), piece(2, 0, true)];
-        pieces.into_iter().for_each(|item| intake.offer(item));
+        let replaced = pieces.map(|item| intake.offer(item));
+        assert_eq!(replaced, [None, None, None, Some(piece(2, 5, false))], "its sender must get an answer");
         assert_eq!([intake.next(start), intake.next(start)], [Some(piece(1, 0, false)), None]);
         let later = [(); 3].map(|()| intake.next(start + STALLED));
         assert_eq!(later, [Some(piece(2, 0, true)), Some(piece(3, 0, true)), None]);

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use lsm_tree::compaction::Leveled;
 use lsm_tree::config::{BlockSizePolicy, CompressionPolicy};
 use lsm_tree::{
-    AbstractTree as _, AnyTree, Cache, CompressionType, Config, Guard as _, SequenceNumberCounter,
+    AbstractTree as _, AnyTree, Cache, CompressionType, Config, Guard as _, InternalValue, Memtable,
+    SequenceNumberCounter, ValueType,
 };
 use parking_lot::Mutex;
 
@@ -32,8 +33,9 @@ pub(super) struct LsmTree {
     tree: AnyTree,
     /// Numbers the writes, and the versions of the tree.
     sequence: SequenceNumberCounter,
-    /// Held for a write, for the beginning of a read, and while the memtable is exchanged.
-    turn: Mutex<()>,
+    /// Held for a write, for the beginning of a read, and while the memtable is exchanged. Writes go straight into
+    /// it: through the tree they would wait whenever a flush or compaction syncs its new list of files.
+    memtable: Mutex<Arc<Memtable>>,
     /// What was removed since all files were last written again.
     garbage_bytes: AtomicU64,
     /// Counts the compactions that have replaced files.
@@ -99,9 +101,9 @@ impl LsmTree {
         sequence.set(tree.get_highest_seqno().map_or(1, |highest| highest + 1));
         Ok(LsmTree {
             path: path.to_owned(),
+            memtable: Mutex::new(tree.active_memtable()),
             tree,
             sequence,
-            turn: Mutex::new(()),
             garbage_bytes: AtomicU64::new(0),
             compactions: Arc::default(),
         })
@@ -110,7 +112,7 @@ impl LsmTree {
     /// No read that begins from now on needs what was replaced before this number. Those that have begun hold their
     /// files.
     fn watermark(&self) -> u64 {
-        let _turn = self.turn.lock();
+        let _no_write = self.memtable.lock();
         self.sequence.get()
     }
 
@@ -124,7 +126,7 @@ impl LsmTree {
         Ok(has_changed)
     }
 
-    /// Lets go of earlier versions, which hold memtables and files. Every read and write waits meanwhile, so the caller
+    /// Lets go of earlier versions, which hold memtables and files. Every read waits meanwhile, so the caller
     /// holds on to what was replaced: freeing or deleting that takes long.
     fn release(&self) -> io::Result<()> {
         let watermark = self.watermark();
@@ -138,7 +140,7 @@ impl Tree for LsmTree {
     }
 
     fn scan(&self, from: &[u8], to: &[u8]) -> Scan {
-        let _turn = self.turn.lock();
+        let _no_write = self.memtable.lock();
         let compactions_before = self.compactions.load(Ordering::Relaxed);
         let guards = self.tree.range(from..to, self.sequence.get(), None);
         let items = Box::new(guards.map(|guard| {
@@ -149,21 +151,25 @@ impl Tree for LsmTree {
     }
 
     fn write(&self, writes: Vec<TreeWrite>) {
-        let _turn = self.turn.lock();
+        let memtable = self.memtable.lock();
         let number = self.sequence.next();
         for (key, value) in writes {
-            match value {
-                Some(value) => self.tree.insert(key, &value[..], number),
-                None => self.tree.remove(key, number),
-            };
+            let kind = if value.is_some() { ValueType::Value } else { ValueType::Tombstone };
+            memtable.insert(InternalValue::from_components(
+                key,
+                &value.unwrap_or_default()[..],
+                number,
+                kind,
+            ));
         }
     }
 
     fn flush(&self) -> io::Result<()> {
         let flushing = self.tree.get_flush_lock();
-        let turn = self.turn.lock();
+        let mut memtable = self.memtable.lock();
         let _replaced = self.tree.rotate_memtable();
-        drop(turn);
+        *memtable = self.tree.active_memtable();
+        drop(memtable);
         self.tree.flush(&flushing, self.watermark()).map_err(converted)?;
         drop(flushing);
         self.release()
@@ -241,6 +247,16 @@ mod tests {
         drop(gate);
         runtime.block_on(runtime.spawn_blocking(|| ())).unwrap();
         assert!(files_bytes(directory.path()) < with_replaced);
+    }
+
+    #[test]
+    fn a_write_does_not_wait_for_a_new_list_of_files() {
+        let directory = tempfile::tempdir().unwrap();
+        let tree = LsmTree::open(directory.path()).unwrap();
+        let listing = tree.tree.get_version_history_lock();
+        tree.write(vec![(key(1), Some("written".into()))]);
+        drop(listing);
+        assert_eq!(tree.get(&key(1)).unwrap().unwrap(), "written");
     }
 
     #[test]
