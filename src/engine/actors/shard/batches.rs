@@ -85,6 +85,8 @@ pub(super) struct Pacing {
     pub(super) exhausted_at: Option<Instant>,
     /// Connections that may have sent their CONNECT. Each connection waits for one thing at a time.
     pub(super) newcomers: VecDeque<LocalSlot>,
+    /// Pages for clients that have no backlog.
+    pub(super) live: VecDeque<Paced>,
     pub(super) waiting: VecDeque<Paced>,
 }
 

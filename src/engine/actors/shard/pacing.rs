@@ -2,20 +2,21 @@
 //!
 //! A thread runs its tasks in the order in which they become ready, so all its other clients would wait behind that
 //! work. Therefore only a little of it is done in each *round*, that is between two looks at the sockets. The allowance
-//! grows with the time that a round takes, so that a busy thread still lets everybody in.
+//! grows with the time that a round takes, so that a busy thread still lets everybody in. Half of it goes to live
+//! messages first, which so never wait behind the backlogs of others.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::batches::Paced;
+use super::batches::{Paced, Pacing};
 use super::inbox::Control;
 use super::link::ReadTurn;
 use super::state::ShardState;
 use crate::actors::address::slot::LocalSlot;
 use crate::clock;
-use crate::domain::queue::feed::QueuePage;
+use crate::domain::queue::feed::{PAGE_BYTES_MIN, QueuePage};
 
 /// About what a step of a CONNECT takes, or a write to a socket, and what a queued message adds.
 const STEP: Duration = Duration::from_micros(25);
@@ -54,8 +55,20 @@ impl ShardState {
 
     /// A page has come for a connection.
     pub(super) fn fed(&mut self, target: LocalSlot, page: QueuePage) {
+        // A page that is not full is the end of its queue. The first one is part of waking, whatever it holds.
+        let is_live = page.end().offset - page.first.offset < u64::from(PAGE_BYTES_MIN)
+            && self
+                .get(target)
+                .and_then(|outbox| outbox.feed.as_ref())
+                .is_some_and(|fed| fed.numbering.is_some());
         let work = Paced::Page(target, page);
-        if self.spend(work.cost()) { self.perform(work) } else { self.pacing.waiting.push_back(work) }
+        if self.spend(work.cost()) {
+            self.perform(work);
+        } else if is_live {
+            self.pacing.live.push_back(work);
+        } else {
+            self.pacing.waiting.push_back(work);
+        }
     }
 
     /// Whether a connection without a session may read now. If not, it is woken when it may.
@@ -90,10 +103,22 @@ impl ShardState {
     pub(super) fn next_round(&mut self) {
         let round = self.pacing.exhausted_at.take().map(|at| at.elapsed()).unwrap_or_default();
         self.pacing.allowance = ALLOWANCE_MIN.max(round / ALLOWANCE_DIVISOR);
+        let half = self.pacing.allowance / 2;
+        while let Some(work) =
+            self.pacing.live.pop_front_if(|work| self.pacing.allowance >= half + work.cost())
+        {
+            self.spend(work.cost());
+            self.perform(work);
+        }
         // Those who are in already go twice as fast as new ones come, who still never wait behind all backlogs.
         while self.pacing.exhausted_at.is_none() {
-            let newcomer = self.pacing.newcomers.pop_front().map(Paced::Read);
-            let next = [newcomer, self.pacing.waiting.pop_front(), self.pacing.waiting.pop_front()];
+            let Pacing { newcomers, live, waiting, .. } = &mut self.pacing;
+            let next = [
+                newcomers.pop_front().map(Paced::Read),
+                live.pop_front(),
+                waiting.pop_front(),
+                waiting.pop_front(),
+            ];
             if next.iter().all(Option::is_none) {
                 return;
             }

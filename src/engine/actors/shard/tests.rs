@@ -20,6 +20,9 @@ use crate::actors::routing::fan_out;
 use crate::actors::shard::outbox::PublishAnswer;
 use crate::domain::id::BrokerId;
 use crate::domain::principal::SpaceId;
+use crate::domain::queue::feed::QueuePage;
+use crate::domain::queue::{QueueAddress, QueueId, QueuedMessage};
+use crate::domain::stamp::Stamp;
 use crate::domain::window::WindowLimits;
 use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::properties::Properties;
@@ -451,4 +454,30 @@ fn one_turn_writes_to_every_connection_that_has_room() {
         assert_eq!(connections.iter().filter(|(_, link)| link.write_blocked.get()).count(), 0);
         assert_eq!(shard.borrow().handle().counters.bytes_sent.get(), 1000);
     });
+}
+
+#[test]
+fn a_live_message_does_not_wait_behind_a_fleet_that_wakes() {
+    let (mut shard, _link, awake) = shard_with_one();
+    let page = || {
+        let (topic, payload) = ("news".into(), "today".into());
+        let message = QueuedMessage::new(crate::clock::now(), topic, QoS::AtLeastOnce, "".into(), payload);
+        QueuePage { messages: vec![Arc::new(message)], ..QueuePage::default() }
+    };
+    let address = QueueAddress { partition: 0, queue: QueueId(1) };
+    shard.begin_feed(awake.into(), address, Stamp::default());
+    shard.take_page(awake.into(), QueuePage::default());
+    actix_rt::System::new().block_on(async {
+        for _ in 0..100 {
+            let waking = shard.insert(Rc::new(Link::new(Box::new(tokio::io::duplex(64).0))));
+            shard.begin_feed(waking.into(), address, Stamp::default());
+            shard.fed(waking.into(), page());
+        }
+        shard.fed(awake.into(), page());
+        // The least allowance, however long this has taken.
+        shard.pacing.exhausted_at = None;
+        shard.next_round();
+    });
+    assert!(shard.next_queued(awake.into()).is_ok());
+    assert!((50..99).contains(&shard.pacing.waiting.len()), "the others go on, and most still wait");
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rookery_cluster::partitions::Asker;
 
-use super::turn::LeaderTurn;
+use super::turn::{BACKLOG_BYTES, LeaderTurn};
 use crate::domain::queue::command::{QueueChange, QueueCommand};
 use crate::domain::queue::feed::QueuePage;
 use crate::domain::queue::state::Queue;
@@ -86,7 +86,15 @@ impl Feeds {
     /// Serves the others.
     pub(super) fn catch_up(&mut self, turn: &mut LeaderTurn<'_>) -> io::Result<()> {
         for _ in 0..self.behind.len() {
-            let Some(id) = self.behind.pop_front_if(|_| turn.step()) else { break };
+            let Some(id) = self.behind.pop_front_if(|_| turn.spent_bytes <= BACKLOG_BYTES && turn.step())
+            else {
+                break;
+            };
+            // Large pages are for a client that drains its queue alone, and would else wait for each.
+            if let Some(Waiting { fetch, .. }) = self.waiting.get_mut(&id).filter(|_| !self.behind.is_empty())
+            {
+                fetch.bytes_max = fetch.bytes_max.min(BACKLOG_BYTES as u32 / 2);
+            }
             if !self.serve_one(id, turn)? {
                 self.behind.push_back(id);
             }

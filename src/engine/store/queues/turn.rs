@@ -21,6 +21,8 @@ use crate::store::wire::queue::encode_batch;
 /// What one leader may do in a turn, in bytes that it reads or writes; each step counts at least [`STEP_BYTES`]. Reads
 /// block the thread, which also serves Raft, so a backlog is taken in slices.
 pub(super) const BUDGET_BYTES: usize = 512 * 1024;
+/// The same for the backlogs of all leaders together. A commit passes through several turns, and waits for it in each.
+pub(super) const BACKLOG_BYTES: usize = 128 * 1024;
 pub(super) const STEP_BYTES: usize = 512;
 /// What a step counts for that reads the tree.
 pub(super) const READ_BYTES: usize = 32 * 1024;
@@ -94,7 +96,7 @@ pub(super) struct BacklogBudget {
 impl BacklogBudget {
     /// Called before the first leader.
     pub(super) fn renew(&mut self, elapsed: Duration) {
-        if self.spent_bytes <= BUDGET_BYTES {
+        if self.spent_bytes <= BACKLOG_BYTES {
             self.next_partition = 0;
         }
         if std::mem::replace(&mut self.renewed_at, elapsed) != elapsed {
@@ -104,12 +106,12 @@ impl BacklogBudget {
 
     /// How much is spent, if this leader may go on from there.
     pub(super) fn offer(&self, partition: u16) -> Option<usize> {
-        (partition >= self.next_partition && self.spent_bytes <= BUDGET_BYTES).then_some(self.spent_bytes)
+        (partition >= self.next_partition && self.spent_bytes <= BACKLOG_BYTES).then_some(self.spent_bytes)
     }
 
     /// The leader is done. One that found less than half left begins the next time.
     pub(super) fn settle(&mut self, partition: u16, spent_bytes: usize) {
-        self.next_partition = partition + u16::from(self.spent_bytes < BUDGET_BYTES / 2);
+        self.next_partition = partition + u16::from(self.spent_bytes < BACKLOG_BYTES / 2);
         self.spent_bytes = spent_bytes;
     }
 }
@@ -127,7 +129,7 @@ mod tests {
             (0..3).filter(|partition| serve(*partition).is_some()).collect::<Vec<u16>>()
         };
         assert_eq!(served(1, STEP_BYTES), [0, 1, 2]);
-        let endless = [2, 2, 3, 4, 5, 5].map(|elapsed_ms| served(elapsed_ms, BUDGET_BYTES + 1));
+        let endless = [2, 2, 3, 4, 5, 5].map(|elapsed_ms| served(elapsed_ms, BACKLOG_BYTES + 1));
         assert_eq!(endless, [vec![0], vec![], vec![1], vec![2], vec![], vec![0]]);
     }
 }
