@@ -155,7 +155,7 @@ pub struct Environment {
     /// From SUBSCRIBE to SUBACK.
     pub subscribe_times: Histogram,
     /// What happens to connections, for the owners of their entities.
-    pub event_log: EventLog,
+    pub event_log: Arc<EventLog>,
     /// Whether clients are let in.
     pub gate: Arc<ConnectGate>,
     /// Names the messages that outputs take.
@@ -176,7 +176,7 @@ impl Environment {
         let StorageHandles { catalog, lease, barrier, queues } = storage;
         let session_leases =
             SessionLeases::new(catalog.clone(), lease.clone(), barrier.clone(), Arc::clone(&spaces));
-        let event_log = EventLog::new(catalog.clone(), connection_log);
+        let event_log = Arc::new(EventLog::new(catalog.clone(), connection_log));
         let dispatcher = Arc::new(Dispatcher {
             catalog: catalog.clone(),
             spaces: Arc::clone(&spaces),
@@ -190,7 +190,7 @@ impl Environment {
             dispatcher: Arc::clone(&dispatcher),
             session_leases: Arc::clone(&session_leases),
             barrier,
-            event_log: event_log.clone(),
+            event_log: Arc::clone(&event_log),
             settings: subscriptions,
         });
         Self {

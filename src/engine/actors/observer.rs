@@ -184,7 +184,7 @@ impl Observer {
         message: &OutgoingMessage<'_>,
     ) {
         let Some(space) = self.spaces.find(space) else { return };
-        let route = lookup::matching(&space, topic.clone(), topic.as_str(), catalog);
+        let Some(route) = lookup::matching_here(&space, topic, catalog) else { return };
         let route = if is_stored { route.without_queues() } else { route.direct(message.qos) };
         fan_out::deliver_on_this_node(&self.shards, route, message);
         // Every node picks the same member, and the one that has it delivers.

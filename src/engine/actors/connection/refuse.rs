@@ -155,7 +155,8 @@ impl LiveSession {
         topic: Arc<str>,
         pending: PendingSlot,
     ) -> impl FnOnce(Result<(), StoreError>) -> Control + use<> {
-        let (dispatcher, event_log) = (Arc::clone(&environment.dispatcher), environment.event_log.clone());
+        let (dispatcher, event_log) =
+            (Arc::clone(&environment.dispatcher), Arc::clone(&environment.event_log));
         let (principal, session) = (self.identity.principal.clone(), self.session_lease.id);
         let (qos, is_repeating, traffic) =
             (packet.qos, self.is_repeating(packet), Arc::clone(&self.space.traffic));

@@ -28,6 +28,8 @@ pub struct ChunkRouter {
     /// By space and topic: the index in `routes`.
     positions: HashMap<SpaceId, HashMap<Box<str>, usize>>,
     scratch: Vec<u8>,
+    /// By shard, the bytes and deliveries of its last batch. The next begins that large, and seldom has to grow.
+    sizes: Vec<(usize, usize)>,
 }
 
 /// What was in a chunk.
@@ -55,8 +57,13 @@ impl ChunkRouter {
             self.routes.clear();
             self.positions.clear();
         }
-        let mut unpacked =
-            Unpacked { batches: (0..shards).map(|_| ShardBatch::default()).collect(), messages: 0 };
+        self.sizes.resize(shards, (0, 0));
+        let batches = self.sizes.iter().map(|&(bytes, deliveries)| ShardBatch {
+            arena: Vec::with_capacity(bytes),
+            deliveries: Vec::with_capacity(deliveries),
+            ..ShardBatch::default()
+        });
+        let mut unpacked = Unpacked { batches: batches.collect(), messages: 0 };
         // For each topic of the chunk: the index of its route.
         let mut topics: Vec<Option<usize>> = Vec::new();
         let (mut space, mut is_repeated) = (None, false);
@@ -81,6 +88,8 @@ impl ChunkRouter {
                 }
             }
         }
+        self.sizes.clear();
+        self.sizes.extend(unpacked.batches.iter().map(|batch| (batch.arena.len(), batch.deliveries.len())));
         Ok(unpacked)
     }
 

@@ -100,11 +100,31 @@ pub fn matching(space: &Space, topic: CanonicalTopic, published_as: &str, catalo
     // Read before the index: a change in between makes the route look older than it is, never newer.
     let epochs = space.epochs();
     let found = space.matches(&topic, catalog);
+    to_subscribers((space, epochs), topic, published_as, &found, catalog)
+}
+
+/// As [`matching`], for a message that each node delivers itself. `None` if no subscriber can be on this one.
+pub fn matching_here(space: &Space, topic: &CanonicalTopic, catalog: &Catalog) -> Option<Route> {
+    let (epochs, found) = (space.epochs(), space.matches(topic, catalog));
+    let mut nodes = found.groups.iter().flat_map(|group| &group.targets).map(|(session, _)| session.node);
+    // Persistent sessions and groups have node 0, wherever they are connected.
+    let may_be_here = nodes.any(|node| node == 0 || Some(node) == space.own_node());
+    may_be_here.then(|| to_subscribers((space, epochs), topic.clone(), topic.as_str(), &found, catalog))
+}
+
+#[inline]
+fn to_subscribers(
+    (space, epochs): (&Space, SpaceEpochs),
+    topic: CanonicalTopic,
+    published_as: &str,
+    found: &Matches<SessionId>,
+    catalog: &Catalog,
+) -> Route {
     // Persistent sessions and groups sort first.
     let is_persistent =
         |group: &NameGroup<SessionId>| group.targets.first().is_some_and(|(it, _)| it.node == 0);
     if found.groups.iter().any(is_persistent) || catalog.has_outputs() && is_taken(space, &topic, catalog) {
-        return with_queues((space, epochs), &topic, published_as, &found, catalog);
+        return with_queues((space, epochs), &topic, published_as, found, catalog);
     }
     to_connections((space, epochs), topic, published_as, &found.groups, catalog)
 }

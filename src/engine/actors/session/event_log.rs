@@ -3,7 +3,6 @@
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 
 use parking_lot::Mutex;
 
@@ -64,18 +63,17 @@ pub struct Presented<'a> {
 }
 
 /// Logs what happens to connections.
-#[derive(Clone)]
 pub struct EventLog {
     catalog: CatalogHandle,
     /// What was written, for the owners of entities.
     pub records: ConnectionLog,
-    repeats: Arc<Mutex<Repeats>>,
+    repeats: Mutex<Repeats>,
 }
 
 impl EventLog {
     /// Writes to `records` what the log options in the catalog permit.
     pub fn new(catalog: CatalogHandle, records: ConnectionLog) -> Self {
-        Self { catalog, records, repeats: Arc::default() }
+        Self { catalog, records, repeats: Mutex::default() }
     }
 
     /// Logs one event for the operator, and for the entity if the options of its registry or broker permit it.

@@ -1,6 +1,6 @@
 //! What the parts of one connection share on its thread: the stream, the task that reads it, and unfinished packets.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::task::Waker;
 
 use super::buffer::Transport;
@@ -98,8 +98,8 @@ impl Link {
     }
 
     /// The waker of the connection's task, or one that does nothing before its first poll.
-    pub fn waker(&self) -> Waker {
-        self.waker.borrow().clone().unwrap_or_else(|| Waker::noop().clone())
+    pub fn waker(&self) -> Ref<'_, Waker> {
+        Ref::map(self.waker.borrow(), |waker| waker.as_ref().unwrap_or(Waker::noop()))
     }
 
     /// Wakes the connection's task.

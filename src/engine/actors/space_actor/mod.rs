@@ -66,7 +66,7 @@ pub struct SpaceServices {
     /// Waits until an entry is in effect on all nodes.
     pub barrier: Barrier,
     /// Logs filters that nothing can match.
-    pub event_log: EventLog,
+    pub event_log: Arc<EventLog>,
     /// Settings.
     pub settings: SubscriptionSettings,
 }
