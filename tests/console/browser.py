@@ -20,6 +20,10 @@ FLAGS = (
     "--disable-sync"
 )
 
+# The same engine without the browser's own windows, which take half of the time. Debian's script in /usr/bin would leave
+# it running.
+HEADLESS_SHELL = "/usr/lib/chromium/chromium-headless-shell"
+
 VISIBLE = "return [...document.querySelectorAll(arguments[0])].filter((each) => each.checkVisibility())"
 
 # The browser tells one accessible name per call. This spares the calls for what has the name in none of its texts.
@@ -34,9 +38,10 @@ MIGHT_BE_NAMED = VISIBLE + """.filter((each) => {
 class Browser:
     """Ends with its `with`."""
 
-    def __init__(self, url, language="en", width=1280):
+    def __init__(self, url, language="en", width=1280, is_whole=False):
         options = webdriver.ChromeOptions()
-        options.binary_location = shutil.which("chromium") or shutil.which("google-chrome")
+        shell = not is_whole and shutil.which(HEADLESS_SHELL)
+        options.binary_location = shell or shutil.which("chromium") or shutil.which("google-chrome")
         # The node has made its certificate itself.
         options.accept_insecure_certs = True
         for flag in [*FLAGS.split(), f"--window-size={width},900", f"--accept-lang={language}"]:

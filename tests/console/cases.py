@@ -54,7 +54,7 @@ def new_token(role):
 def first_message():
     """An empty server: the page leads from the token to a device whose message has arrived."""
     new_token("VIEWER")
-    with Browser(PLAN["url"]) as browser:
+    with Browser(PLAN["url"], is_whole=True) as browser:
         browser.sign_in(PLAN["token"])
         browser.heading("Three steps to the first message")
         browser.press("Create the registry")
@@ -402,7 +402,7 @@ def mqttjs():
     broker = call("POST", "/iot-broker/v1/brokers", body)["response"]
     login = {"username": broker["id"], "password": body["password"], "reconnectPeriod": 0}
     exchange = (here / "mqttjs.js").read_text(encoding="utf-8")
-    with tempfile.TemporaryDirectory() as folder, Browser(PLAN["url"]) as browser:
+    with tempfile.TemporaryDirectory() as folder, Browser(PLAN["url"], is_whole=True) as browser:
         page = pathlib.Path(folder, "page.html")
         page.write_text(f'<!doctype html><meta charset="utf-8"><script src="{bundle.as_uri()}"></script>')
         browser.driver.get(page.as_uri())

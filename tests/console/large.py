@@ -111,7 +111,7 @@ def measure(program: str, count: int, folder: Path) -> bool:
         with concurrent.futures.ThreadPoolExecutor(8) as pool:
             list(pool.map(report, reporting))
         medians = []
-        with Browser(url, width=1600) as browser:
+        with Browser(url, width=1600, is_whole=True) as browser:
             browser.sign_in(token)
             print(f"{count} devices\n  first   median  page")
             for place, content in pages(reporting[0]["registryId"], reporting[0]["id"]):

@@ -23,6 +23,7 @@ PACKAGES = {
     "ca-certificates": "/etc/ssl/certs/ca-certificates.crt",
     "chromium": "chromium",
     "chromium-driver": "chromedriver",
+    "chromium-headless-shell": "chromium-headless-shell",
     "curl": "curl",
     "gcc": "cc",
     "haproxy": "haproxy",
