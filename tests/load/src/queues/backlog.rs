@@ -12,8 +12,9 @@ use crate::sleepers::Found;
 
 /// Sessions that share the messages which wait when all nodes are killed.
 const CRASH_SLEEPERS: u32 = 1000;
-/// Time for a node to come to rest before its memory is read.
-const REST: Duration = Duration::from_secs(2);
+/// A node is at rest when it has used less than a twentieth of a core for so long. It gets that many chances.
+const REST: Duration = Duration::from_secs(3);
+const RESTS_MAX: usize = 20;
 /// Those who wake give way to the generator of the others, whose delays would count as the broker's.
 const WAKING_NICENESS: i32 = 5;
 
@@ -43,10 +44,7 @@ pub(super) fn sleepers(arguments: &QueuesArguments, table: &mut Table) -> anyhow
     let at_once = u64::from(sessions).min(process::raise_descriptor_limit()? / 4 * 3) as u32;
     on_nodes(arguments, 1, |broker| {
         let name = format!("{sessions} sessions with {each} messages each");
-        let resident = || {
-            thread::sleep(REST);
-            process::resident_bytes(&broker.pids()).map(mebibytes)
-        };
+        let resident = || resident_at_rest(&broker.pids());
         let (sleepers, empty) = (broker.sleepers(sessions)?, resident()?);
         let ((), making_s) = timed(|| sleepers.fall_asleep())?;
         table.figure(&format!("{name}: s to make the sessions"), making_s);
@@ -74,6 +72,18 @@ pub(super) fn sleepers(arguments: &QueuesArguments, table: &mut Table) -> anyhow
         others::note_faults(&name, &felt, table);
         others::note_latency(&name, "others", &felt, |recording| &recording.delivery, table)
     })
+}
+
+/// MiB of memory when checkpoints and compactions have ended. What they take meanwhile shows in the peak.
+fn resident_at_rest(pids: &[u32]) -> anyhow::Result<f64> {
+    for _ in 0..RESTS_MAX {
+        let before = process::CpuSample::take(pids)?;
+        thread::sleep(REST);
+        if Duration::from_nanos(before.until(&process::CpuSample::take(pids)?).on_cpu_ns) < REST / 20 {
+            break;
+        }
+    }
+    process::resident_bytes(pids).map(mebibytes)
 }
 
 /// Notes whether the sleepers have found all `expected` messages, in order.
