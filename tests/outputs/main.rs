@@ -20,6 +20,7 @@ cases!(webhooks in webhooks {
     answers,
     halving,
     unclear_answers,
+    outage_after_a_hiccup,
     silent_target,
     client_certificate,
     stored_and_unacknowledged_messages,

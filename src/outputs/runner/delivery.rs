@@ -75,7 +75,11 @@ impl Delivery {
         while !self.pending.is_empty() {
             let count = self.parts.pop().unwrap_or(if is_one_by_one { 1 } else { self.pending.len() });
             match self.attempt(count).await? {
-                Ok(()) => self.settle(count, true),
+                Ok(()) => {
+                    self.settle(count, true);
+                    // It is evidence against the halves that are left, and against no later message.
+                    self.sent_before_doubt.take_if(|_| self.parts.is_empty());
+                }
                 Err(failure) => self.fail(count, failure).await?,
             }
         }

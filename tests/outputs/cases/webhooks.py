@@ -251,6 +251,18 @@ def unclear_answers(stage):
     same([it["payload"] for it in receiver.records() if it["device_id"] == "d1"], ["behind it"])
 
 
+def outage_after_a_hiccup(stage):
+    """What the target took before a message first failed is no evidence against that message."""
+    statuses = iter([500, 200])
+    plant, receiver = Plant(stage), Receiver(stage, lambda _: next(statuses, 500))
+    plant.apply(out=receiver.output())
+    plant.node.run("output", "pause", "out")
+    plant.client().publish(b"first", b"second")
+    plant.node.run("output", "resume", "out")
+    until(lambda: len(receiver.requests) >= 2 + 6 or plant.status().get("dead"), "a sixth attempt")
+    same(plant.until_status(sent=1)["dead"], 0)
+
+
 def silent_target(stage):
     """A request without an answer is given up after `timeout`, and repeated."""
     is_over = threading.Event()
