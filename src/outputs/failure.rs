@@ -4,6 +4,9 @@ use std::error::Error;
 use std::fmt::{self, Display};
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
 /// Most bytes of a target's answer that are kept.
 const ANSWER_BYTES_MAX: usize = 256;
 
@@ -51,10 +54,13 @@ impl SendFailure {
     /// Makes it fit to be shown: some targets repeat the request in their answer.
     #[must_use]
     pub fn without<'a>(self, secrets: impl Iterator<Item = &'a str>) -> Self {
-        // The last word too: a target may repeat a token without its `Bearer`.
-        let parts = secrets.flat_map(|secret| [secret, secret.rsplit([' ', ':']).next().unwrap_or(secret)]);
+        // A target may also repeat a token without its `Bearer`, or a login as Basic authentication has sent it.
+        let parts = secrets.flat_map(|secret| {
+            let last_word = secret.rsplit([' ', ':']).next().unwrap_or(secret);
+            [STANDARD.encode(secret), secret.to_owned(), last_word.to_owned()]
+        });
         let answer =
-            parts.filter(|it| !it.is_empty()).fold(self.answer, |text, it| text.replace(it, "[secret]"));
+            parts.filter(|it| !it.is_empty()).fold(self.answer, |text, it| text.replace(&it, "[secret]"));
         let answer = answer.trim();
         Self { answer: answer[..answer.floor_char_boundary(ANSWER_BYTES_MAX)].to_owned(), ..self }
     }
@@ -78,6 +84,12 @@ pub(crate) fn root_cause(mut error: &dyn Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_answer_loses_an_encoded_login() {
+        let failure = SendFailure::not_ready("login", "401").saying("Basic aW90OnNlc2FtZQ== is wrong");
+        assert_eq!(failure.without(["iot:sesame"].into_iter()).answer, "Basic [secret] is wrong");
+    }
 
     #[test]
     fn an_answer_loses_secrets_before_it_is_cut() {
