@@ -42,6 +42,8 @@ impl QueueReports {
     /// Of at least the `count` owners with the most bytes. All groups are asked about: one may be the largest of all
     /// owners although its part is among the largest in no partition.
     pub async fn largest(queues: &Queues, catalog: &Catalog, count: usize) -> Self {
+        // The two queues of each output may be among the largest, and are not listed.
+        let count = count.saturating_add(2 * catalog.outputs().count());
         let asked = (0..=u16::MAX).take(catalog.placements().len());
         let asked = asked.map(|partition| async move { (partition, queues.largest(partition, count).await) });
         let groups: Vec<_> = catalog.groups().map(|group| group.session.id).collect();
@@ -62,7 +64,7 @@ impl QueueReports {
                 continue;
             };
             for report in reports {
-                // The queue of a session or group that has just ended has no owner any more.
+                // An output's queue has no owner, nor has that of a session or group that has just ended.
                 let Some(owner) = catalog.queue_owner(report.address) else { continue };
                 all.found.entry(owner.id).and_modify(|sum| add(sum, &report)).or_insert(report);
             }

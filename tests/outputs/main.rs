@@ -29,6 +29,7 @@ cases!(webhooks in webhooks {
 cases!(operating in operating {
     create_and_list,
     preview,
+    queues_of_sessions,
     mistakes_in_files,
     pause_and_resume,
     skip,

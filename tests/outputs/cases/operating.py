@@ -60,6 +60,18 @@ def preview(stage):
     same(receiver.connections, [])
 
 
+def queues_of_sessions(stage):
+    """A larger backlog of an output in the same partition does not hide them."""
+    plant = Plant(stage)
+    plant.apply(out=Receiver(stage, lambda _: 503).output())
+    device = plant.connect("d1", client_id="sleeper", is_kept=True)
+    device.subscribe("$devices/d1/commands")
+    device.publish(b"large" * 100)
+    device.paho.disconnect()
+    plant.node.run("message", "publish", "plant", "-q", "1", "-t", "$devices/d1/commands", "-m", "small")
+    same([it["client_id"] for it in plant.node.json("queue", "list", "--limit", "1")], ["sleeper"])
+
+
 def mistakes_in_files(stage):
     """Each is named with its line, and nothing is changed."""
     plant, receiver = Plant(stage), Receiver(stage)
