@@ -9,6 +9,7 @@ use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::token::{ApiAction, ApiToken};
 use rookery_engine::message_properties;
 use rookery_outputs::dead_letters::{DeadLetterAction, owner_of};
+use rookery_outputs::definition::SOME_REGISTRY;
 use rookery_outputs::plan::WantedOutput;
 use rookery_outputs::preview::PreviewQuestion;
 use rookery_proto::rookery::messages::v1::Message;
@@ -24,9 +25,6 @@ use crate::api::error::ApiError;
 use crate::api::operators::ask_all;
 use crate::api::output_reports::{NodeParts, OutputStatuses};
 use crate::api::validate::FieldViolation;
-
-/// Stands for a registry that does not exist yet, in a preview.
-const SOME_REGISTRY: &str = "REGISTRY";
 
 /// The service.
 pub struct OutputApi {

@@ -295,6 +295,9 @@ fn check_filters(
     })
 }
 
+/// Stands for a registry that does not exist yet, in a preview.
+pub const SOME_REGISTRY: &str = "REGISTRY";
+
 /// Why a filter can never select a message. An output with such a filter would be `ok` and silent for ever.
 fn cannot_select(filter: &str, space: &SpaceId) -> Option<String> {
     let first = filter.split('/').next().filter(|first| first.starts_with('$'))?;
@@ -304,7 +307,10 @@ fn cannot_select(filter: &str, space: &SpaceId) -> Option<String> {
     let owner = match first {
         DEVICES => format!("{DEVICES}/+"),
         REGISTRIES => {
-            format!("{REGISTRIES}/{}", if registry.as_str().is_empty() { "+" } else { registry.as_str() })
+            format!(
+                "{REGISTRIES}/{}",
+                if registry.as_str() == SOME_REGISTRY { "+" } else { registry.as_str() }
+            )
         }
         ME if filter.starts_with("$me/device") => {
             return Some("an output is no device: write $devices/+/…".to_owned());

@@ -101,3 +101,9 @@ proptest::proptest! {
         }
     }
 }
+
+#[test]
+fn a_registry_that_does_not_exist_yet_may_have_any_id() {
+    let keys = json!({ "topics": ["$registries/plant-id/events"], "http": { "url": "https://example.com" } });
+    assert!(Definition::read(&keys, &SpaceId::Registry(RegistryId::new(SOME_REGISTRY))).is_ok());
+}
