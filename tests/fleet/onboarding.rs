@@ -52,6 +52,13 @@ fn they_are_applied_exported_where_they_are_set_and_taken_back() {
 }
 
 #[test]
+fn a_root_of_version_1_is_an_authority_as_it_is_for_the_server() {
+    let site = Site::new();
+    site.write("ca.pem", &certificates::version_1().pem);
+    assert_eq!(site.apply(&site.write("fleet.yaml", FLEET)), "4 created\n");
+}
+
+#[test]
 fn all_their_mistakes_are_told_in_one_run_with_their_lines() {
     let site = Site::new();
     certificates::issue_for_server(&site.folder);

@@ -6,7 +6,8 @@ use std::path::Path as FilePath;
 use rookery_engine::domain::amount;
 use rookery_engine::domain::name::check_name;
 use rookery_engine::input::{file, pem};
-use rookery_engine::verify::certificate::{is_authority, parse_pem};
+use rookery_engine::verify::authority::{NoAuthority, digests};
+use rookery_engine::verify::certificate::parse_pem;
 use rookery_proto::rookery::fleet::v1 as pb;
 use zeroize::Zeroizing;
 
@@ -125,9 +126,12 @@ fn checked(text: &str) -> Result<String, String> {
             "must be one certificate: that of the CA which directly signs those of devices".to_owned()
         );
     }
-    let (parsed, text) = parse_pem(&found.text).map_err(|error| error.to_string())?;
-    match is_authority(&parsed.der) {
-        true => Ok(text.into_owned()),
-        false => Err("must be the certificate of a CA (basic constraints CA:TRUE)".to_owned()),
+    let (_, text) = parse_pem(&found.text).map_err(|error| error.to_string())?;
+    match digests(&text) {
+        Ok(_) => Ok(text.into_owned()),
+        Err(NoAuthority::NoCa) => {
+            Err("must be the certificate of a CA (basic constraints CA:TRUE)".to_owned())
+        }
+        Err(other) => Err(other.to_string()),
     }
 }
