@@ -17,6 +17,7 @@ use rookery_engine::actors::session::fence;
 use rookery_engine::actors::shard::counters::CounterTotals;
 use rookery_engine::actors::shard::{Control, Inspection};
 use rookery_engine::clock;
+use rookery_engine::domain::hex;
 use rookery_engine::domain::queue::QueueId;
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::observe::audit_log::AuditLog;
@@ -388,7 +389,7 @@ impl NodeAnswers {
         let last = Arc::clone(&self.last_hash);
         let computing = tokio::task::spawn_blocking(move || {
             let hash = rookery_engine::store::replica::state_hash(&view);
-            let hash = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+            let hash = hex::encode(&hash);
             let computed = StateHash { hash, index: view.applied_index() };
             *last.lock() = computed.clone();
             *known = Some(computed);

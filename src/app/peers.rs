@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use futures::FutureExt as _;
 use rookery_background::task;
+use rookery_engine::domain::hex;
 use rookery_engine::input::text;
 use rookery_engine::store::{FoundingVeto, PeerOptions, STORAGE_DIRECTORY, SharedSecret};
 use zeroize::Zeroizing;
@@ -99,7 +100,7 @@ fn join_secret(config: &Config) -> Result<Zeroizing<Vec<u8>>, NodeStartError> {
             return Err(NodeStartError::System { what: format!("join secret {}", own.display()), error });
         }
         let random: [u8; SECRET_BYTES] = rand::random();
-        let text: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
+        let text = hex::encode(&random);
         write_secret(&own, &Zeroizing::new(text))?;
     }
     read_secret(&own)

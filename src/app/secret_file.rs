@@ -2,9 +2,8 @@
 //!
 //! The file is polled and compared, for the reasons of [`super::certificates`].
 
-use std::fs::{self, File};
-use std::io::{Read as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs::File;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
 use super::NodeStartError;
+use crate::pki::files;
 
 /// Time between two looks. Commands read the same file, and are refused until the node has read it too.
 pub const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -63,24 +63,15 @@ fn digest(path: &Path) -> Option<[u8; 32]> {
 
 /// Writes a secret atomically, readable by the owner only.
 pub fn write_secret(path: &Path, secret: &str) -> Result<(), NodeStartError> {
-    let write = || {
-        let temporary = path.with_extension("new");
-        let _ = fs::remove_file(&temporary);
-        let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-        writeln!(file, "{secret}")?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)?;
-        // Sync the directory too: otherwise a power loss could leave the token valid but its file missing.
-        match path.parent() {
-            Some(parent) => fs::File::open(parent)?.sync_all(),
-            None => Ok(()),
-        }
-    };
-    write().map_err(NodeStartError::system(format!("secret file {}", path.display())))
+    let line = Zeroizing::new([secret, "\n"].concat());
+    files::replace(path, line.as_bytes(), files::SECRET)
+        .map_err(NodeStartError::system(format!("secret file {}", path.display())))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use prost::Message as _;
+use rookery_engine::domain::hex;
 use rookery_engine::domain::id::TokenId;
 use rookery_engine::domain::token::TokenHash;
 use rookery_engine::input;
@@ -137,7 +138,8 @@ impl TokenFile {
     fn record(&mut self) {
         self.earlier.retain(|hash| *hash != self.current);
         self.earlier.drain(..self.earlier.len().saturating_sub(HISTORY_MAX - 1));
-        let lines: Vec<String> = self.earlier.iter().chain([&self.current]).map(to_hexadecimal).collect();
+        let lines: Vec<String> =
+            self.earlier.iter().chain([&self.current]).map(|hash| hex::encode(hash)).collect();
         if let Err(error) = write_secret(&self.history_path, &lines.join("\n")) {
             tracing::warn!(%error, "a token that is replaced while this node is stopped will stay valid");
         }
@@ -214,10 +216,6 @@ fn read_token(file: &Path) -> Result<TokenHash, NodeStartError> {
         );
     }
     Ok(hash_secret(token.as_bytes()))
-}
-
-fn to_hexadecimal(hash: &TokenHash) -> String {
-    hash.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn from_hexadecimal(line: &str) -> Option<TokenHash> {

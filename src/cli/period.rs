@@ -1,9 +1,7 @@
 //! Lengths of time that have an end, such as `30s` or `90d`, in seconds.
 
 use rookery_engine::domain::amount::{self, TIME_UNITS};
-
-/// The latest deadline of a command.
-const DEADLINE_MAX_S: u32 = 30 * 86_400;
+use rookery_engine::domain::device_command::LIFETIME_MAX_S;
 
 /// Why a text is no such time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -26,12 +24,12 @@ pub fn lifetime(text: &str) -> Result<u32, WrongPeriod> {
 
 /// The deadline of a command.
 pub fn deadline(text: &str) -> Result<u32, WrongPeriod> {
-    parse(text).filter(|seconds| (1..=DEADLINE_MAX_S).contains(seconds)).ok_or(WrongPeriod("from 1s to 30d"))
+    parse(text).filter(|seconds| (1..=LIFETIME_MAX_S).contains(seconds)).ok_or(WrongPeriod("from 1s to 30d"))
 }
 
 /// The `mailbox` of a registry: a deadline, or 0 for none.
 pub fn mailbox(text: &str) -> Result<u32, WrongPeriod> {
-    parse(text).filter(|seconds| *seconds <= DEADLINE_MAX_S).ok_or(WrongPeriod("up to 30d such as 24h, or 0"))
+    parse(text).filter(|seconds| *seconds <= LIFETIME_MAX_S).ok_or(WrongPeriod("up to 30d such as 24h, or 0"))
 }
 
 /// In the largest unit that it has one of, rounded down: `2h`.

@@ -177,7 +177,7 @@ impl Cluster {
 /// What the node does for the queues of persistent sessions.
 #[derive(Debug, Clone)]
 pub struct QueueConfig {
-    /// The number of partitions, if a client of this node opens the first persistent session of the cluster.
+    /// The number of partitions, if the cluster's first persistent session or output is made through this node.
     pub partitions: u16,
     /// Which replicas it is to hold.
     pub storage: StorageSettings,

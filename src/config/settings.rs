@@ -221,7 +221,7 @@ settings! {
         replace_after_s: u64 = StorageSettings::default().replace_after_s, ANY;
         /// The rate at which replicas arrive at the node. A piece must get through before its call is given up.
         move_bytes_per_second_max: u64 = 50 * 1024 * 1024, 1024 * 1024..=u64::MAX;
-        /// Their number, for tests and measurements. Counts for the first persistent session of a cluster only.
+        /// Their number, for tests and measurements. Counts for the first persistent session or output only.
         partitions: u16 = PARTITIONS, 1..=PARTITIONS_MAX as u64;
     }
 

@@ -14,6 +14,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, SerialNumber,
 };
+use rookery_engine::domain::hex;
 use rookery_engine::input::pem;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -156,7 +157,7 @@ fn create_authority(paths: &Paths) -> Result<(), ServerPkiError> {
     let key = KeyPair::generate().map_err(issue_error)?;
     // A few digits of the key tell the CAs of several installations apart in a trust store.
     let digest = ring::digest::digest(&ring::digest::SHA256, key.public_key_raw());
-    let mark: String = digest.as_ref().iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+    let mark = hex::encode(&digest.as_ref()[..4]);
     let params = authority_params(&format!("{AUTHORITY_NAME} {mark}"));
     let certificate = params.self_signed(&key).map_err(issue_error)?;
 

@@ -1,7 +1,7 @@
-//! Reading and writing the few small files of the PKI directory.
+//! Reading and writing small files: those of the PKI directory, and others that a node replaces as a whole.
 
 use std::fs;
-use std::io::Write;
+use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
@@ -27,21 +27,23 @@ pub fn read(path: &Path) -> Result<Vec<u8>, ServerPkiError> {
     fs::read(path).map_err(|error| ServerPkiError::File { action: "read", path: path.to_owned(), error })
 }
 
+/// As [`replace`], with the path in its error.
+pub fn write(path: &Path, content: &[u8], mode: u32) -> Result<(), ServerPkiError> {
+    replace(path, content, mode).map_err(|error| ServerPkiError::File {
+        action: "write",
+        path: path.to_owned(),
+        error,
+    })
+}
+
 /// Writes a file so that after a crash it has the old content or the new one, never a part. It has `mode` from its
 /// creation, so a key is never readable by others.
-pub fn write(path: &Path, content: &[u8], mode: u32) -> Result<(), ServerPkiError> {
+pub fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let temporary = path.with_extension("new");
-    let written = (|| {
-        // A left-over of a crash may have another mode.
-        let _ = fs::remove_file(&temporary);
-        let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)?;
-        if let Some(parent) = path.parent() {
-            fs::File::open(parent)?.sync_all()?;
-        }
-        Ok(())
-    })();
-    written.map_err(|error| ServerPkiError::File { action: "write", path: path.to_owned(), error })
+    // A left-over of a crash may have another mode.
+    let _ = fs::remove_file(&temporary);
+    let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
+    let written = file.write_all(content).and_then(|()| file.sync_all());
+    written.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+    path.parent().map_or(Ok(()), |parent| fs::File::open(parent)?.sync_all())
 }

@@ -1,5 +1,6 @@
 //! API tokens.
 
+use rookery_engine::domain::hex;
 use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::token::{ApiToken, FolderGrant, Role};
 use rookery_engine::verify::certificate::sha256;
@@ -54,10 +55,6 @@ fn role_to_pb(role: Role) -> WireRole {
     }
 }
 
-fn digits(hash: &[u8]) -> String {
-    hash.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// A token as the API shows it, without anything secret.
 pub fn token(token: &ApiToken) -> pb::Token {
     let grant = |grant: &FolderGrant| pb::Grant {
@@ -71,7 +68,7 @@ pub fn token(token: &ApiToken) -> pb::Token {
         created_at: Some(timestamp(token.created_at)),
         created_by: token.created_by.to_string(),
         service_account_id: token.service_account_id().to_owned(),
-        key_sha256: token.public_key().map(|key| digits(&sha256(key))).unwrap_or_default(),
+        key_sha256: token.public_key().map(|key| hex::encode(&sha256(key))).unwrap_or_default(),
         grants: token.grants.iter().map(grant).collect(),
         expires_at: token.expires_at.map(timestamp),
         last_used_at: token.last_used_at.map(timestamp),

@@ -203,3 +203,8 @@ impl Backend {
         Ok(self.publisher.publish(principal, message).await?)
     }
 }
+
+/// Runs a listing that may walk a whole table of the catalog: the threads of this runtime also renew leases.
+pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| Status::internal("the listing failed"))
+}

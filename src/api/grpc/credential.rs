@@ -14,7 +14,7 @@ use rookery_engine::verify::authority::CertificateFacts;
 use rookery_proto::rookery::devices::v1::{self as pb, credential_service_server::CredentialService};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, space_of};
+use super::call::{Backend, accept, aside, space_of};
 use crate::api::convert::authority::details;
 use crate::api::convert::{entity_type, timestamp};
 use crate::api::error::ApiError;
@@ -125,14 +125,13 @@ impl CredentialService for CredentialApi {
             )));
         }
         let ends = Arc::clone(&self.ends);
-        // Scans all certificates; the threads of this runtime also renew leases.
-        let listing = tokio::task::spawn_blocking(move || {
+        let listing = aside(move || {
             let found = selected(&catalog, &request, &call.caller.token, &mut ends.lock());
             let (page, next_page_token) = offset.page(&found, size);
             let certificates = page.iter().map(|(_, owner, it)| summary(&catalog, owner, it)).collect();
             pb::ListCertificatesResponse { certificates, next_page_token, total: found.len() as u64 }
         });
-        listing.await.map(Response::new).map_err(|_| Status::internal("the listing failed"))
+        listing.await.map(Response::new)
     }
 
     async fn disable_device(

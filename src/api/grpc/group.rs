@@ -8,7 +8,7 @@ use rookery_engine::domain::session::SessionId;
 use rookery_proto::rookery::admin::v1::{self as pb, group_service_server::GroupService};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
+use super::call::{Backend, accept, aside};
 use super::session::filter;
 use crate::api::convert::group::{connections, members, summary};
 use crate::api::error::ApiError;
@@ -52,12 +52,6 @@ fn parse_page_token(text: &str) -> Result<Option<SessionId>, Status> {
         }
         after => Ok(after),
     }
-}
-
-/// For what may walk all groups of the cluster, or a thousand members of each on a page: the threads of this runtime
-/// also renew leases.
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| Status::internal("the listing failed"))
 }
 
 impl GroupService for GroupApi {

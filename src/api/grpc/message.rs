@@ -22,7 +22,7 @@ use tokio::sync::Semaphore;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, not_found};
+use super::call::{Backend, accept, aside, not_found};
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::follow::{StoredTimes, ViewSender, Viewer};
@@ -80,10 +80,7 @@ impl MessageApi {
         bytes_max: u64,
     ) -> Result<StoredPage, Status> {
         let catalog = self.backend.catalog.view();
-        // May scan all messages of the space; the threads of this runtime also renew leases.
-        let listing =
-            tokio::task::spawn_blocking(move || catalog.stored_page(&filter, &after, size, bytes_max));
-        listing.await.map_err(|_| Status::internal("the listing failed"))
+        aside(move || catalog.stored_page(&filter, &after, size, bytes_max)).await
     }
 }
 

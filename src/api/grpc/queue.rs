@@ -12,7 +12,7 @@ use rookery_proto::rookery::admin::v1::{self as pb, queue_service_server::QueueS
 use rookery_proto::rookery::messages::v1::Message;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, limit};
+use super::call::{Backend, accept, aside, limit};
 use super::session::{filter, queue_of};
 use crate::api::convert::group::summary;
 use crate::api::convert::message::queued;
@@ -88,8 +88,7 @@ impl QueueService for QueueApi {
             // Partitions know no owners, so they are asked about each of those that are meant.
             let (filter, view) =
                 (filter(&catalog, call, &request.space_id, &request.entity_id)?, catalog.clone());
-            let listing = tokio::task::spawn_blocking(move || owners(&view, &filter));
-            let owners = listing.await.map_err(|_| Status::internal("the listing failed"))?;
+            let owners = aside(move || owners(&view, &filter)).await?;
             QueueReports::of(&self.backend.queues, &catalog, owners.into_iter()).await
         };
         let mut found: Vec<_> = reports.found.iter().filter(|(_, report)| report.messages > 0).collect();

@@ -8,7 +8,7 @@ use rookery_proto::rookery::node::v1::{answer, question};
 use smol_str::SmolStr;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, Call, accept, space_of};
+use super::call::{Backend, Call, accept, aside, space_of};
 use crate::api::convert::session::SessionParts;
 use crate::api::error::ApiError;
 use crate::api::operators::{ask, find_member};
@@ -90,13 +90,12 @@ impl SessionService for SessionApi {
             is_offline: request.offline,
             ..filter(&catalog, call, &request.space_id, &request.entity_id)?
         };
-        // May walk all sessions of the cluster; the threads of this runtime also renew leases.
         let view = catalog.clone();
-        let listing = tokio::task::spawn_blocking(move || match filter.is_offline {
+        let listing = aside(move || match filter.is_offline {
             true => view.persistent_sessions(&filter, &page),
             false => view.sessions(&filter, &page),
         });
-        let found = listing.await.map_err(|_| Status::internal("the listing failed"))?;
+        let found = listing.await?;
         // Connections have no queues of their own, so a list of them waits for no partition.
         let reports =
             QueueReports::of(&self.backend.queues, &catalog, found.items.iter().map(|it| it.id)).await;

@@ -3,9 +3,8 @@
 //! After [`MAGIC`] come the rings, the curves of the totals, and the spaces, each with its id and its curves. Every
 //! list begins with its length; numbers have four bytes, the highest first. The SHA-256 of all that ends the file.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::Path;
 
 use bytes::{Buf as _, BufMut as _};
@@ -14,6 +13,7 @@ use smol_str::SmolStr;
 
 use super::ledger::{Curves, Ledger, RANGES, SPACES_MAX};
 use super::ring::{Figures, Ring, RingCurve, RingStep};
+use crate::pki::files;
 
 /// Its number changes with the layout, and with the length of a step.
 const MAGIC: &[u8] = b"rookery history 1\n";
@@ -55,15 +55,7 @@ pub fn read(path: &Path) -> Result<Ledger, HistoryFileError> {
 pub fn write(path: &Path, mut content: Vec<u8>) -> io::Result<()> {
     let checksum = Sha256::digest(&content);
     content.extend_from_slice(&checksum);
-    let temporary = path.with_extension("new");
-    let replace = || {
-        let mut file =
-            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        file.write_all(&content)?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)
-    };
-    replace().inspect_err(|_| drop(fs::remove_file(&temporary)))
+    files::replace(path, &content, files::SECRET)
 }
 
 /// The content of the file, without its checksum.
@@ -143,6 +135,8 @@ fn curves(rest: &mut &[u8]) -> Option<Curves> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::super::ledger::tests::{START_S, period};
     use super::*;
 

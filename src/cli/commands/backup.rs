@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use prost_reflect::DynamicMessage;
 use rookery_engine::clock;
+use rookery_engine::domain::hex;
 use rookery_engine::input::file::expand;
 use rookery_engine::input::text;
 use rookery_engine::store::backup::{self, BackupContent, BackupError};
@@ -140,7 +141,7 @@ fn checked(file: &Path, formats: Formats) -> Result<BackupContent, CliError> {
 
 fn print(format: Format, content: &BackupContent) -> Result<(), CliError> {
     let number = |number: usize| Value::Number((number as u64).into());
-    let hash: String = content.hash.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hash = hex::encode(&content.hash);
     let fields = [
         ("cluster_id", Value::Text(content.facts.cluster_id.clone())),
         ("log_index", Value::Number(content.facts.log_index.into())),

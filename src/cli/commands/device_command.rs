@@ -8,6 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost_reflect::DynamicMessage;
 use rookery_engine::clock;
+use rookery_engine::domain::device_command::PAYLOAD_BYTES_MAX;
 use rookery_engine::input::file;
 use rookery_proto::rookery::devices::v1 as pb;
 use serde_json::json;
@@ -26,8 +27,6 @@ const COMMANDS: &str = "rookery.devices.v1.CommandService";
 
 /// Longest wait of one call; the client's timeout is longer.
 const WAIT_MAX_S: u64 = 25;
-
-const PAYLOAD_BYTES_MAX: u64 = 64 * 1024;
 
 /// Characters of a payload or reply that a table shows.
 const CELL_CHARACTERS_MAX: usize = 60;
@@ -80,7 +79,9 @@ impl CommandContext {
         let payload = match arguments.file.as_deref() {
             Some(path) if path == Path::new("-") => read_payload(io::stdin())
                 .map_err(|error| CliError::Stream { stream: "standard input", error })?,
-            Some(path) => File::open(path).and_then(read_payload).map_err(CliError::reading(path))?,
+            Some(path) => {
+                File::open(file::expand(path)).and_then(read_payload).map_err(CliError::reading(path))?
+            }
             None => arguments.message.clone().unwrap_or_default().into_bytes(),
         };
         let request = json!({
@@ -151,7 +152,7 @@ impl CommandContext {
 
 fn read_payload(source: impl Read) -> io::Result<Vec<u8>> {
     let mut payload = Vec::new();
-    match source.take(PAYLOAD_BYTES_MAX + 1).read_to_end(&mut payload)? as u64 {
+    match source.take(PAYLOAD_BYTES_MAX as u64 + 1).read_to_end(&mut payload)? {
         ..=PAYLOAD_BYTES_MAX => Ok(payload),
         _ => Err(file::invalid("the payload of a command must have at most 64 KiB")),
     }

@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
 
 use pb::fleet_object::Object as Message;
+use rookery_engine::domain::hex;
 use rookery_engine::domain::log_options::LogLevel;
 use rookery_engine::input::file;
 use rookery_proto::rookery::fleet::v1 as pb;
@@ -378,7 +379,7 @@ fn certificate(certificate: pb::Certificate) -> Value {
     let fields = match certificate.certificate {
         Some(pb::certificate::Certificate::Pem(pem)) => [text("pem", pem), None],
         Some(pb::certificate::Certificate::Sha256(digest)) => {
-            let digits = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+            let digits = hex::encode(&digest);
             [text("sha256", digits), text("fingerprint", certificate.fingerprint)]
         }
         None => [None, None],

@@ -41,12 +41,7 @@ pub enum FingerprintError {
 impl Fingerprint {
     /// Formats a SHA-1 digest.
     pub fn from_sha1(digest: &[u8; 20]) -> Self {
-        use std::fmt::Write as _;
-        let mut text = String::with_capacity(40);
-        for byte in digest {
-            write!(text, "{byte:02x}").expect("writing to a String cannot fail");
-        }
-        Self(SmolStr::new(text))
+        Self(super::hex::encode(digest).into())
     }
 
     /// Reads a fingerprint as a user may write it: upper case and `:` separators are accepted (U-A5).

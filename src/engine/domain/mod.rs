@@ -13,7 +13,7 @@
 //! * running a fleet: a [`device_command`] waits for its device, a [`twin`] compares its config and state, an
 //!   [`authority`] lets it in;
 //! * what people are told: [`monitoring`], [`lifecycle`], [`connection_event`], [`missing_rule`], [`plain_text`],
-//!   [`amount`].
+//!   [`amount`], [`hex`].
 //!
 //! Invariants: this module knows no `async`, no actor, no socket, no disk, no wire format and no log. Time, ids and
 //! randomness come in as arguments, so that every node of a cluster computes the same result from the same input.
@@ -30,6 +30,7 @@ pub mod amount;
 mod delivery_tests;
 #[cfg(test)]
 mod fixture;
+pub mod hex;
 pub mod index;
 pub mod interest;
 pub mod kind;

@@ -3,6 +3,7 @@
 
 use super::catalog::CatalogHandle;
 use super::error::StoreError;
+use super::wire::SESSIONS_FORMAT;
 use crate::domain::catalog::{
     Catalog, Change, Command, PutEntity, SessionSettings, SessionSettingsPatch, SetPermanent, UpdateBroker,
     UpdateRegistry,
@@ -12,8 +13,6 @@ use crate::domain::principal::SpaceId;
 use crate::domain::queue::WEEK_S;
 use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rule::Rule;
-
-const THIRD_FORMAT: u32 = 3;
 
 /// The largest payload of older formats. With its topic and properties it is one command of the log.
 const WHOLE_PAYLOAD_BYTES_MAX: usize = 480 * 1024;
@@ -25,7 +24,7 @@ impl CatalogHandle {
     /// [`StoreError::OldFormat`], which names what it cannot have.
     pub async fn until_writable(&self, command: &Command) -> Result<(), StoreError> {
         match self.unwritable(command) {
-            Some(what) => self.until_format(what, THIRD_FORMAT).await,
+            Some(what) => self.until_format(what, SESSIONS_FORMAT).await,
             None => Ok(()),
         }
     }
@@ -34,12 +33,12 @@ impl CatalogHandle {
     pub(super) fn check_writable(&self, command: &Command) -> Result<(), StoreError> {
         let written = self.proposer().format();
         self.unwritable(command)
-            .map_or(Ok(()), |what| Err(StoreError::OldFormat { what, needed: THIRD_FORMAT, written }))
+            .map_or(Ok(()), |what| Err(StoreError::OldFormat { what, needed: SESSIONS_FORMAT, written }))
     }
 
     /// Whether the log takes persistent sessions and wills.
     pub fn writes_sessions(&self) -> bool {
-        self.proposer().format() >= THIRD_FORMAT
+        self.proposer().format() >= SESSIONS_FORMAT
     }
 
     /// The expiry of sessions in a new registry or broker. During an upgrade it is made as the older release would.
@@ -48,7 +47,7 @@ impl CatalogHandle {
     }
 
     fn unwritable(&self, command: &Command) -> Option<&'static str> {
-        let is_older = self.proposer().format() < THIRD_FORMAT;
+        let is_older = self.proposer().format() < SESSIONS_FORMAT;
         is_older.then(|| self.read(|catalog| of_third_format(command, catalog))).flatten()
     }
 }

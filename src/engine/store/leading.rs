@@ -2,7 +2,7 @@
 //! told it.
 //!
 //! Every node works out whether there is something to do, and only then asks whether it leads. So a node without
-//! persistent sessions and wills is never woken, and a new leader needs no signal.
+//! persistent sessions, outputs, wills and commands is never woken, and a new leader needs no signal.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -14,7 +14,7 @@ use crate::domain::timestamp::Timestamp;
 
 type Done = Box<dyn FnOnce() + Send>;
 
-/// Everyone who waits. They are entered under the catalog's read lock, so none misses its event.
+/// Everyone who waits. Each is entered under the catalog's read lock or before its look, so none misses its event.
 #[derive(Default)]
 pub(super) struct Waits {
     pub(super) spool: Arc<Callbacks<Stamp>>,

@@ -9,6 +9,7 @@ use hyper::{Method, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use ring::hmac;
 use rookery_engine::clock;
+use rookery_engine::domain::hex;
 use rookery_engine::mqtt::properties::{Properties, Property};
 use zeroize::Zeroizing;
 
@@ -132,7 +133,7 @@ impl HttpTarget {
         }
         body.extend_from_slice(after.as_bytes());
         // The same only for the same records: a receiver may drop a request whose id it knows.
-        let id: String = ids.finish().as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
+        let id = hex::encode(&ids.finish().as_ref()[..16]);
         self.post(&id, HeaderMap::from_iter([(CONTENT_TYPE, kind)]), body.into()).await
     }
 }

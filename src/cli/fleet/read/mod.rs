@@ -404,11 +404,8 @@ impl FleetFile {
                 .is_ok()
         });
         let labels = fields.take("labels").map(|node| self.labels(node, &Path::Key(path, "labels")));
-        let created_at = fields.take("created_at").and_then(|node| {
-            let (location, path) = (node.location, Path::Key(path, "created_at"));
-            let time = node.into_text(&path, &mut self.mistakes)?.parse();
-            let rule = "must be a time such as 2026-03-24T09:55:21Z";
-            time.map_err(|_| self.mistakes.add(location, &path, rule)).ok()
+        let created_at = sessions::value(fields, "created_at", path, &mut self.mistakes, |text| {
+            text.parse().map_err(|_| "must be a time such as 2026-03-24T09:55:21Z")
         });
         let certificates = fields.take("certificates").map(|node| {
             credentials::certificates(node, directory, &Path::Key(path, "certificates"), &mut self.mistakes)
@@ -492,16 +489,13 @@ impl FleetFile {
     }
 
     fn refused_publish(&mut self, fields: &mut Fields, path: &Path<'_>) -> Option<pb::RefusedPublish> {
-        let (node, path) = (fields.take("refused_publish")?, Path::Key(path, "refused_publish"));
-        let location = node.location;
-        match node.into_text(&path, &mut self.mistakes)?.to_ascii_lowercase().as_str() {
-            "disconnect" => Some(pb::RefusedPublish::Disconnect),
-            "drop" => Some(pb::RefusedPublish::Drop),
-            _ => {
-                self.mistakes.add(location, &path, "must be disconnect or drop");
-                None
+        sessions::value(fields, "refused_publish", path, &mut self.mistakes, |text| {
+            match text.to_ascii_lowercase().as_str() {
+                "disconnect" => Ok(pb::RefusedPublish::Disconnect),
+                "drop" => Ok(pb::RefusedPublish::Drop),
+                _ => Err("must be disconnect or drop"),
             }
-        }
+        })
     }
 
     fn log(&mut self, fields: &mut Fields, path: &Path<'_>) -> Option<pb::LogOptions> {

@@ -151,11 +151,6 @@ impl OnboardingTable {
 }
 
 impl Catalog {
-    /// Whether any registry has an authority.
-    pub fn has_authorities(&self) -> bool {
-        !self.onboarding.by_key.is_empty()
-    }
-
     /// Those of a registry, by name.
     pub fn authorities_of(&self, registry: &RegistryId) -> &[Authority] {
         self.onboarding.get(registry).map_or(&[], |it| &it.authorities)

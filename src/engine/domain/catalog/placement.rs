@@ -16,7 +16,7 @@ impl Catalog {
         u16::try_from(self.spool.taken.len()).unwrap_or(u16::MAX)
     }
 
-    /// By partition. Empty until the catalog's leader has placed them, right after the first persistent session.
+    /// By partition. Empty until the catalog's leader has placed them, after the first persistent session or output.
     pub fn placements(&self) -> &[Placement] {
         &self.placements
     }
