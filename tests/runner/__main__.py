@@ -75,9 +75,9 @@ class Run:
         is_all = self.options.all
         has_clippy = machine.has_component(self.report, "clippy", "clippy")
         self.report.heading("build")
-        # One compiler at a time works beside the suites, which mostly wait.
-        with ThreadPoolExecutor(1) as beside:
-            pending = [beside.submit(self.executor.run, suites.GUARD_BUILD)]
+        # The guard and one other compiler work beside the suites, which often wait.
+        with ThreadPoolExecutor(1) as guard, ThreadPoolExecutor(1) as beside:
+            pending = [guard.submit(self.executor.run, suites.GUARD_BUILD)]
             found = {suite.name: suite for suite in self.build([])}
             if not found:
                 self.executor.stop()
@@ -85,7 +85,8 @@ class Run:
             # Tests that need other programs of the workspace would ask cargo, and wait for clippy.
             os.environ["ROOKERY_TEST_ALL_IS_BUILT"] = "1"
             del found["tidy"]
-            compiling = [found.pop(suites.GUARD)] + [suites.CLIPPY] * has_clippy
+            pending.append(guard.submit(self.executor.run, found.pop(suites.GUARD)))
+            compiling = [suites.CLIPPY] * has_clippy
             compiling += suites.other_packages(has_clippy=has_clippy) if is_all else []
             pending += [beside.submit(self.executor.run, job) for job in compiling]
             self.report.heading("suites")

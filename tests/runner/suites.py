@@ -56,12 +56,12 @@ THREADS_OF = {"cluster": CLUSTER_THREADS, "console": CORES, "outputs_more": min(
 OWN_NETWORK = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
 
 GUARD = "instructions"
-# As tests/instructions/tests/instructions.rs builds it, which then finds nothing to do.
+# As tests/instructions/tests/instructions.rs builds it, which then finds nothing to do. It gives way to nothing: most
+# of it is one thread, which would else run alone when all suites have ended.
 GUARD_BUILD = Job(
     "build of the guard",
     [["cargo", "build", "--profile", "counted", "--package", "rookery-instructions"]],
     environment={"RUSTFLAGS": "--cfg=rustix_use_libc"},
-    niceness=NICENESS,
     is_test=False,
 )
 
