@@ -2,7 +2,7 @@
 
 use rookery_harness::api::Api;
 use rookery_harness::fixture::PASSWORD;
-use rookery_harness::runtime::run;
+use rookery_harness::runtime::{run, within};
 use rookery_proto::rookery::admin::v1::audit_service_client::AuditServiceClient;
 use rookery_proto::rookery::admin::v1::{ListAuditRecordsRequest, ListAuditRecordsResponse, token::Role};
 use tonic::{Code, Status};
@@ -54,6 +54,8 @@ fn records_are_found_by_a_part_of_their_type_and_by_their_failure() {
             let request = ListAuditRecordsRequest { subject_id, event_type, failed, ..Default::default() };
             plants.audit(request).await.iter().map(|record| Code::from_i32(record.code)).collect()
         };
+        // A listing waits only a second for the thread that writes the log.
+        within("the last record", async { while codes("", false).await.len() < 4 {} }).await;
         assert_eq!(codes("", true).await, [Code::NotFound, Code::InvalidArgument]);
         assert_eq!(codes("deletedevice", false).await, [Code::Ok, Code::NotFound]);
         assert_eq!(codes("Password", true).await, [Code::InvalidArgument]);

@@ -42,6 +42,8 @@ LONGEST_FIRST = (
 # Suites whose nodes lose their leases when they are starved. All other work gives way to them, but only a little: on a
 # busy machine a job that is nicer still would never end.
 WITH_LEASES = {"cluster", "deploy", "devices", "operations", "outputs", "replication", "rookery_cluster-lib"}
+# Nor may a browser be starved: a live page would be drawn anew between each look at a button and its click.
+PREFERRED = WITH_LEASES | {"console"}
 NICENESS = 5
 
 # Most tests wait for a socket, not for a core.
@@ -85,7 +87,7 @@ def built(log: str, arguments: Sequence[str]) -> list[Job]:
         command, package = [message["executable"], *arguments], Path(message["manifest_path"]).parent
         if name == "console" and subprocess.run([*OWN_NETWORK, "true"], capture_output=True, check=False).returncode == 0:
             command = [*OWN_NETWORK, *command]
-        suites.append(Job(name, [command], package, {"RUST_TEST_THREADS": threads}, 0 if name in WITH_LEASES else NICENESS))
+        suites.append(Job(name, [command], package, {"RUST_TEST_THREADS": threads}, 0 if name in PREFERRED else NICENESS))
     places = {name: place for place, name in enumerate(LONGEST_FIRST)}
     return sorted(suites, key=lambda suite: (places.get(suite.name, len(places)), suite.name))
 

@@ -24,7 +24,8 @@ fn interrupt(cluster: &Cluster, interruption: impl FnOnce(usize)) {
         };
         let first = cluster.leader(0);
         let [second, third] = others(cluster, first)[..] else { panic!("there are three nodes") };
-        let mut clean = site.connect(third, &site.broker).await;
+        // It says nothing until the end, which on a busy machine is later than the usual keep-alive.
+        let mut clean = open(third, Connect::new("listener").keep_alive_s(0)).await;
         assert_eq!(clean.subscribe(&[(SENT, 2)]).await, [2]);
         let exchanges = Exchanges::begin(async |connect| open(first, connect).await).await;
         interruption(first);

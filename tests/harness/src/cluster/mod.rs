@@ -41,6 +41,8 @@ const PLACES: usize = 8;
 
 /// How long a command of the command line may take. A paused node answers nothing.
 const COMMAND_WAIT: &str = "20";
+/// The same for one that must succeed. It may wait for replicas to move.
+const RUN_WAIT: &str = "120";
 
 /// How long a health check may take.
 const CHECK_WAIT: Duration = Duration::from_secs(2);
@@ -267,10 +269,14 @@ impl Cluster {
 
     /// Runs a command of the command line against a node's API.
     pub fn command(&self, node: usize, arguments: &[&str]) -> Output {
+        self.command_within(COMMAND_WAIT, node, arguments)
+    }
+
+    fn command_within(&self, seconds: &str, node: usize, arguments: &[&str]) -> Output {
         let process = self.node(node);
         // Bounded from outside: the command itself may wait for an answer for a minute.
         Command::new("timeout")
-            .args(["--kill-after=1", COMMAND_WAIT])
+            .args(["--kill-after=1", seconds])
             .arg(&self.binary)
             .args(arguments)
             .args(["--retry", "1"])
@@ -284,7 +290,7 @@ impl Cluster {
 
     /// Runs a command that must succeed, and returns its standard output.
     pub fn run(&self, node: usize, arguments: &[&str]) -> String {
-        let output = self.command(node, arguments);
+        let output = self.command_within(RUN_WAIT, node, arguments);
         let complaint = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{arguments:?} at {}: {complaint}", name(node));
         String::from_utf8_lossy(&output.stdout).into_owned()
