@@ -7,8 +7,10 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use openraft::CommittedLeaderId;
 use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{FrameItem, ReplicaRecord};
+use tokio::task::JoinSet;
 
 use super::adapters::{CallingReplica, GroupEvent, GroupMachine, GroupSender};
 use super::environment::Tree;
@@ -43,6 +45,8 @@ pub(super) struct GroupCore {
     pub(super) record: ReplicaRecord,
     /// The last entry whose effect is in the tree, if perhaps not on disk.
     pub(super) saved: Option<LogId>,
+    /// They end with the replica: openraft logs errors for each call that outlives its core.
+    calls: Mutex<JoinSet<()>>,
 }
 
 impl GroupCore {
@@ -60,7 +64,8 @@ impl GroupCore {
             GroupRaft::new(replica, raft::config(), events.clone(), log.clone(), machine).now_or_never();
         let raft = raft.ok_or(io::ErrorKind::WouldBlock)?.map_err(io::Error::other)?;
         let (partition, tree) = (events.partition, Arc::clone(tree));
-        Ok(GroupCore { partition, replica, placed, raft, log, tree, events, record, saved })
+        let calls = Mutex::default();
+        Ok(GroupCore { partition, replica, placed, raft, log, tree, events, record, saved, calls })
     }
 
     pub(super) fn applied(&self) -> Option<LogId> {
@@ -107,7 +112,9 @@ impl GroupCore {
     where
         Work: Future<Output = ()> + Send + 'static,
     {
-        tokio::spawn(work(self.raft.clone(), self.events.clone()));
+        let mut calls = self.calls.lock();
+        while calls.try_join_next().is_some() {}
+        calls.spawn(work(self.raft.clone(), self.events.clone()));
     }
 
     /// Stands for election in the next term.

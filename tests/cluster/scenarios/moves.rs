@@ -31,6 +31,12 @@ fn replicas_and_leaders_spread_over_five_nodes_and_return_to_three() {
             cluster.run(0, &["node", "evacuate", &name(4)]);
             wait_until_spread(cluster, &[18, 18, 18, 18, 0]);
             backlog.publish(4).await;
+            let mut said = (0..5).flat_map(|node| cluster.node(node).log().all());
+            assert_eq!(
+                said.find(|line| line.contains("core_result")),
+                None,
+                "a replica that goes is no error"
+            );
             cluster.run(4, &["node", "evacuate", "--cancel"]);
             assert_eq!(rows(cluster, 4, &["partition", "list", "--by-node"])[4]["role"], "stores");
 
