@@ -74,6 +74,17 @@ fn a_twin_is_patched_and_comes_into_sync() {
 }
 
 #[test]
+fn a_config_in_an_older_encoding_is_read_when_that_is_named() {
+    let (folder, _) = plant();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("config.json");
+    std::fs::write(&file, b"{\"unit\": \"\xb0C\"}").unwrap();
+    let shown =
+        folder.run(&["twin", "set", "pump", "-f", file.to_str().unwrap(), "--encoding", "windows-1252"]);
+    assert!(shown.contains("°C"), "{shown}");
+}
+
+#[test]
 fn a_twin_as_json_has_all_fields_and_the_digits_of_its_numbers() {
     let (folder, _) = plant();
     let directory = tempfile::tempdir().unwrap();

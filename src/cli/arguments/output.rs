@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use super::LimitArgument;
 use super::cluster::Confirmed;
 use super::mqtt::parse_user_property;
+use super::text::TextArguments;
 
 /// Outputs, which send messages to a web service, PostgreSQL, InfluxDB, Kafka or another broker
 #[derive(Subcommand, Clone, Debug)]
@@ -125,4 +126,6 @@ pub struct PreviewArguments {
     /// Take the output from this fleet file, which need not be applied
     #[arg(short, long, value_name = "PATH")]
     pub file: Option<PathBuf>,
+    #[command(flatten)]
+    pub text: TextArguments,
 }

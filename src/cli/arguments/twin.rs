@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use super::text::TextArguments;
+
 /// Twins: the stored config of a device (desired) beside its stored state (reported)
 #[derive(Subcommand, Clone, Debug)]
 pub enum TwinCommand {
@@ -39,6 +41,8 @@ pub struct SetTwin {
     /// File with that object; `-` is standard input
     #[arg(short, long, value_name = "PATH")]
     pub file: Option<PathBuf>,
+    #[command(flatten)]
+    pub text: TextArguments,
     /// Take the object for the whole config
     #[arg(long)]
     pub replace: bool,

@@ -65,12 +65,13 @@ impl CommandContext {
 
 /// The object that is given, as its text: parsing would round its numbers.
 fn config(arguments: &SetTwin) -> Result<String, CliError> {
+    let encoding = arguments.text.encoding;
     let text = match (arguments.json.as_deref(), arguments.file.as_deref()) {
         (Some(text), _) if text != "-" => text.to_owned(),
         (_, Some(path)) if path != Path::new("-") => {
-            text_file::read(path, FILE_BYTES_MAX, None).map_err(CliError::reading(path))?.to_string()
+            text_file::read(path, FILE_BYTES_MAX, encoding).map_err(CliError::reading(path))?.to_string()
         }
-        _ => text_file::read_stream(io::stdin(), FILE_BYTES_MAX, None)
+        _ => text_file::read_stream(io::stdin(), FILE_BYTES_MAX, encoding)
             .map_err(|error| CliError::Stream { stream: "standard input", error })?
             .to_string(),
     };

@@ -19,7 +19,8 @@ impl CommandContext {
     /// # Errors
     /// [`CliError`]; what is wrong with the file was printed before.
     pub async fn preview_file(&mut self, arguments: &PreviewArguments, file: &Path) -> Result<(), CliError> {
-        let fleet = read::read_without_secrets(file).map_err(CliError::reading(file))?;
+        let fleet =
+            read::read_without_secrets(file, arguments.text.encoding).map_err(CliError::reading(file))?;
         if fleet.mistakes.count() > 0 {
             report::mistakes(self.format, &ApplyResults::default(), &fleet.mistakes)?;
             return Err(CliError::NotDone("the file has mistakes".to_owned()));

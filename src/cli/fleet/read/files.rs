@@ -31,8 +31,8 @@ pub fn read(path: &FilePath, encoding: Option<TextEncoding>) -> io::Result<Fleet
 ///
 /// # Errors
 /// As [`read`].
-pub fn read_without_secrets(path: &FilePath) -> io::Result<FleetFile> {
-    read_into(FleetFile { skips_secrets: true, ..FleetFile::default() }, path)
+pub fn read_without_secrets(path: &FilePath, encoding: Option<TextEncoding>) -> io::Result<FleetFile> {
+    read_into(FleetFile { encoding, skips_secrets: true, ..FleetFile::default() }, path)
 }
 
 fn read_into(mut fleet: FleetFile, path: &FilePath) -> io::Result<FleetFile> {
