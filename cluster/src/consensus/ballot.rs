@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::raft::AppendEntriesRequest;
-use openraft::{CommittedLeaderId, Vote};
+use openraft::{RaftTypeConfig, Vote};
 use rookery_proto::rookery::cluster::v1::raft_client::RaftClient;
 use rookery_proto::rookery::cluster::v1::{VoteId, VoteRequest};
 use tokio::time::timeout;
@@ -27,7 +27,7 @@ use crate::transport::{Channels, PeerRefusal, Purpose};
 /// are up again within this time; if one is gone for good, writes are delayed by this long.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(15);
 /// Timeout for a voter's answer. Shorter than the timeout for a vote, which may have to wait for a probe.
-const PROBE: Duration = Duration::from_millis(500);
+pub(super) const PROBE: Duration = Duration::from_millis(500);
 
 /// Asks the voters of one Raft core.
 #[derive(Clone)]
@@ -128,16 +128,7 @@ impl Voters {
     pub(crate) async fn stand_beyond(&self, term: u64) {
         let before = unused_term(term, time_of_day_ms(), rand::random());
         tracing::info!(term = before + 1, "this node stands for election after a restart of the cluster");
-        // A message that only carries a vote. Its previous entry exists on no node, so the core adopts the term and
-        // leaves the log unchanged.
-        let nowhere = LogId::new(CommittedLeaderId::new(before, self.node_id), u64::MAX);
-        let raised = AppendEntriesRequest {
-            vote: Vote::new(before, self.node_id),
-            prev_log_id: Some(nowhere),
-            entries: Vec::new(),
-            leader_commit: None,
-        };
-        let stood = match self.raft.append_entries(raised).await {
+        let stood = match self.raft.append_entries(bare_vote(Vote::new(before, self.node_id))).await {
             Ok(_conflict) => self.raft.trigger().elect().await.map_err(|fatal| fatal.to_string()),
             Err(fatal) => Err(fatal.to_string()),
         };
@@ -145,6 +136,13 @@ impl Voters {
             tracing::debug!(reason, "the Raft core has ended");
         }
     }
+}
+
+/// A message that only carries a vote. Its previous entry exists on no node, so a core adopts the vote and leaves its log
+/// unchanged.
+pub(crate) fn bare_vote<Types: RaftTypeConfig<NodeId = u64>>(vote: Vote<u64>) -> AppendEntriesRequest<Types> {
+    let nowhere = LogId::new(vote.leader_id, u64::MAX);
+    AppendEntriesRequest { vote, prev_log_id: Some(nowhere), entries: Vec::new(), leader_commit: None }
 }
 
 /// A term that no leader can have had, even one that all voters have forgotten: the wall-clock time in milliseconds,
@@ -231,6 +229,8 @@ impl Poll {
 
 #[cfg(test)]
 mod tests {
+    use openraft::CommittedLeaderId;
+
     use super::*;
 
     const SOON: Duration = Duration::ZERO;

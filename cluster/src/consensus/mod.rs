@@ -2,8 +2,8 @@
 //!
 //! The Raft library decides; this module gives it its [`config`], its calls to other nodes ([`raft_client`],
 //! [`append_calls`]) and the snapshots that arrive ([`snapshot_intake`]), and handles what the library leaves open:
-//! [`heard`] (is there a leader), [`history`] (what a process can rely on after a restart), [`ballot`] (can an election
-//! be held) and [`election`] (when to ask for votes).
+//! [`heard`] (is there a leader), [`history`] (what a process can rely on after a restart), [`recall`] (which leader
+//! it may follow then), [`ballot`] (can an election be held) and [`election`] (when to ask for votes).
 
 mod append_calls;
 pub(crate) mod ballot;
@@ -12,6 +12,7 @@ pub(crate) mod election;
 pub(crate) mod heard;
 pub(crate) mod history;
 pub(crate) mod raft_client;
+pub(crate) mod recall;
 pub(crate) mod snapshot_intake;
 
 use std::sync::{Arc, OnceLock};
@@ -23,6 +24,7 @@ use crate::transport::Channels;
 use ballot::Voters;
 use heard::LeaderContact;
 use history::History;
+use recall::Recall;
 
 /// What a node knows for elections. It outlives the Raft cores; clones share their state.
 #[derive(Clone)]
@@ -32,6 +34,7 @@ pub(crate) struct ElectionContext {
     pub(crate) applied: Arc<Applied>,
     /// Whether this process can trust the Raft state that it found on disk.
     pub(crate) history: Arc<History>,
+    pub(crate) recall: Arc<Recall>,
     /// When a leader was heard last.
     pub(crate) heard: Arc<LeaderContact>,
 }

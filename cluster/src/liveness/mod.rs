@@ -155,6 +155,7 @@ impl LivenessControl {
         log: &LogStore,
         channels: Channels,
         propose: Propose,
+        is_vote_trusted: watch::Receiver<bool>,
     ) -> LivenessTasks {
         let inner = &self.inner;
         let own_id = inner.own_id();
@@ -173,7 +174,11 @@ impl LivenessControl {
         inner.applied.events.open();
         let tasks = [
             tokio::spawn(
-                task::essential("lease renewal", renewal::run(Arc::clone(inner), running, channels)).boxed(),
+                task::essential(
+                    "lease renewal",
+                    renewal::run(Arc::clone(inner), running, channels, is_vote_trusted),
+                )
+                .boxed(),
             ),
             tokio::spawn(
                 task::essential(

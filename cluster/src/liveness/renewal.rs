@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rookery_proto::rookery::cluster::v1::raft_client::RaftClient;
 use rookery_proto::rookery::cluster::v1::{RenewLeaseRequest, RenewLeaseResponse};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::{Inner, LivenessControl, Running, ServerMetrics};
@@ -74,12 +75,21 @@ impl RenewalState {
 }
 
 /// Asks as long as the Raft core runs.
-pub(super) async fn run(inner: Arc<Inner>, running: Running, channels: Channels) {
+pub(super) async fn run(
+    inner: Arc<Inner>,
+    running: Running,
+    channels: Channels,
+    mut is_vote_trusted: watch::Receiver<bool>,
+) {
     let mut metrics = running.metrics.clone();
     let mut nodes = inner.applied.watch_nodes();
     let mut unreachable = inner.unreachable.subscribe();
     let mut seen = metrics.borrow_and_update().clone();
     let mut epoch = inner.applied.own_epoch();
+    // A request proves to a leader that this node follows it.
+    if is_vote_trusted.wait_for(|is_trusted| *is_trusted).await.is_err() {
+        return;
+    }
     loop {
         let wait = if inner.is_retired() { INTERVAL_MAX } else { renew(&inner, &running, &channels).await };
         let asked_again = sleep(wait);

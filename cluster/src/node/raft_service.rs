@@ -67,7 +67,7 @@ impl RaftService {
         request: proto::AppendEntriesRequest,
     ) -> Result<proto::AppendEntriesResponse, Status> {
         let request = convert::append_request(request).map_err(|error| invalid(&error))?;
-        own_vote(from, &request.vote)?;
+        self.admit(from, &request.vote)?;
         self.refuse_contradiction(&request)?;
         let (of_leader, proof) = (request.vote.is_committed(), history::proof(&request));
         let answer = self.raft()?.append_entries(request).await.map_err(stopped)?;
@@ -78,6 +78,17 @@ impl RaftService {
             self.elections.history.prove(committed);
         }
         Ok(convert::append_answer_message(&answer))
+    }
+
+    /// Refuses a leader for as long as this node may have forgotten a later one.
+    fn admit(&self, from: u64, vote: &Vote) -> Result<(), Status> {
+        own_vote(from, vote)?;
+        if vote.is_committed() && !self.elections.recall.admits_leader() {
+            return Err(Status::unavailable(
+                "this node has just started and waits for the other voters, who may know a later leader",
+            ));
+        }
+        Ok(())
     }
 
     /// Whether this node can vote for a node whose log ends with `candidate`. Always, once this node is proven.
@@ -186,7 +197,7 @@ impl raft_server::Raft for RaftService {
             slot: Arc::clone(&self.snapshot_slot),
         };
         let intake = SnapshotIntake::begin(receiver, request.into_inner()).await?;
-        own_vote(from, &intake.vote)?;
+        self.admit(from, &intake.vote)?;
         let vote = intake.run().await?;
         Ok(Response::new(proto::InstallSnapshotResponse { vote: Some(convert::vote_message(&vote)) }))
     }

@@ -74,7 +74,10 @@ pub(crate) async fn start(
 ) -> Result<NodeTasks, ClusterStartError> {
     let mut tasks = JoinSet::new();
     shared.read_index.begin(raft, log, shared.local_member().node_id);
-    let ElectionContext { applied, heard, channels, .. } = &shared.elections;
+    let ElectionContext { applied, heard, channels, recall, .. } = &shared.elections;
+    tasks.spawn(
+        task::essential("recall of votes", Arc::clone(recall).run(shared.elections.voters(raft))).boxed(),
+    );
     let guard = ElectionGuard { voters: shared.elections.voters(raft), heard: Arc::clone(heard) };
     tasks.spawn(task::essential("elections", guard.run()).boxed());
     if let (Some(settings), Some(credentials)) = (&shared.peer_settings, &shared.local_member().credentials) {
@@ -111,7 +114,7 @@ pub(crate) async fn start(
         let proposer = proposer.clone();
         Box::pin(async move { proposer.propose_system(change).await })
     });
-    let leases = shared.liveness.start(raft, log, shared.channels.clone(), propose);
+    let leases = shared.liveness.start(raft, log, shared.channels.clone(), propose, recall.watch());
     if is_only_voter {
         until_serving(shared, raft).await?;
     }
@@ -124,7 +127,8 @@ pub(crate) async fn start(
 /// Reports to `liveness` which members this node has no working link to.
 async fn report_unreachable(links: Links, reported: watch::Sender<BTreeSet<u64>>) {
     let mut ticks = tokio::time::interval(UNREACHABLE_TICK);
-    let mut known = BTreeSet::new();
+    // The report outlives a Raft core, and this task does not.
+    let mut known = reported.borrow().clone();
     loop {
         ticks.tick().await;
         let unreachable = links.unreachable();

@@ -5,8 +5,6 @@ use std::io;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use openraft::CommittedLeaderId;
-use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{FrameItem, ReplicaRecord};
@@ -19,6 +17,7 @@ use super::owner::{PartitionLayout, PartitionOwner, ReplicaSet, node_of};
 use super::peers::PartitionPeers;
 use super::raft::{self, GroupRaft};
 use super::records::{self, MachineRecords, REPLICA};
+use crate::consensus::ballot::bare_vote;
 use crate::entries::convert;
 use crate::entries::raft::{LogId, Vote};
 
@@ -133,17 +132,8 @@ impl GroupCore {
         let stands = vote.leader_id.node_id == self.replica;
         // A core that has led goes on leading under a vote for itself, so that vote goes to replica 0, which is nobody.
         let vote = if stands { Vote::new(vote.leader_id.term, 0) } else { vote };
-        // The previous entry exists nowhere, so the core takes the vote and leaves its log as it is.
-        let nowhere =
-            LogId::new(CommittedLeaderId::new(vote.leader_id.term, vote.leader_id.node_id), u64::MAX);
-        let request = AppendEntriesRequest {
-            vote,
-            prev_log_id: Some(nowhere),
-            entries: Vec::new(),
-            leader_commit: None,
-        };
         self.spawn(|raft, _| async move {
-            if raft.append_entries(request).await.is_ok_and(|answer| answer.is_conflict()) && stands {
+            if raft.append_entries(bare_vote(vote)).await.is_ok_and(|answer| answer.is_conflict()) && stands {
                 let _ended = raft.trigger().elect().await;
             }
         });

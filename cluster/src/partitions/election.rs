@@ -9,9 +9,11 @@ use rookery_proto::rookery::cluster::v1::{Empty, VoteResponse};
 use tokio::time::Instant;
 
 use super::core::GroupCore;
+use super::owner::node_of;
 use super::peers::PartitionPeers;
 use crate::consensus::ballot::{Candidacy, Poll, VoterAnswer, WAIT_MAX, unused_term};
 use crate::consensus::heard::QUIET;
+use crate::consensus::recall::may_have_elected;
 use crate::entries::convert;
 use crate::entries::raft::{LogId, Vote};
 
@@ -38,6 +40,8 @@ pub(super) struct GroupElection {
     /// Since when candidates ask for its vote, which says the same of their quorum. A replica that was away while the
     /// others moved has only this to go by: the voters that it knows are gone, and never answer.
     asked_since: Option<Instant>,
+    /// When another replica was first heard.
+    met_at: Option<Instant>,
     stood_at: Option<Instant>,
     /// How often it has stood since a leader was last known.
     attempts: u32,
@@ -54,6 +58,7 @@ impl GroupElection {
             answers,
             leaderless_since: None,
             asked_since: None,
+            met_at: None,
             stood_at: None,
             attempts: 0,
         }
@@ -112,17 +117,43 @@ impl GroupElection {
 
     pub(super) fn probed(&mut self, from: u64, answer: &VoteResponse, now: Instant) {
         let (last, term) = (answer.last_log_id.map(convert::log_id), answer.vote.map_or(0, |vote| vote.term));
+        self.met_at.get_or_insert(now);
         self.answers.insert(from, (VoterAnswer { last, term, is_unproven: answer.unproven }, now));
     }
 
     /// Whether the core may be asked to vote for a replica whose log ends with `candidate`.
     pub(super) fn may_vote(&mut self, core: &GroupCore, candidate: Option<LogId>, now: Instant) -> bool {
+        self.met_at.get_or_insert(now);
         if self.takes_part(core, now) {
             self.asked_since.get_or_insert(now);
         }
         self.is_proven
             || self.leaderless_since.into_iter().chain(self.asked_since).any(|since| now - since >= WAIT_MAX)
             || core.log.last().is_some() && self.poll(core, core.voters(), now).supports(candidate)
+    }
+
+    /// Whether the leader of `vote` may be followed, by the rule of [`crate::consensus::recall`]. Nobody need be asked:
+    /// heartbeats say where each log ends, and a later leader has written an entry.
+    pub(super) fn may_follow(&mut self, core: &GroupCore, peers: &PartitionPeers, vote: Vote) -> bool {
+        if self.is_proven {
+            return true;
+        }
+        let (voters, mut silent) = (core.voters(), BTreeSet::new());
+        let is_third = |voter: &&u64| {
+            ![core.replica, vote.leader_id.node_id].contains(voter) && core.placed.replicas.contains(voter)
+        };
+        for &voter in voters.iter().flatten().filter(is_third) {
+            let Some(heartbeat) = peers.holdings(node_of(voter)) else {
+                silent.insert(voter);
+                continue;
+            };
+            let last = heartbeat.held.iter().find(|held| held.replica == voter).and_then(|held| held.last);
+            if last.is_some_and(|last| convert::log_id(last).leader_id > vote.leader_id) {
+                return false;
+            }
+        }
+        peers.now - *self.met_at.get_or_insert(peers.now) >= WAIT_MAX
+            || !may_have_elected(&voters, core.replica, &silent)
     }
 
     /// Called while heartbeats name no leader: asks the voters, and acts on their answers.

@@ -14,7 +14,7 @@ use super::core::{GroupCore, Surroundings};
 use super::election::GroupElection;
 use super::leadership::Leadership;
 use super::owner::node_of;
-use super::peers::{KnownLeader, item};
+use super::peers::{KnownLeader, PartitionPeers, item};
 use super::raft::{self, GroupEntry};
 use super::records::{self, REPLICA};
 use super::transfer::SnapshotReceiver;
@@ -170,6 +170,11 @@ impl Group {
     pub(super) fn receive(&mut self, caller: CallingReplica, body: Body, around: &mut Surroundings) -> usize {
         let (peers, now) = (&mut around.peers, tokio::time::Instant::now());
         match body {
+            Body::Append(pb::PartitionAppend { vote, .. }) | Body::Piece(pb::SnapshotPiece { vote, .. })
+                if !self.election.may_follow(&self.core, peers, convert::vote(vote).unwrap_or_default()) =>
+            {
+                self.core.answer(peers, caller, Body::Refused(Empty {}));
+            }
             Body::Append(append) => self.append(caller, append),
             Body::Vote(request) => match convert::vote_request(request) {
                 Ok(request) if self.election.may_vote(&self.core, request.last_log_id, now) => {
@@ -235,11 +240,12 @@ impl Group {
     }
 
     /// A heartbeat is an append without entries, which the core is spared while it says nothing new.
-    pub(super) fn follow(&mut self, lead: pb::Lead) {
+    pub(super) fn follow(&mut self, lead: pb::Lead, peers: &PartitionPeers) {
         let (vote, committed) =
             (convert::vote(lead.vote).unwrap_or_default(), lead.committed.map(convert::log_id));
         if vote.leader_id.node_id == self.core.replica
             || !self.core.placed.replicas.contains(&vote.leader_id.node_id)
+            || !self.election.may_follow(&self.core, peers, vote)
         {
             return;
         }

@@ -259,9 +259,12 @@ impl Groups {
     }
 
     /// Takes the heartbeat of another node.
-    pub(super) fn follow(&mut self, leads: &[Lead]) {
+    pub(super) fn follow(&mut self, leads: &[Lead], around: &Surroundings) {
         for lead in leads {
-            self.groups.get_mut(&(lead.partition as u16)).into_iter().for_each(|group| group.follow(*lead));
+            self.groups
+                .get_mut(&(lead.partition as u16))
+                .into_iter()
+                .for_each(|group| group.follow(*lead, &around.peers));
         }
     }
 

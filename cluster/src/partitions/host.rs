@@ -257,7 +257,7 @@ impl Host {
         };
         match item.body {
             Some(Body::Heartbeat(heartbeat)) => {
-                groups.into_iter().for_each(|groups| groups.follow(&heartbeat.leads));
+                groups.into_iter().for_each(|groups| groups.follow(&heartbeat.leads, around));
                 around.peers.note_heartbeat(node_id, heartbeat, &around.layout);
             }
             Some(Body::Missed(_)) => self.repeat(node_id),

@@ -173,6 +173,11 @@ impl PartitionPeers {
         heard.map(|(node_id, peer)| (*node_id, &peer.heartbeat))
     }
 
+    /// The last heartbeat of a node, however old, if it says which replicas the node holds.
+    pub(super) fn holdings(&self, node_id: u64) -> Option<&NodeHeartbeat> {
+        self.peers.get(&node_id).map(|peer| &peer.heartbeat).filter(|heartbeat| heartbeat.knows_held)
+    }
+
     /// Forgets the other nodes.
     pub(super) fn retain(&mut self, keeps: impl Fn(u64) -> bool) {
         let now = self.now;

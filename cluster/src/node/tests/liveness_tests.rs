@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tempfile::TempDir;
 
 use super::proxies::{Proxies, home};
-use super::testbed::{CLUSTER, Journal, PATIENCE, bind, certify, command, peers, until};
+use super::testbed::{
+    CLUSTER, Journal, PATIENCE, bind, certify, command, copy_files, patiently, peers, until,
+};
 use super::*;
 use crate::entries::raft::RaftMember;
 use crate::interface::events::ClusterEventKind;
@@ -16,6 +18,7 @@ use crate::interface::options::PeerOptions;
 use crate::interface::peer::NoPeers;
 use crate::node::starting;
 use crate::pki::{PeerCredentials, PeerIdentity};
+use crate::reader::NoIndex;
 use crate::storage::identity::DataDir;
 use crate::transport::test_ports;
 
@@ -405,5 +408,55 @@ async fn a_leader_that_is_cut_off_does_not_take_its_state_for_the_newest() {
     cluster.proxies.heal();
     old.catch_up(Some(PATIENCE)).await.unwrap();
     assert!(cluster.node(leader).shared.machine.applied_index() >= written);
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn an_old_volume_gives_no_quorum_to_a_leader_that_it_has_helped_to_replace() {
+    let mut cluster = Cluster::three(SHORT).await;
+    let replaced = cluster.leader().await;
+    let copies = tempfile::tempdir().unwrap();
+    copy_files(cluster.dir.path(), copies.path());
+    cluster.proxies.isolate(replaced);
+    let leads = |id: &u64| *id != replaced && cluster.node(*id).status().borrow().state == NodeState::Leader;
+    let leader = until("next leader", || (1..=3).find(leads)).await;
+    let forgetful = (1..=3).find(|id| ![replaced, leader].contains(id)).unwrap();
+    cluster.running.remove(&forgetful).unwrap().node.die().await;
+
+    // Only the replaced leader calls it.
+    cluster.proxies.cut(leader, forgetful);
+    cluster.proxies.mend(replaced, forgetful);
+    cluster.proxies.mend(forgetful, replaced);
+    let listener = bind(&cluster.targets[&forgetful].to_string());
+    let advertise = cluster.proxies.address(forgetful);
+    let settings = PeerOptions { listener, advertise, lease: Some(SHORT), ..peers("127.0.0.1:0") };
+    let back = start(&copies.path().join(forgetful.to_string()), settings, Effects::new()).await;
+    cluster.running.insert(forgetful, back);
+    patiently(async {
+        loop {
+            match cluster.node(replaced).shared.read_index.get().await {
+                Ok(index) => panic!("the replaced leader is confirmed at index {index}"),
+                Err(NoIndex::NoQuorum) => tokio::time::sleep(Duration::from_millis(10)).await,
+                Err(NoIndex::NotLeader) => break,
+            }
+        }
+    })
+    .await;
+    cluster.proxies.heal();
+    cluster.all_serve().await;
+    cluster.shutdown().await;
+}
+
+/// A node that is reported as unreachable may not serve, so a report must not outlast its cause.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn reopened_storage_keeps_no_outdated_report_of_unreachable_nodes() {
+    let cluster = Cluster::three(SHORT).await;
+    let leader = cluster.leader().await;
+    let reporter = cluster.node(leader % 3 + 1);
+    let reported = reporter.shared.liveness.unreachable();
+    reported.send_replace(BTreeSet::from([9]));
+    reporter.fail_next_write().await;
+    while reporter.propose(command(1, 1, 16)).await.is_ok() {}
+    until("end of the report", || reported.borrow().is_empty().then_some(())).await;
     cluster.shutdown().await;
 }

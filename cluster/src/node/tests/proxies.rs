@@ -52,6 +52,11 @@ impl Proxies {
         }
     }
 
+    /// Lets `from` call `to` again.
+    pub(super) fn mend(&self, from: u64, to: u64) {
+        self.cuts.send_if_modified(|cuts| cuts.remove(&(from, to)));
+    }
+
     /// Restores all connections.
     pub(super) fn heal(&self) {
         self.cuts.send_replace(Cuts::new());

@@ -363,7 +363,7 @@ impl Machines {
 }
 
 /// Files before directories: the mark of the log must not be newer than the log.
-fn copy_files(from: &Path, to: &Path) {
+pub(super) fn copy_files(from: &Path, to: &Path) {
     let mut entries: Vec<_> = std::fs::read_dir(from).unwrap().map(Result::unwrap).collect();
     entries.sort_by_key(|entry| entry.path().is_dir());
     for entry in entries {

@@ -20,6 +20,8 @@ mod world;
 
 use std::time::Duration;
 
+use rookery_cluster::partitions::node_of;
+
 use self::checker::Violation;
 use self::clients::Clients;
 use self::faults::Nemesis;
@@ -113,25 +115,53 @@ fn a_pubrel_before_the_record_is_noticed() {
     assert!(is_noticed(Safeguard::Receipt, |it| matches!(it, Violation::DeliveredTwice(..))));
 }
 
+async fn until(world: &mut World, holds: impl Fn(&World) -> bool) {
+    let end = world.elapsed() + DRAINED_WITHIN;
+    // Heartbeats of the time before must not count.
+    let earliest = world.elapsed() + Duration::from_secs(3);
+    while world.elapsed() < earliest || !holds(world) {
+        assert!(world.elapsed() < end, "{}", world.describe());
+        world.step(5 * STEP).await;
+    }
+}
+
+async fn place_on(world: &mut World, hosts: [u32; 3]) {
+    world.nodes.iter_mut().for_each(|(id, node)| node.is_candidate = hosts.contains(id));
+    let is_there = |it: &Placement| it.is_settled && hosts.iter().all(|id| it.replica_on(*id).is_some());
+    until(world, |world| world.catalog.placements().iter().all(is_there)).await;
+}
+
+/// Its volume may be older than a vote for the missing one.
+#[tokio::test(start_paused = true)]
+async fn a_restarted_replica_waits_for_a_missing_voter_before_it_follows() {
+    let mut world = World::new(0, None);
+    let mut clients = Clients::new(&mut world);
+    place_on(&mut world, [1, 2, 3]).await;
+    world.crash(2);
+    for _ in 0..2500 {
+        clients.step(&mut world, true);
+        world.step(STEP).await;
+    }
+    world.crash(3);
+    world.start(2);
+    let is_behind = |world: &World| {
+        let behind = world.serving(1).unwrap().0.partitions.status().behind;
+        behind.iter().any(|replica| node_of(*replica) == 2)
+    };
+    let later = world.elapsed() + Duration::from_secs(10);
+    until(&mut world, |world| world.elapsed() >= later).await;
+    assert!(is_behind(&world), "{}", world.describe());
+    until(&mut world, |world| !is_behind(world)).await;
+}
+
 /// A restarted replica voted only when a quorum of the voters that it knew missed the leader. If those had been
 /// replaced meanwhile, the partition stayed without a leader for good.
 #[tokio::test(start_paused = true)]
 async fn a_replica_votes_although_all_that_it_knew_have_moved_away() {
-    async fn until(world: &mut World, holds: impl Fn(&World) -> bool) {
-        let end = world.elapsed() + DRAINED_WITHIN;
-        // Heartbeats of the time before must not count.
-        let earliest = world.elapsed() + Duration::from_secs(3);
-        while world.elapsed() < earliest || !holds(world) {
-            assert!(world.elapsed() < end, "{}", world.describe());
-            world.step(5 * STEP).await;
-        }
-    }
     let mut world = World::new(0, None);
     let _sessions = Clients::new(&mut world);
     for hosts in [[1, 2, 3], [2, 3, 4], [3, 4, 5]] {
-        world.nodes.iter_mut().for_each(|(id, node)| node.is_candidate = hosts.contains(id));
-        let is_there = |it: &Placement| it.is_settled && hosts.iter().all(|id| it.replica_on(*id).is_some());
-        until(&mut world, |world| world.catalog.placements().iter().all(is_there)).await;
+        place_on(&mut world, hosts).await;
         world.crash(3);
     }
     world.crash(4);

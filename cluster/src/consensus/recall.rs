@@ -1,0 +1,131 @@
+//! Gives a process that starts the votes back that it may have forgotten.
+//!
+//! A directory that was restored from a copy may have helped to elect a leader, and not know it. If it followed the
+//! leader before that one, both would have a quorum: reads would be stale, and acknowledged entries could be lost. So a
+//! process follows nobody until it has the newest vote of the other voters. A voter may be gone for good, so after
+//! [`WAIT_MAX`] the votes of those that answer are enough.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use openraft::raft::AppendEntriesResponse;
+use rookery_proto::rookery::cluster::v1::AppendEntriesRequest;
+use rookery_proto::rookery::cluster::v1::raft_client::RaftClient;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::ballot::{PROBE, Voters, WAIT_MAX, bare_vote};
+use crate::entries::convert;
+use crate::entries::raft::Vote;
+use crate::transport::Purpose;
+
+/// The pause before voters that have not answered are asked again.
+const ASK_AGAIN: Duration = Duration::from_millis(100);
+
+/// The state of one process; it outlives its Raft cores.
+#[derive(Default)]
+pub(crate) struct Recall {
+    is_done: watch::Sender<bool>,
+    /// When another node was first heard. The wait counts from then, or a node that starts cut off would not wait.
+    met_at: OnceLock<Instant>,
+}
+
+impl Recall {
+    /// Whether the call of a leader may be taken.
+    pub(crate) fn admits_leader(&self) -> bool {
+        self.met_at.get_or_init(Instant::now);
+        *self.is_done.borrow()
+    }
+
+    /// Becomes true when the vote on disk can be trusted.
+    pub(crate) fn watch(&self) -> watch::Receiver<bool> {
+        self.is_done.subscribe()
+    }
+
+    /// Asks the voters until enough of them have answered.
+    pub(crate) async fn run(self: Arc<Self>, voters: Voters) {
+        // From the core itself: its metrics are empty for a moment after its start.
+        let sets = voters
+            .raft
+            .with_raft_state(|it| it.membership_state.effective().membership().get_joint_config().clone());
+        let Ok(sets) = sets.await else { return };
+        let mut silent: BTreeSet<u64> = sets.iter().flatten().copied().collect();
+        silent.remove(&voters.node_id);
+        let is_settled = |silent: &BTreeSet<u64>| {
+            *self.is_done.borrow() || !may_have_elected(&sets, voters.node_id, silent)
+        };
+        while !is_settled(&silent) {
+            if self.met_at.get().is_some_and(|at| at.elapsed() >= WAIT_MAX) {
+                tracing::warn!(
+                    ?silent,
+                    "this node has waited for voters since its start, and goes on without them"
+                );
+                break;
+            }
+            let mut answers: FuturesUnordered<_> =
+                silent.iter().map(|voter| vote_of(&voters, *voter)).collect();
+            while !is_settled(&silent) {
+                match answers.next().await {
+                    Some(Some((voter, vote))) => {
+                        self.met_at.get_or_init(Instant::now);
+                        if adopt(&voters, vote).await.is_none() {
+                            return;
+                        }
+                        silent.remove(&voter);
+                    }
+                    Some(None) => {}
+                    None => {
+                        sleep(ASK_AGAIN).await;
+                        break;
+                    }
+                }
+            }
+        }
+        self.is_done.send_replace(true);
+    }
+}
+
+/// Whether the voter `own_id` and the `silent` ones can have elected a leader of which no other voter knows.
+pub(crate) fn may_have_elected(sets: &[BTreeSet<u64>], own_id: u64, silent: &BTreeSet<u64>) -> bool {
+    sets.iter().any(|set| set.contains(&own_id) && set.intersection(silent).count() >= (set.len() / 2).max(1))
+}
+
+/// Every release refuses a message of term 0 with its vote.
+async fn vote_of(voters: &Voters, voter: u64) -> Option<(u64, Vote)> {
+    let mut client = RaftClient::new(voters.channels.channel(voter, Purpose::Raft).ok()?);
+    let vote = Some(convert::vote_message(&Vote::new(0, voters.node_id)));
+    let asked = client.append_entries(AppendEntriesRequest { vote, ..AppendEntriesRequest::default() });
+    match convert::append_answer(timeout(PROBE, asked).await.ok()?.ok()?.into_inner()).ok()? {
+        AppendEntriesResponse::HigherVote(vote) => Some((voter, vote)),
+        _ => Some((voter, Vote::default())),
+    }
+}
+
+/// Makes the core refuse all leaders before that of `vote`. `None` if the core has ended.
+async fn adopt(voters: &Voters, vote: Vote) -> Option<()> {
+    if voters.raft.with_raft_state(|state| state.vote_ref().leader_id).await.ok()? < vote.leader_id {
+        voters.raft.append_entries(bare_vote(Vote { committed: false, ..vote })).await.ok()?;
+    }
+    Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silent_voters_matter_if_they_make_a_quorum_with_this_one() {
+        let matters = |voters: &[u64], silent: &[u64]| {
+            may_have_elected(&[voters.iter().copied().collect()], 1, &silent.iter().copied().collect())
+        };
+        assert!(!matters(&[1], &[]));
+        assert!(!matters(&[1, 2, 3], &[]));
+        assert!(matters(&[1, 2, 3], &[3]));
+        assert!(!matters(&[1, 2, 3, 4, 5], &[5]));
+        assert!(matters(&[1, 2, 3, 4, 5], &[4, 5]));
+        assert!(!matters(&[2, 3, 4], &[2, 3]), "a learner has given no vote");
+    }
+}
