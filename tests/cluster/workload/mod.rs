@@ -201,8 +201,11 @@ impl Workload {
         let registers = self.shared.registers();
         let mut violations = catalog::check(history, self.shared.cluster.size(), readings);
         for violation in &mut violations {
-            violation.text +=
-                &format!("; the keys are {:?}", registers.iter().enumerate().collect::<Vec<_>>());
+            let mut keys = registers.iter().enumerate();
+            if let Some((_, register)) = keys.find(|(key, _)| violation.text.contains(&format!("key {key},")))
+            {
+                violation.text += &format!("; the key is {register:?}");
+            }
         }
         violations
     }

@@ -67,6 +67,8 @@ async fn create(shared: Arc<Shared>, registry: Entity, node: usize) {
 /// Changes a device's alias again and again.
 async fn rename(shared: Arc<Shared>, device: Entity, node: usize) {
     let key = shared.key(Register::Alias(device.clone()));
+    // An alias is unique in its registry.
+    let name = format!("last-{}", device.id());
     let mut turns = interval(PAUSE);
     for value in 1.. {
         turns.tick().await;
@@ -76,7 +78,7 @@ async fn rename(shared: Arc<Shared>, device: Entity, node: usize) {
         let api = shared.cluster.api(node);
         let topic = format!("$devices/{{id}}/events/{value}");
         shared.recorder.note(What::Writing { key, value });
-        let alias = [("last", topic.as_str())];
+        let alias = [(name.as_str(), topic.as_str())];
         if let Ok(Ok(_)) = timeout(WRITE_WAIT, api.set_aliases(&device, &alias)).await {
             shared.recorder.note(What::Written { key, value });
         }
@@ -102,7 +104,10 @@ async fn read_elsewhere(shared: &Shared, key: Key, node: usize) {
 
 /// The number that [`rename`] has written last.
 fn last_alias(device: &Device) -> Option<u64> {
-    device.topic_aliases.get("last").and_then(|topic| topic.rsplit('/').next()?.parse().ok())
+    device
+        .topic_aliases
+        .get(&format!("last-{}", device.id))
+        .and_then(|topic| topic.rsplit('/').next()?.parse().ok())
 }
 
 /// Publishes to a permanent topic again and again.

@@ -90,6 +90,8 @@ impl NodeStatus {
             newest_format: number(value, "newest_format")?,
             state_hash: match hash {
                 Value::Null => None,
+                // A node that is still computing its first hash.
+                hash if hash["hash"] == "" => None,
                 hash => Some((text_of(hash, "hash")?, number(hash, "index")?)),
             },
         })
