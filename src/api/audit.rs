@@ -4,6 +4,7 @@
 //! Every change gets a record. Refused calls cost their caller nothing, so similar ones are recorded once a minute; the
 //! next record says how many were skipped.
 
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -25,6 +26,9 @@ const TARGET: &str = "rookery::audit";
 
 /// Longest reason that is kept, in characters.
 const ERROR_CHARACTERS_MAX: usize = 300;
+
+/// Beyond this many throttles, those of tokens that were not refused lately are dropped.
+const THROTTLES_KEPT: usize = 1024;
 
 /// The resource that an answer is about. Handlers put it into the extensions of an answer whose request could not name
 /// it.
@@ -70,7 +74,6 @@ impl AuditedCall {
 #[derive(PartialEq, Eq, Hash)]
 struct RefusalKey {
     event_type: &'static str,
-    subject: Option<TokenId>,
     address: Option<IpAddr>,
     resource_id: String,
     code: i32,
@@ -80,9 +83,8 @@ struct RefusalKey {
 #[derive(Default)]
 pub struct Auditor {
     log: AuditLog,
-    /// A separate throttle for callers without a valid token, so that they cannot crowd out the others.
-    strangers: Mutex<LogThrottle<RefusalKey>>,
-    known: Mutex<LogThrottle<RefusalKey>>,
+    /// A throttle for each token and one for callers without a valid one, so that nobody can crowd out the others.
+    refusals: Mutex<HashMap<Option<TokenId>, LogThrottle<RefusalKey>>>,
     /// For failed calls that get no record, by their ids.
     failures: Mutex<LogThrottle<SmolStr>>,
 }
@@ -169,13 +171,16 @@ impl Auditor {
     fn left_out(&self, call: &AuditedCall, code: i32) -> Option<u64> {
         let alike = RefusalKey {
             event_type: call.event_type,
-            subject: call.token.as_ref().map(|token| token.id.clone()),
             address: call.address,
             resource_id: call.resource_id.clone(),
             code,
         };
-        let told = if call.token.is_some() { &self.known } else { &self.strangers };
-        told.lock().note(clock::monotonic(), alike)
+        let (now, mut refusals) = (clock::monotonic(), self.refusals.lock());
+        let subject = call.token.as_ref().map(|token| token.id.clone());
+        if refusals.len() >= THROTTLES_KEPT && !refusals.contains_key(&subject) {
+            refusals.retain(|_, throttle| !throttle.is_over(now));
+        }
+        refusals.entry(subject).or_default().note(now, alike)
     }
 }
 

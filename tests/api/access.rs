@@ -302,7 +302,7 @@ fn the_audit_log_has_changes_and_refused_calls_and_no_secrets() {
             assert_eq!(code(stranger.delete(own).await), Code::Unauthenticated);
         }
         let strangers = plants
-            .audit(Default::default())
+            .audit(admin::ListAuditRecordsRequest { failed: true, limit: 1000, ..Default::default() })
             .await
             .into_iter()
             .filter(|record| record.subject_id.is_empty() && record.event_type.ends_with("DeleteDevice"));

@@ -1,6 +1,6 @@
 //! Filters and pages of the audit log.
 
-use rookery_harness::api::Api;
+use rookery_harness::api::{Api, Entity};
 use rookery_harness::fixture::PASSWORD;
 use rookery_harness::runtime::{run, within};
 use rookery_proto::rookery::admin::v1::audit_service_client::AuditServiceClient;
@@ -45,6 +45,11 @@ fn records_are_found_by_a_part_of_their_type_and_by_their_failure() {
         let plants = Plants::create("filters").await;
         let (made, editor) = plants.token("filtered", &[Role::Editor]).await;
         let [own, foreign] = &plants.devices;
+        // More refusals than get a record. They must not hide those of another token.
+        let (_, noisy) = plants.token("noisy", &[Role::Editor]).await;
+        for number in 0..110 {
+            noisy.delete(&Entity::Device(format!("are{number:017}"))).await.expect_err("there is none");
+        }
         editor.add_password(own, PASSWORD).await.expect("it is in the folder");
         editor.add_password(own, "short").await.expect_err("it is too short");
         editor.delete(foreign).await.expect_err("it is not in the folder");

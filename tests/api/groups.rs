@@ -128,7 +128,8 @@ fn the_queues_of_a_group_need_the_roles_that_those_of_sessions_need() {
             [Code::Ok, Code::PermissionDenied, Code::PermissionDenied]
         );
         assert_eq!(attempts(&administrator, &ids[0]).await, [Code::Ok, Code::Ok, Code::NotFound]);
-        let records = plants.audit(admin::ListAuditRecordsRequest::default()).await;
+        let query = admin::ListAuditRecordsRequest { resource_id: ids[0].clone(), ..Default::default() };
+        let records = plants.audit(query).await;
         let purge = records
             .iter()
             .find(|it| it.resource_id == ids[0] && it.code == 0 && it.event_type.ends_with("Purge"));

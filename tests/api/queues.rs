@@ -98,7 +98,8 @@ fn viewers_count_editors_read_and_administrators_remove_in_their_own_folder() {
         assert_eq!(attempts(&administrator, &own[0]).await, [Code::Ok; 3]);
         assert_eq!(attempts(&plants.administrator, &own[0]).await, [Code::NotFound; 3]);
 
-        let records = plants.audit(admin::ListAuditRecordsRequest::default()).await;
+        let query = admin::ListAuditRecordsRequest { resource_id: own[0].clone(), ..Default::default() };
+        let records = plants.audit(query).await;
         let done: Vec<_> = records.iter().filter(|it| it.resource_id == own[0] && it.code == 0).collect();
         for event in ["QueueService.Peek", "QueueService.Purge", "SessionService.Delete"] {
             assert!(

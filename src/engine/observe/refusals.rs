@@ -36,9 +36,14 @@ impl<Line> Default for LogThrottle<Line> {
 }
 
 impl<Line: Eq + Hash> LogThrottle<Line> {
+    /// Whether the next refusal begins a new period.
+    pub fn is_over(&self, now: Instant) -> bool {
+        self.since.is_none_or(|since| now.saturating_duration_since(since) >= PERIOD)
+    }
+
     /// Whether this refusal is to be logged, and if so, how many were left out before.
     pub fn note(&mut self, now: Instant, line: Line) -> Option<u64> {
-        if self.since.is_none_or(|since| now.saturating_duration_since(since) >= PERIOD) {
+        if self.is_over(now) {
             (self.since, self.lines) = (Some(now), HashSet::new());
         }
         if self.lines.len() < LINES_MAX && self.lines.insert(line) {
