@@ -288,7 +288,8 @@ impl Plan {
         let reader = |kind: &str, index: u32, filters: Vec<String>| ClientPlan {
             client_id: format!("{prefix}{kind}{index}"),
             login: addressing.reader(),
-            identity: None,
+            // Other brokers demand a certificate of every client.
+            identity: access.identity(0).filter(|_| matches!(access.addressing, Addressing::Free(None))),
             filters,
             node: reader_node(index),
             task_ns: None,
