@@ -10,11 +10,16 @@ pub fn is_sendable_character(character: char) -> bool {
     !character.is_control() && !is_non_character
 }
 
-/// Whether every client takes this text. For printable ASCII that is one pass without branches.
+/// Whether every client takes this text.
 #[inline]
 pub fn is_sendable(text: &str) -> bool {
-    let is_unusual = text.bytes().fold(false, |found, byte| found | !(0x20..0x7f).contains(&byte));
-    !is_unusual || text.chars().all(is_sendable_character)
+    is_printable_ascii(text.as_bytes()) || text.chars().all(is_sendable_character)
+}
+
+/// The usual case, in one pass without branches.
+#[inline]
+pub(super) fn is_printable_ascii(bytes: &[u8]) -> bool {
+    !bytes.iter().fold(false, |found, byte| found | !(0x20..0x7f).contains(byte))
 }
 
 #[cfg(test)]

@@ -4,11 +4,11 @@
 pub(in crate::mqtt) mod reader;
 pub(in crate::mqtt) mod writer;
 
-use crate::mqtt::property_identifier::{PropertyIdentifier, PropertyOwner};
+use crate::mqtt::property_identifier::{PropertyIdentifier, PropertyOwner, PropertyType};
 use reader::{PropertyReader, PropertyValue, read_value, skip_value};
 use writer::{put_data, put_number};
 
-use crate::mqtt::characters::is_sendable;
+use crate::mqtt::characters::{is_printable_ascii, is_sendable};
 use crate::mqtt::encode_error::EncodeError;
 use crate::mqtt::field::{FieldReader, field_length, put_field};
 use crate::mqtt::packet_type::PacketType;
@@ -91,7 +91,9 @@ impl<'a> Properties<'a> {
     /// Whether every client takes them all: see [`Property::is_sendable`].
     #[inline]
     pub fn are_sendable(&self) -> bool {
-        self.is_empty() || self.iter().all(|property| property.is_sendable())
+        self.is_empty()
+            || self.parts.into_iter().all(has_plain_texts)
+            || self.iter().all(|property| property.is_sendable())
     }
 
     /// The bytes of those that every client takes, if there are others. For a message whose publisher cannot be refused
@@ -249,6 +251,23 @@ fn values(properties: &[u8]) -> impl Iterator<Item = (PropertyIdentifier, Proper
         let property = PropertyIdentifier::from_byte(reader.byte("property identifier").ok()?)?;
         Some((property, read_value(&mut reader, property).ok()?))
     })
+}
+
+/// Whether all texts of checked properties are printable ASCII. Much cheaper than decoding them again.
+fn has_plain_texts(properties: &[u8]) -> bool {
+    let mut reader = FieldReader::new(properties);
+    let is_plain = |reader: &mut FieldReader<'_>| reader.binary("text").is_ok_and(is_printable_ascii);
+    while let Ok(byte) = reader.byte("property identifier") {
+        let passes = PropertyIdentifier::from_byte(byte).is_some_and(|property| match property.kind() {
+            PropertyType::Text => is_plain(&mut reader),
+            PropertyType::Pair => is_plain(&mut reader) && is_plain(&mut reader),
+            _ => skip_value(&mut reader, property).is_ok(),
+        });
+        if !passes {
+            return false;
+        }
+    }
+    true
 }
 
 /// The properties of a PUBLISH or a will.

@@ -300,3 +300,21 @@ proptest! {
         unchecked.write_with_expiry(1, &mut Vec::new());
     }
 }
+
+#[test]
+fn every_text_of_the_properties_is_checked_for_characters_that_are_not_sent() {
+    for (text, is_sent) in [("plain", true), ("grün", true), ("a\n", false), ("\u{ffff}", false)] {
+        for last in [
+            Property::ContentType(text),
+            Property::ResponseTopic(text),
+            Property::UserProperty(text, "b"),
+            Property::UserProperty("a", text),
+        ] {
+            let mut bytes = Vec::new();
+            for property in [Property::MessageExpiry(1), Property::CorrelationData(b"\n"), last] {
+                property.write(&mut bytes).unwrap();
+            }
+            assert_eq!(Properties::check(&bytes).unwrap().are_sendable(), is_sent, "{last:?}");
+        }
+    }
+}
