@@ -138,8 +138,8 @@ impl Voters {
     }
 }
 
-/// A message that only carries a vote. Its previous entry exists on no node, so a core adopts the vote and leaves its log
-/// unchanged.
+/// A message that only carries a vote. Its previous entry exists on no node, so a core adopts the vote and leaves its
+/// log unchanged.
 pub(crate) fn bare_vote<Types: RaftTypeConfig<NodeId = u64>>(vote: Vote<u64>) -> AppendEntriesRequest<Types> {
     let nowhere = LogId::new(vote.leader_id, u64::MAX);
     AppendEntriesRequest { vote, prev_log_id: Some(nowhere), entries: Vec::new(), leader_commit: None }

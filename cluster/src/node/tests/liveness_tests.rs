@@ -436,7 +436,7 @@ async fn an_old_volume_gives_no_quorum_to_a_leader_that_it_has_helped_to_replace
         loop {
             match cluster.node(replaced).shared.read_index.get().await {
                 Ok(index) => panic!("the replaced leader is confirmed at index {index}"),
-                Err(NoIndex::NoQuorum) => tokio::time::sleep(Duration::from_millis(10)).await,
+                Err(NoIndex::NoQuorum) => tokio::task::yield_now().await,
                 Err(NoIndex::NotLeader) => break,
             }
         }
