@@ -45,6 +45,7 @@ fn read(chunk: &[u8]) -> Option<(Topics, Messages)> {
                 assert!(usize::from(topic) < topics.len());
                 messages.push((topic, qos, properties.to_vec(), payload.to_vec()));
             }
+            ChunkFrame::LastAttached(_) => {}
             ChunkFrame::Tag(tag) => {
                 let mut writer = ChunkWriter::default();
                 writer.tag(&tag);

@@ -96,8 +96,12 @@ impl World {
             .expect("an empty store opens");
         foundation.own_node.set(u32::try_from(store.status().borrow().node_id).expect("a small number"));
         let catalog = store.catalog();
+        if formats != FIRST_FORMAT {
+            sessions::until("the format is raised", || catalog.writes_sessions()).await;
+        }
         let certificate = PeerCertificate { digest: [7; 32], fingerprint: Fingerprint::from_sha1(&[7; 20]) };
-        catalog.propose(Command::Mutate(create_broker(&certificate))).await.expect("the broker is created");
+        let broker = create_broker(&certificate, if catalog.writes_sessions() { 60 } else { 0 });
+        catalog.propose(Command::Mutate(broker)).await.expect("the broker is created");
         let verifier = Arc::new(PasswordVerifier::start(passwords).expect("threads"));
         let throttle = Arc::new(Throttle::new(ThrottleSettings::default()));
         let authenticator = Authenticator::new(catalog.clone(), verifier, throttle);
@@ -157,7 +161,7 @@ impl World {
     }
 }
 
-fn create_broker(certificate: &PeerCertificate) -> Mutation {
+fn create_broker(certificate: &PeerCertificate, session_expiry_s: u32) -> Mutation {
     Mutation {
         at: clock::now(),
         operation_id: OperationId::new("operation"),
@@ -179,7 +183,7 @@ fn create_broker(certificate: &PeerCertificate) -> Mutation {
                 password: None,
             },
             retained: false,
-            session_expiry_s: 0,
+            session_expiry_s,
         }),
     }
 }

@@ -71,7 +71,7 @@ fn messages(chunk: &[u8]) -> Vec<(String, QoS, Vec<u8>)> {
     let (mut topics, mut messages) = (Vec::new(), Vec::new());
     for frame in ChunkReader::new(chunk).expect("a version") {
         match frame.expect("a chunk") {
-            ChunkFrame::Space(_) | ChunkFrame::Tag(_) => {}
+            ChunkFrame::Space(_) | ChunkFrame::Tag(_) | ChunkFrame::LastAttached(_) => {}
             ChunkFrame::Dealt(frame) => frame.read(|dealt, _| {
                 messages.push((
                     dealt.name.to_owned(),

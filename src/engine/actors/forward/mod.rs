@@ -161,7 +161,7 @@ impl Forwarding {
                 continue;
             }
             let mut chunk = ChunkWriter::default();
-            let number = chunk.topic(route.space(), route.topic.as_str());
+            let number = chunk.route(route);
             chunk.send(number, message, remote.granted);
             self.counters.messages_forwarded.fetch_add(1, Ordering::Relaxed);
             let sequence = self.send(remote.node_id, chunk.finish());

@@ -242,7 +242,7 @@ impl NodeOutgoing {
     fn append(&mut self, route: &Route, remote: &Remote, message: &OutgoingMessage<'_>) {
         let mut numbered = remote.numbered.get();
         if numbered.serial != self.serial {
-            let number = self.chunk.topic(route.space(), route.topic.as_str());
+            let number = self.chunk.route(route);
             numbered = NumberedTopic { serial: self.serial, number };
             remote.numbered.set(numbered);
         }

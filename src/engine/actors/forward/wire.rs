@@ -14,13 +14,15 @@
 //! | 5 | a message with properties, or with QoS 2 | number of its topic (2 bytes), QoS (1 byte), length of the properties (4 bytes), length (4 bytes), properties, payload |
 //! | 6 | the tag of the message that follows | partition (2 bytes), queue, serial, lowest serial (8 bytes each) |
 //! | 7 | a message for one member of a group | group (8 bytes), shard (2), index (4), generation (4), hops, QoS, RETAIN (1 each), lengths of name (2), properties (4) and payload (4), then these three |
+//! | 8 | the topic before it is not for persistent sessions that connected after this entry | its index (8 bytes) |
 //!
-//! Frame 5 is for sessions of MQTT 5 and with QoS 2, frame 6 for persistent sessions, frame 7 for groups. A node has
-//! none of these until its whole cluster can read the frame.
+//! Frame 5 is for sessions of MQTT 5 and with QoS 2, frames 6 and 8 for persistent sessions, frame 7 for groups. A
+//! node has none of these until its whole cluster can read the frame.
 //!
 //! Topics are length-prefixed, so no character in them acts as a delimiter.
 
 use crate::actors::address::slot::OutboxSlot;
+use crate::actors::message::route::Route;
 use crate::actors::message::{DealtMessage, OutgoingMessage, OutgoingPayload};
 use crate::domain::id::{BrokerId, IdError, RegistryId};
 use crate::domain::principal::SpaceId;
@@ -49,6 +51,7 @@ const MESSAGE_QOS_1: u8 = 4;
 const MESSAGE: u8 = 5;
 const TAG: u8 = 6;
 const DEALT: u8 = 7;
+const LAST_ATTACHED: u8 = 8;
 
 const REGISTRY: u8 = 1;
 const BROKER: u8 = 2;
@@ -100,6 +103,17 @@ impl ChunkWriter {
         self.bytes.extend_from_slice(topic.as_bytes());
         let number = u16::try_from(self.topics).expect("the caller has asked whether there is room");
         self.topics += 1;
+        number
+    }
+
+    /// As [`Self::topic`], with what the other node must know of the route.
+    #[inline]
+    pub fn route(&mut self, route: &Route) -> u16 {
+        let number = self.topic(route.space(), route.topic.as_str());
+        if route.last_attached != 0 {
+            self.bytes.push(LAST_ATTACHED);
+            self.bytes.extend_from_slice(&route.last_attached.to_be_bytes());
+        }
         number
     }
 
@@ -223,6 +237,8 @@ pub enum ChunkFrame<'a> {
         /// The message.
         payload: &'a [u8],
     },
+    /// The last topic is not for persistent sessions that have connected after the entry with this index.
+    LastAttached(u64),
     /// The next frame is a message with this tag.
     Tag(PublishTag),
     /// A message for one member of a group; [`DealtFrame::read`] says the rest.
@@ -343,6 +359,7 @@ impl<'a> ChunkReader<'a> {
                 let publisher = QueueAddress { partition, queue: QueueId(number()?) };
                 Ok(ChunkFrame::Tag(PublishTag { publisher, serial: number()?, lowest: number()? }))
             }
+            LAST_ATTACHED => Ok(ChunkFrame::LastAttached(u64::from_be_bytes(self.number()?))),
             DEALT => {
                 let all = self.rest;
                 self.dealt(|_, _| {})?;

@@ -50,7 +50,7 @@ fn read(chunk: &[u8]) -> Result<Vec<Sent>, ChunkError> {
     let (mut space, mut topics, mut messages) = (None, Vec::new(), Vec::new());
     for frame in ChunkReader::new(chunk)? {
         match frame? {
-            ChunkFrame::Tag(_) | ChunkFrame::Dealt(_) => {}
+            ChunkFrame::Tag(_) | ChunkFrame::LastAttached(_) | ChunkFrame::Dealt(_) => {}
             ChunkFrame::Space(id) => space = Some(id),
             ChunkFrame::Topic(topic) => {
                 topics.push((space.clone().expect("no topic comes before its space"), topic.to_owned()));
@@ -146,10 +146,11 @@ fn a_small_chunk_behind_a_large_one_does_not_keep_its_memory() {
 #[test]
 fn every_rule_is_checked() {
     let chunk = |frames: &[u8]| [&[VERSION], frames].concat();
-    let cases: [(Vec<u8>, ChunkError); 14] = [
+    let cases: [(Vec<u8>, ChunkError); 15] = [
         (vec![], ChunkError::Truncated),
         (vec![9], ChunkError::Version(9)),
-        (chunk(&[8]), ChunkError::UnknownFrame(8)),
+        (chunk(&[8, 0]), ChunkError::Truncated),
+        (chunk(&[9]), ChunkError::UnknownFrame(9)),
         (chunk(&[6, 0, 0]), ChunkError::Truncated),
         (chunk(&[7; 20]), ChunkError::Truncated),
         (chunk(&[1, 3, 1, b'a']), ChunkError::UnknownSpaceKind(3)),

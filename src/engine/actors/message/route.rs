@@ -44,6 +44,9 @@ pub struct Route {
     /// If persistent sessions subscribe with QoS 1 or 2, or groups with queues, or if outputs take the topic. The rest
     /// of the route is then that of messages with QoS 0.
     pub(crate) queued: Option<Box<QueuedRoute>>,
+    /// The index of the last entry that gave one of its persistent sessions a connection; 0 without such sessions.
+    /// Other nodes give a message to no later connection: its client may have got it before it moved there.
+    pub(crate) last_attached: u64,
 }
 
 /// The path of messages with QoS 1 and 2, some of whose subscribers have queues.
@@ -288,6 +291,7 @@ impl Route {
             remotes,
             groups,
             queued: None,
+            last_attached: 0,
         }
     }
 }

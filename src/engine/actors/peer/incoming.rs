@@ -73,6 +73,11 @@ impl ChunkRouter {
                 ChunkFrame::Topic(topic) => {
                     topics.push(space.as_deref().and_then(|space| self.position(space, topic, catalog)));
                 }
+                ChunkFrame::LastAttached(index) => {
+                    if let (Some(space), Some(Some(position))) = (&space, topics.last_mut()) {
+                        *position = self.as_of(*position, index, space, catalog);
+                    }
+                }
                 ChunkFrame::Tag(tag) => is_repeated = !spaces.seen.insert(&tag, catalog),
                 ChunkFrame::Message { .. } if is_repeated => is_repeated = false,
                 ChunkFrame::Dealt(frame) => self.deal(&frame, spaces, &mut unpacked),
@@ -104,6 +109,25 @@ impl ChunkRouter {
             let shard = usize::from(slot.shard) % unpacked.batches.len();
             unpacked.batches[shard].push_dealt(dealt, member, &mut self.scratch);
         });
+    }
+
+    /// The index of the route at `position` as the sender knew it. They differ only if a session has just connected.
+    #[inline(never)]
+    fn as_of(
+        &mut self,
+        position: usize,
+        last_attached: u64,
+        space: &Space,
+        catalog: &CatalogHandle,
+    ) -> usize {
+        let route = &self.routes[position];
+        if route.last_attached <= last_attached {
+            return position;
+        }
+        let earlier =
+            catalog.read(|catalog| lookup::matching_as_of(space, &route.topic, last_attached, catalog));
+        self.routes.push(earlier);
+        self.routes.len() - 1
     }
 
     /// The index of a topic's current route.

@@ -112,6 +112,13 @@ pub fn matching_here(space: &Space, topic: &CanonicalTopic, catalog: &Catalog) -
     may_be_here.then(|| to_subscribers((space, epochs), topic.clone(), topic.as_str(), &found, catalog))
 }
 
+/// As [`matching`], without the connections that persistent sessions have got after the entry `last_attached`.
+#[cold]
+pub fn matching_as_of(space: &Space, topic: &CanonicalTopic, last_attached: u64, catalog: &Catalog) -> Route {
+    let (epochs, found) = (space.epochs(), space.matches(topic, catalog));
+    with_queues((space, epochs), topic, topic.as_str(), &found, last_attached, catalog)
+}
+
 #[inline]
 fn to_subscribers(
     (space, epochs): (&Space, SpaceEpochs),
@@ -124,7 +131,7 @@ fn to_subscribers(
     let is_persistent =
         |group: &NameGroup<SessionId>| group.targets.first().is_some_and(|(it, _)| it.node == 0);
     if found.groups.iter().any(is_persistent) || catalog.has_outputs() && is_taken(space, &topic, catalog) {
-        return with_queues((space, epochs), &topic, published_as, found, catalog);
+        return with_queues((space, epochs), &topic, published_as, found, u64::MAX, catalog);
     }
     to_connections((space, epochs), topic, published_as, &found.groups, catalog)
 }
@@ -142,15 +149,20 @@ fn with_queues(
     topic: &CanonicalTopic,
     published_as: &str,
     found: &Matches<SessionId>,
+    attached_max: u64,
     catalog: &Catalog,
 ) -> Route {
+    let persistent = found.groups.iter().flat_map(|group| &group.targets).filter(|(it, _)| it.node == 0);
+    let attached = persistent.filter_map(|(it, _)| Some(catalog.persistence(*it)?.attached.index));
+    let last_attached = attached.max().unwrap_or(0);
     // The route to the connections of the subscribers that pass a check.
     let connected = |passes: fn(SessionId, Grant) -> bool| {
         let connection = |&(session, granted): &(SessionId, Grant)| {
             if session.node != 0 {
                 return Some((session, granted));
             }
-            let connection = catalog.session(catalog.persistence(session)?.connection?)?;
+            let state = catalog.persistence(session).filter(|it| it.attached.index <= attached_max)?;
+            let connection = catalog.session(state.connection?)?;
             Some((connection.id, granted.for_version(connection.version)))
         };
         let group = |group: &NameGroup<SessionId>| {
@@ -159,7 +171,8 @@ fn with_queues(
         };
         let groups: Vec<_> = found.groups.iter().map(group).collect();
         let route = to_connections(space, topic.clone(), published_as, &groups, catalog);
-        Route { groups: group_targets(space.0, published_as, found, passes), ..route }
+        let groups = group_targets(space.0, published_as, found, passes);
+        Route { groups, last_attached, ..route }
     };
     let mut copies = copies::copies(topic.as_str(), found, |session, granted, name| {
         granted.is_particular().then(|| asked(catalog.session(session), name))
@@ -229,6 +242,7 @@ fn to_connections(
         remotes,
         groups: Box::default(),
         queued: None,
+        last_attached: 0,
     }
 }
 

@@ -111,6 +111,41 @@ async fn a_message_of_another_node_reaches_the_sessions_here_and_goes_no_further
     assert!(world.links.0.lock().sent.is_empty());
 }
 
+/// A slow link may bring a message after its subscriber, who got it on another node, has moved here.
+#[actix_rt::test]
+async fn a_late_message_with_qos_0_does_not_reach_the_next_connection_of_a_persistent_session() {
+    let world = World::with(VerifierSettings::default(), None, store::FORMATS).await;
+    let resume = async |is_present: bool| {
+        let ((mut client, far), mut packet) = (tokio::io::duplex(4096), Vec::new());
+        world.accept(Box::new(far));
+        let connect = ConnectRef { clean_session: false, client_id: "wanderer", ..ConnectRef::default() };
+        encode_connect(&mut packet, &connect).expect("encodes");
+        client.write_all(&packet).await.expect("the server reads");
+        assert_eq!(read(&mut client, 4).await, [0x20, 2, is_present.into(), 0], "CONNACK");
+        client
+    };
+    world.subscribe_elsewhere(OTHER, "a", QoS::AtMostOnce);
+    let mut publisher = world.client(None).await;
+    let [early, late] = [b"1", b"2"].map(|payload| publish("a", payload, QoS::AtMostOnce));
+    let mut first = resume(false).await;
+    subscribe(&mut first, "a", QoS::AtMostOnce).await;
+    publisher.write_all(&early).await.expect("the server reads");
+    assert_eq!(read(&mut first, early.len()).await, early);
+    let mut second = resume(true).await;
+    publisher.write_all(&late).await.expect("the server reads");
+    assert_eq!(read(&mut second, late.len()).await, late);
+    ping(&mut publisher).await;
+
+    // This node now plays the other one too.
+    let mut clean = world.subscriber("a", QoS::AtMostOnce).await;
+    let sent = world.links.0.lock().sent.clone();
+    for (_, _, chunk) in sent {
+        world.peers.deliver(SOURCE, chunk).await;
+    }
+    assert_eq!(read(&mut second, late.len()).await, late);
+    assert_eq!(read(&mut clean, early.len()).await, early);
+}
+
 #[actix_rt::test]
 async fn what_nobody_here_knows_is_taken_and_reaches_nobody() {
     let world = World::new().await;

@@ -83,7 +83,7 @@ async fn a_connection_that_ends_while_its_session_is_opened_leaves_none_behind()
 async fn who_loses_the_right_to_a_session_loses_the_connection() {
     let world = World::new().await;
     let mut client = world.subscriber("a", QoS::AtMostOnce).await;
-    let mut delete = create_broker(&world.certificate);
+    let mut delete = create_broker(&world.certificate, 0);
     delete.operation_id = OperationId::new("another");
     delete.change = Change::DeleteBroker { id: BrokerId::new("broker") };
     world.environment.catalog.propose(Command::Mutate(delete)).await.expect("the broker is deleted");

@@ -8,9 +8,7 @@ use crate::store::{ApplyObserver as _, PeerService as _};
 
 /// A node that writes the newest format.
 async fn newest() -> World {
-    let world = World::with(VerifierSettings::default(), None, store::FORMATS).await;
-    until("the format is raised", || world.environment.catalog.writes_sessions()).await;
-    world
+    World::with(VerifierSettings::default(), None, store::FORMATS).await
 }
 
 #[actix_rt::test]
