@@ -52,8 +52,9 @@ fn stalled_qos_0_subscriber_loses_messages_and_nobody_else_does() {
         let mut device = fixture.connect(Role::D1).await;
         publish_and_receive(&fixture, &mut device, &mut healthy, 50).await;
         let before = node.resident_bytes();
-        // 128 MiB for a subscriber whose outbox holds 1 MiB.
-        publish_and_receive(&fixture, &mut device, &mut healthy, 2000).await;
+        // Twice the bound. Much more could outlast TCP_USER_TIMEOUT on a busy machine, which ends the connection.
+        let count = 2 * SOCKET_BYTES_MAX as usize / PAYLOAD_BYTES;
+        publish_and_receive(&fixture, &mut device, &mut healthy, count).await;
         let grown = node.resident_bytes().saturating_sub(before);
         assert!(grown < SOCKET_BYTES_MAX, "the stalled subscriber costs {grown} bytes");
         let dropped = ops::metric(&node, "rookery_messages_dropped_outbox_full_total");
