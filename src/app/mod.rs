@@ -165,7 +165,7 @@ pub async fn start(
     let service = Threads::start("service", 2)?;
     // A wave of handshakes may take every core; it is bounded elsewhere.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let acceptor = Threads::start("acceptor", cores)?;
+    let acceptor = Threads::start_with_low_priority("acceptor", cores)?;
 
     let shards = shard::shards(config.node.connection_threads);
     let forwarding = Arc::new(Forwarding::new(config.limits.node_backlog_bytes_max));

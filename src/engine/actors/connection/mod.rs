@@ -46,10 +46,10 @@ use crate::actors::close::CloseReason;
 use crate::actors::environment::Environment;
 use crate::actors::message::ReceivedPacket;
 use crate::actors::session::authenticator::{PeerCertificate, TokenLogin};
-use crate::actors::shard::link::{Link, RetainedTurn};
+use crate::actors::shard::link::Link;
 use crate::actors::shard::{self, DUP_FLAG, ShardState};
 use crate::actors::space_actor::activity::Activity;
-use crate::actors::space_actor::messages::{Attached, Subscribed, Unsubscribed};
+use crate::actors::space_actor::messages::{Attached, Unsubscribed};
 use crate::domain::queue::SESSION_IDENTIFIERS;
 use crate::domain::window::Answer;
 use crate::mqtt::frame::{FIXED_HEADER_BYTES_MAX, Frame, FrameLimits, next_frame, packet_bytes_needed};
@@ -452,18 +452,6 @@ impl Handler<Attached> for ConnectionActor {
 
     fn handle(&mut self, message: Attached, context: &mut Self::Context) {
         self.attached(message, context);
-    }
-}
-
-impl Handler<Subscribed> for ConnectionActor {
-    type Result = ();
-
-    fn handle(&mut self, message: Subscribed, _context: &mut Self::Context) {
-        if let Phase::Live(session) = &mut self.phase {
-            session.subscribed(&mut shard::current().borrow_mut(), &self.environment, self.slot, &message);
-            self.link.retained.set(RetainedTurn::Due);
-            self.resume();
-        }
     }
 }
 

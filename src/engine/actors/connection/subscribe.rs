@@ -6,11 +6,12 @@
 
 use std::sync::Arc;
 
-use actix::prelude::{AsyncContext, Context};
+use actix::fut::WrapFuture;
+use actix::prelude::{ActorFutureExt, AsyncContext, Context, Handler};
 
 use super::retained::CatchUp;
 use super::session::LiveSession;
-use super::{ConnectionActor, Flow};
+use super::{ConnectionActor, Flow, Phase};
 use crate::actors::address::post::{offer, post};
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::close::CloseReason;
@@ -18,8 +19,9 @@ use crate::actors::environment::Environment;
 use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::PacketOptions;
 use crate::actors::session::reply::Reply;
-use crate::actors::shard::ShardState;
 use crate::actors::shard::frame::{encode_acknowledged, encode_plain};
+use crate::actors::shard::link::RetainedTurn;
+use crate::actors::shard::{self, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::actors::space_actor::messages::{
     FilterRequest, StoredDelivery, Subscribe, Subscribed, Unsubscribe, Unsubscribed,
@@ -102,7 +104,7 @@ impl LiveSession {
     }
 
     /// The actor of the space has decided on a SUBSCRIBE.
-    pub(super) fn subscribed(
+    fn subscribed(
         &mut self,
         shard: &mut ShardState,
         environment: &Environment,
@@ -140,6 +142,28 @@ impl LiveSession {
             environment.event_log.stored_messages_left_out(&self.identity, left_out);
         }
         self.begin_retained(environment, shard, slot, message);
+    }
+}
+
+impl Handler<Subscribed> for ConnectionActor {
+    type Result = ();
+
+    fn handle(&mut self, message: Subscribed, context: &mut Context<Self>) {
+        let Some(turn) = shard::current().borrow_mut().await_suback_turn() else {
+            return self.finish_subscribe(&message);
+        };
+        // `wait` suspends the mailbox, so no later message overtakes this one.
+        context.wait(turn.into_actor(self).map(move |_turn, actor, _| actor.finish_subscribe(&message)));
+    }
+}
+
+impl ConnectionActor {
+    fn finish_subscribe(&mut self, message: &Subscribed) {
+        if let Phase::Live(session) = &mut self.phase {
+            session.subscribed(&mut shard::current().borrow_mut(), &self.environment, self.slot, message);
+            self.link.retained.set(RetainedTurn::Due);
+            self.resume();
+        }
     }
 }
 

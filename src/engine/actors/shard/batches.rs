@@ -115,6 +115,8 @@ pub(super) struct Pacing {
     pub(super) exhausted_at: Option<Instant>,
     /// Connections that may have sent their CONNECT. Each connection waits for one thing at a time.
     pub(super) newcomers: VecDeque<LocalSlot>,
+    /// Separate from `waiting`, because a session's messages are held until its SUBACK is sent.
+    pub(super) subacks: VecDeque<Paced>,
     /// Pages for clients that have no backlog.
     pub(super) live: VecDeque<Paced>,
     pub(super) waiting: VecDeque<Paced>,

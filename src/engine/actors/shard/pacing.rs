@@ -1,10 +1,11 @@
-//! Work that comes by the thousand when a fleet wakes: CONNECTs, and the pages of queues.
+//! Work that comes by the thousand when a fleet wakes: CONNECTs, SUBACKs, and the pages of queues.
 //!
 //! A thread runs its tasks in the order in which they become ready, so all its other clients would wait behind that
 //! work. Therefore only a little of it is done in each *round*, that is between two looks at the sockets. The allowance
 //! grows with the time that a round takes, so that a busy thread still lets everybody in. Half of it goes to live
 //! messages first, which so never wait behind the backlogs of others.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +33,12 @@ impl Paced {
             Self::Read(_) | Self::Step(_) => STEP,
         }
     }
+}
+
+fn enqueue_step(queue: &mut VecDeque<Paced>) -> oneshot::Receiver<()> {
+    let (sender, receiver) = oneshot::channel();
+    queue.push_back(Paced::Step(sender));
+    receiver
 }
 
 impl ShardState {
@@ -92,11 +99,12 @@ impl ShardState {
 
     /// What a step of a CONNECT has to wait for, if anything.
     pub fn await_turn(&mut self) -> Option<oneshot::Receiver<()>> {
-        (!self.spend(STEP)).then(|| {
-            let (sender, receiver) = oneshot::channel();
-            self.pacing.waiting.push_back(Paced::Step(sender));
-            receiver
-        })
+        (!self.spend(STEP)).then(|| enqueue_step(&mut self.pacing.waiting))
+    }
+
+    /// What a SUBACK has to wait for, if anything. One commit of the catalog can release hundreds of SUBACKs.
+    pub fn await_suback_turn(&mut self) -> Option<oneshot::Receiver<()>> {
+        (!self.spend(STEP)).then(|| enqueue_step(&mut self.pacing.subacks))
     }
 
     /// The thread has looked at its sockets.
@@ -112,10 +120,12 @@ impl ShardState {
         }
         // Those who are in already go twice as fast as new ones come, who still never wait behind all backlogs.
         while self.pacing.exhausted_at.is_none() {
-            let Pacing { newcomers, live, waiting, .. } = &mut self.pacing;
+            let Pacing { newcomers, subacks, live, waiting, .. } = &mut self.pacing;
             let next = [
                 newcomers.pop_front().map(Paced::Read),
                 live.pop_front(),
+                subacks.pop_front(),
+                subacks.pop_front(),
                 waiting.pop_front(),
                 waiting.pop_front(),
             ];

@@ -434,6 +434,21 @@ async fn connects_wait_for_the_next_round_and_then_all_get_their_turn_in_order()
     }
 }
 
+#[actix_rt::test]
+async fn subacks_are_spread_over_rounds_but_do_not_wait_for_all_connects() {
+    let (mut shard, _, _) = shard_with_one();
+    let mut connects: Vec<_> = (0..1000).filter_map(|_| shard.await_turn()).collect();
+    let mut subacks: Vec<_> = (0..1000).filter_map(|_| shard.await_suback_turn()).collect();
+    assert_eq!(subacks.len(), 1000);
+    // Gives the next round the minimum allowance, however slow the machine is.
+    shard.pacing.exhausted_at = None;
+    shard.next_round();
+    for turns in [&mut connects, &mut subacks] {
+        assert!(turns[0].try_recv().is_ok());
+        assert!(turns[100].try_recv().is_err());
+    }
+}
+
 /// Past the runtime's budget of 128 writes, connections counted as blocked although their sockets had room.
 #[test]
 fn one_turn_writes_to_every_connection_that_has_room() {
