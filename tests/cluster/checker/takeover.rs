@@ -10,7 +10,7 @@ use super::{
 };
 use crate::history::{SessionNumber, Time};
 
-/// Looks at every pair of sessions of a client.
+/// Looks at every pair of overlapping sessions of a client.
 pub fn check(view: &View) -> Vec<Violation> {
     let mut clients: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (&number, session) in &view.sessions {
@@ -21,10 +21,11 @@ pub fn check(view: &View) -> Vec<Violation> {
     let mut violations = Vec::new();
     for sessions in clients.values_mut() {
         sessions.sort_by_key(|(connected_at, number, _)| (*connected_at, *number));
-        for (at, (_, number, session)) in sessions.iter().enumerate() {
-            for (_, older_number, older) in &sessions[..at] {
-                violations.extend(pair((*older_number, older), (*number, session)));
-            }
+        let mut live = Vec::new();
+        for &(connected_at, number, session) in sessions.iter() {
+            live.retain(|&(_, older)| lives_after(older, connected_at));
+            violations.extend(live.iter().filter_map(|&older| pair(older, (number, session))));
+            live.push((number, session));
         }
     }
     violations

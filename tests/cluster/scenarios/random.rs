@@ -64,6 +64,9 @@ pub(super) fn expect_no_violation(workload: Workload) {
     expect_sharp_eyes(&history);
 }
 
+/// Testing the checker repeats the whole check six times, so long runs leave that to the short ones.
+const SELF_TEST_EVENTS_MAX: usize = 500_000;
+
 /// Takes demanded receipts out of a good history, one at a time: the checker must miss each. They are one of a clean
 /// session and, if there were persistent ones, one of a backlog, of a will, of QoS 2 and of the group. That of QoS 2 is
 /// also doubled.
@@ -72,7 +75,10 @@ fn expect_sharp_eyes(history: &History) {
     let demanded = delivery::demanded(&view);
     eprintln!("{} events, {} receipts were demanded, none was missed", history.events.len(), demanded.len());
     let &(session, message) = demanded.first().expect("something was acknowledged and had to arrive");
-    expect_missed(history, &[session], message);
+    let tests_checker = history.events.len() <= SELF_TEST_EVENTS_MAX;
+    if tests_checker {
+        expect_missed(history, &[session], message);
+    }
     let sleepers: Vec<_> = view.sessions.values().filter(|session| session.is_persistent).collect();
     if sleepers.is_empty() {
         return;
@@ -95,10 +101,12 @@ fn expect_sharp_eyes(history: &History) {
     let [waited, will, repeated] =
         queues::demanded(&view).expect("sleepers got a backlog, a will, and a message that was repeated");
     let shared = group::demanded(&view).expect("the group got a message");
-    for demand in [&waited, &will, &repeated, &shared] {
-        expect_missed(history, &demand.connections, demand.message);
+    if tests_checker {
+        for demand in [&waited, &will, &repeated, &shared] {
+            expect_missed(history, &demand.connections, demand.message);
+        }
+        expect_doubled(history, &view, &repeated);
     }
-    expect_doubled(history, &view, &repeated);
 }
 
 /// A message of QoS 2 comes again after its PUBREL, and looks like any repetition.
