@@ -59,7 +59,7 @@ impl Drop for Threads {
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use super::*;
+    use super::{LOW_PRIORITY_NICENESS, Threads};
 
     #[tokio::test]
     async fn low_priority_applies_only_to_the_threads_of_the_runtime() {
