@@ -69,6 +69,7 @@ impl Catalog {
     }
 
     /// How many persistent sessions there are, connected or not.
+    #[cfg(test)]
     pub fn persistent_session_count(&self) -> usize {
         self.persistent.sessions.len()
     }
