@@ -23,11 +23,11 @@ impl PostgresOutput {
     /// Creates the table and the output. The broker must have been started for a scenario with `me` topics.
     pub fn create(broker: &Broker, program: &Path, url: &str) -> anyhow::Result<Self> {
         let table = format!("rookery_load_{}", std::process::id());
-        sql(url, &format!("CREATE TABLE {table} (at timestamptz, device text, payload bytea)"))?;
+        sql(url, &format!("CREATE TABLE {table} (at timestamptz, device text, payload text)"))?;
         let output = json!({
             "name": "history",
             "topics": ["$devices/+/events/#"],
-            "fields": {"at": "time", "device": "device.id", "payload": "payload"},
+            "fields": {"at": "time", "device": "device.id", "payload": "base64"},
             "postgres": {"url": url, "table": table, "tls": false},
         });
         let created = Self { url: url.to_owned(), table };
