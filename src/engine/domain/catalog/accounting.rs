@@ -33,16 +33,16 @@ impl Catalog {
     }
 
     pub(super) fn remove_command(&mut self, device: &DeviceId, id: CommandId) {
-        self.change_commands_of(device, |mailboxes| mailboxes.remove(device, id));
+        self.change_commands_of(device, |mailboxes| mailboxes.remove_finished(device, id));
     }
 
     /// Changes the commands of one device, which must still exist.
     pub(super) fn change_commands_of(&mut self, device: &DeviceId, change: impl FnOnce(&mut Mailboxes)) {
         let pending_before = self.mailboxes.open.bytes;
         let finished_before = self.mailboxes.done.bytes;
-        let oldest_before = self.oldest_finished(device);
+        let oldest_before = self.mailboxes.oldest_finished(device);
         change(&mut self.mailboxes);
-        let oldest = self.oldest_finished(device);
+        let oldest = self.mailboxes.oldest_finished(device);
 
         let Some(space) = self.space_of_device(device) else { return };
         let Some(folder) = self.folder_of_space(&space).cloned() else { return };
@@ -57,11 +57,6 @@ impl Catalog {
         }
     }
 
-    fn oldest_finished(&self, device: &DeviceId) -> Option<(Timestamp, CommandId)> {
-        let finished = self.mailboxes.of(device).iter().filter(|command| command.is_done());
-        finished.map(|command| (command.done_at.unwrap_or(command.expires_at), command.id)).min()
-    }
-
     /// The finished command to delete when all commands together exceed their quota: the oldest one of the folder that
     /// keeps the most bytes of finished commands. Format 3 deletes the oldest one of the cluster.
     pub(super) fn command_to_evict(&self) -> Option<(DeviceId, CommandId)> {
@@ -71,7 +66,7 @@ impl Catalog {
         let (folder, _) = self.usage.finished_command_bytes.folders().max_by_key(|(_, bytes)| *bytes)?;
         let start = (folder.clone(), Timestamp::default(), DeviceId::new(""));
         let (_, _, device) = self.usage.oldest_finished.range(start..).next()?;
-        self.oldest_finished(device).map(|(_, id)| (device.clone(), id))
+        self.mailboxes.oldest_finished(device).map(|(_, id)| (device.clone(), id))
     }
 
     /// The same state after every connection that carries a command has ended.

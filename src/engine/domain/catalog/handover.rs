@@ -32,7 +32,7 @@ impl Catalog {
         let is_due = |it: &&Arc<MailboxCommand>| {
             it.status == CommandStatus::Waiting && now.is_none_or(|now| now < it.expires_at)
         };
-        let waiting = || self.mailboxes.of(device).iter().filter(is_due);
+        let waiting = || self.mailboxes.pending(device).filter(is_due);
         let Some(owner) = waiting().next().and_then(|_| self.devices.get(device)) else { return };
         let mut recipients = self.recipients(owner, false);
         // A device may have leaked hundreds of equal connections, of which only the newest can get a command. Matching

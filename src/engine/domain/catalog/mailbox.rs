@@ -132,7 +132,7 @@ impl Catalog {
 
     /// Returns the commands that a new one replaces. They make room for it.
     fn check_room_for(&self, device: &DeviceId, new: &MailboxCommand) -> Result<Vec<CommandId>, Rejection> {
-        let open = self.mailboxes.of(device).iter().filter(|command| !command.is_done());
+        let open = self.mailboxes.pending(device);
         // Superseded commands on a dead connection must not keep the latest one out.
         let is_full = open.clone().count() as u64 >= self.limits.commands_per_device_max;
         let is_replaced = |it: &&Arc<MailboxCommand>| {
@@ -185,7 +185,7 @@ impl Catalog {
 
     /// The device may still acknowledge the superseded commands, so they keep their status for now.
     fn mark_superseded(&mut self, device: &DeviceId, new: &MailboxCommand, events: &mut Vec<Event>) {
-        let older = self.mailboxes.of(device).iter();
+        let older = self.mailboxes.pending(device);
         let unmarked = older.filter(|it| self.is_superseded(it, new) && it.successor().is_none());
         for id in unmarked.map(|it| it.id).collect::<Vec<_>>() {
             let ending = Some(Box::new(CommandEnding::ReplacedBy(new.id)));
@@ -209,7 +209,7 @@ impl Catalog {
             self.note_command(device, &command, events);
             events.push(Event::CommandDone { command: Arc::clone(&command) });
             let others = self.mailboxes.of(device).iter().filter(|it| it.is_done() && it.id != id);
-            if others.clone().count() as u64 >= self.done_per_device_max()
+            if self.mailboxes.finished_count(device) > self.done_per_device_max()
                 && let Some(oldest) = others.min_by_key(|it| it.done_at).map(|it| it.id)
             {
                 self.remove_command(device, oldest);
@@ -228,8 +228,8 @@ impl Catalog {
     }
 
     fn carried(&self, device: &DeviceId, connection: SessionId) -> impl Iterator<Item = CommandId> {
-        let all = self.mailboxes.of(device).iter();
-        all.filter(move |it| it.carrier.is_some_and(|by| by.connection == connection)).map(|it| it.id)
+        let pending = self.mailboxes.pending(device);
+        pending.filter(move |it| it.carrier.is_some_and(|by| by.connection == connection)).map(|it| it.id)
     }
 
     /// A connection has ended: what it had not seen acknowledged waits again, or goes to another.

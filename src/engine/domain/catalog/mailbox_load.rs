@@ -12,16 +12,11 @@ const STALLED_AFTER_S: u64 = 5;
 /// A device that takes longer than this many seconds to work through its commands is too slow to wait for.
 const BACKLOG_MAX_S: u64 = 30;
 
-fn pending_count(commands: &[Arc<MailboxCommand>]) -> usize {
-    commands.iter().filter(|command| !command.is_done()).count()
-}
-
 impl Catalog {
     /// The devices that accept no further command, with the number of pending commands. Visits every mailbox.
     pub fn full_mailboxes(&self) -> impl Iterator<Item = (&DeviceId, usize)> {
         let max = self.limits.commands_per_device_max.max(1);
-        let counts = self.mailboxes.devices().map(|(device, commands)| (device, pending_count(commands)));
-        counts.filter(move |(_, count)| *count as u64 >= max)
+        self.mailboxes.pending_counts().filter(move |(_, count)| *count as u64 >= max)
     }
 
     /// Whether a publisher should wait before it proposes a command, while its node has `proposed` others for the
@@ -29,7 +24,7 @@ impl Catalog {
     pub fn delays_command(&self, device: &DeviceId, proposed: u64, now: Timestamp) -> bool {
         let max = self.limits.commands_per_device_max;
         let commands = self.mailboxes.of(device);
-        let pending = pending_count(commands) as u64;
+        let pending = self.mailboxes.pending(device).count() as u64;
         let is_nearly_full = pending + proposed >= max - max / 4;
         if !is_nearly_full && proposed < (max / 8).max(1) {
             return false;

@@ -18,7 +18,7 @@ pub(super) struct Agenda {
 }
 
 /// The part that one device has in an [`Agenda`].
-#[derive(Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct AgendaShare {
     earliest: Option<(Timestamp, CommandId)>,
     count: u64,
@@ -43,23 +43,65 @@ impl Agenda {
     }
 }
 
-/// The shares of the open commands, and of those that are done.
-fn shares(commands: &[Arc<MailboxCommand>]) -> (AgendaShare, AgendaShare) {
-    let (mut open, mut done) = (AgendaShare::default(), AgendaShare::default());
-    for command in commands {
-        let share = if command.is_done() { &mut done } else { &mut open };
+impl AgendaShare {
+    fn add(&mut self, command: &MailboxCommand) {
         let entry = (command.done_at.unwrap_or(command.expires_at), command.id);
-        share.earliest = Some(share.earliest.map_or(entry, |known| known.min(entry)));
-        share.count += 1;
-        share.bytes += command.counted_bytes();
+        self.earliest = Some(self.earliest.map_or(entry, |known| known.min(entry)));
+        self.count += 1;
+        self.bytes += command.counted_bytes();
     }
-    (open, done)
 }
 
-/// A device has few commands, so they are a list in the order of their acceptance.
+/// The commands of one device. Most are usually finished, so the derived fields let a change skip that history.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+struct DeviceMailbox {
+    /// In the order of their acceptance.
+    commands: Vec<Arc<MailboxCommand>>,
+    /// How many finished commands precede the first pending one.
+    finished_prefix: usize,
+    finished: AgendaShare,
+}
+
+impl DeviceMailbox {
+    fn pending(&self) -> impl Iterator<Item = &Arc<MailboxCommand>> + Clone {
+        self.commands[self.finished_prefix..].iter().filter(|command| !command.is_done())
+    }
+
+    fn pending_share(&self) -> AgendaShare {
+        let mut share = AgendaShare::default();
+        self.pending().for_each(|command| share.add(command));
+        share
+    }
+
+    fn put(&mut self, command: &Arc<MailboxCommand>) {
+        match self.commands[self.finished_prefix..].iter_mut().find(|known| known.id == command.id) {
+            Some(known) => *known = Arc::clone(command),
+            None => {
+                self.commands.reserve_exact(1);
+                self.commands.push(Arc::clone(command));
+            }
+        }
+        if command.is_done() {
+            self.finished.add(command);
+            let rest = self.commands[self.finished_prefix..].iter();
+            self.finished_prefix += rest.take_while(|it| it.is_done()).count();
+        }
+    }
+
+    fn remove_finished(&mut self, id: CommandId) {
+        let Some(position) = self.commands.iter().position(|it| it.id == id && it.is_done()) else { return };
+        let removed = self.commands.remove(position);
+        self.finished_prefix -= usize::from(position < self.finished_prefix);
+        self.finished.count -= 1;
+        self.finished.bytes -= removed.counted_bytes();
+        self.finished.earliest = self.commands.iter().filter_map(|it| Some((it.done_at?, it.id))).min();
+    }
+}
+
+/// The mailboxes of all devices that have commands.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Mailboxes {
-    by_device: OrdMap<DeviceId, Arc<Vec<Arc<MailboxCommand>>>>,
+    by_device: OrdMap<DeviceId, Arc<DeviceMailbox>>,
     /// Those that are not done, by their deadlines.
     pub(super) open: Agenda,
     /// The others, by when they were done.
@@ -68,49 +110,101 @@ pub(super) struct Mailboxes {
 
 impl Mailboxes {
     pub(super) fn of(&self, device: &DeviceId) -> &[Arc<MailboxCommand>] {
-        self.by_device.get(device).map_or(&[], |commands| commands.as_slice())
+        self.by_device.get(device).map_or(&[], |mailbox| &mailbox.commands)
+    }
+
+    /// The commands of a device that are not done, in the order of their acceptance.
+    pub(super) fn pending(&self, device: &DeviceId) -> impl Iterator<Item = &Arc<MailboxCommand>> + Clone {
+        self.by_device.get(device).into_iter().flat_map(|mailbox| mailbox.pending())
+    }
+
+    pub(super) fn finished_count(&self, device: &DeviceId) -> u64 {
+        self.by_device.get(device).map_or(0, |mailbox| mailbox.finished.count)
+    }
+
+    pub(super) fn oldest_finished(&self, device: &DeviceId) -> Option<(Timestamp, CommandId)> {
+        self.by_device.get(device)?.finished.earliest
     }
 
     pub(super) fn get(&self, device: &DeviceId, id: CommandId) -> Option<&Arc<MailboxCommand>> {
-        self.of(device).iter().find(|command| command.id == id)
+        self.of(device).iter().rfind(|command| command.id == id)
     }
 
-    pub(super) fn devices(&self) -> impl Iterator<Item = (&DeviceId, &[Arc<MailboxCommand>])> {
-        self.by_device.iter().map(|(device, commands)| (device, commands.as_slice()))
+    pub(super) fn pending_counts(&self) -> impl Iterator<Item = (&DeviceId, usize)> {
+        self.by_device.iter().map(|(device, mailbox)| (device, mailbox.pending().count()))
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&DeviceId, &Arc<MailboxCommand>)> {
-        self.by_device.iter().flat_map(|(device, commands)| commands.iter().map(move |it| (device, it)))
+        self.by_device
+            .iter()
+            .flat_map(|(device, mailbox)| mailbox.commands.iter().map(move |it| (device, it)))
     }
 
-    /// Adds a command as the newest of its device, or replaces the one with its id.
+    /// Adds a command as the newest of its device, or replaces the pending one with its ID.
     pub(super) fn put(&mut self, device: &DeviceId, command: &Arc<MailboxCommand>) {
-        self.change(device, |commands| match commands.iter_mut().find(|known| known.id == command.id) {
-            Some(known) => *known = Arc::clone(command),
-            None => {
-                commands.reserve_exact(1);
-                commands.push(Arc::clone(command));
-            }
-        });
+        debug_assert!(!self.get(device, command.id).is_some_and(|it| it.is_done()), "a final status changed");
+        self.change(device, |mailbox| mailbox.put(command));
     }
 
-    pub(super) fn remove(&mut self, device: &DeviceId, id: CommandId) {
-        self.change(device, |commands| commands.retain(|command| command.id != id));
+    pub(super) fn remove_finished(&mut self, device: &DeviceId, id: CommandId) {
+        self.change(device, |mailbox| mailbox.remove_finished(id));
     }
 
     pub(super) fn remove_device(&mut self, device: &DeviceId) {
-        self.change(device, Vec::clear);
+        self.change(device, |mailbox| *mailbox = DeviceMailbox::default());
     }
 
-    fn change(&mut self, device: &DeviceId, change: impl FnOnce(&mut Vec<Arc<MailboxCommand>>)) {
-        let commands = Arc::make_mut(self.by_device.entry(device.clone()).or_default());
-        let (open_before, done_before) = shares(commands);
-        change(commands);
-        let (open, done) = shares(commands);
-        if commands.is_empty() {
+    fn change(&mut self, device: &DeviceId, change: impl FnOnce(&mut DeviceMailbox)) {
+        let mailbox = Arc::make_mut(self.by_device.entry(device.clone()).or_default());
+        let pending_before = mailbox.pending_share();
+        let finished_before = mailbox.finished;
+        change(mailbox);
+        self.open.replace(device, &pending_before, &mailbox.pending_share());
+        self.done.replace(device, &finished_before, &mailbox.finished);
+        if mailbox.commands.is_empty() {
             self.by_device.remove(device);
         }
-        self.open.replace(device, &open_before, &open);
-        self.done.replace(device, &done_before, &done);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::{Arc, CommandId, DeviceId, MailboxCommand, Mailboxes, Timestamp};
+    use crate::domain::device_command::CommandStatus;
+
+    #[test]
+    fn derived_fields_match_the_commands_after_any_sequence_of_changes() {
+        check_all_changes(&Mailboxes::default(), 5);
+    }
+
+    fn check_all_changes(before: &Mailboxes, depth: u64) {
+        let device = DeviceId::new("d1");
+        for (id, is_finished) in (0..3).map(CommandId).flat_map(|id| [(id, false), (id, true)]) {
+            let mut mailboxes = before.clone();
+            let at = Timestamp::default().plus_seconds(depth % 3);
+            let mut command = MailboxCommand::new(id, Bytes::from_static(b"open"), at, 60);
+            if is_finished {
+                command.finish(CommandStatus::Delivered, Some(at));
+            }
+            if mailboxes.get(&device, id).is_some_and(|it| it.is_done()) {
+                mailboxes.remove_finished(&device, id);
+            } else {
+                mailboxes.put(&device, &Arc::new(command));
+            }
+
+            let all = mailboxes.of(&device).iter();
+            let finished = all.clone().filter_map(|it| Some((it.done_at?, it.id)));
+            assert!(mailboxes.pending(&device).eq(all.clone().filter(|it| !it.is_done())));
+            assert_eq!(mailboxes.finished_count(&device), finished.clone().count() as u64);
+            assert_eq!(mailboxes.oldest_finished(&device), finished.min());
+            let mut restored = Mailboxes::default();
+            all.for_each(|command| restored.put(&device, command));
+            assert_eq!(restored, mailboxes);
+            if depth > 1 {
+                check_all_changes(&mailboxes, depth - 1);
+            }
+        }
     }
 }
