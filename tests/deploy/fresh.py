@@ -42,7 +42,7 @@ class Cluster:
 
     def found(self, readme):
         """The block of README, with the name and the address of each node."""
-        (block,) = [it for it in re.findall(r"^```\n(.*?)^```$", readme, re.M | re.S) if "--expect-voters" in it]
+        (block,) = [it for it in re.findall(r"^```\w*\n(.*?)^```$", readme, re.M | re.S) if "--expect-voters" in it]
         secret, serve = block.split("\n", 1)
         self.type("n1", f"{secret}\nscp join.secret n2:\nscp join.secret n3:")
         for address, node in self.addresses.items():
