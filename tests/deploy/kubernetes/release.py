@@ -11,7 +11,7 @@ import time
 
 from lab import REPOSITORY, wait
 
-BLOCKS = re.findall(r"^```\n(.*?)^```$", (REPOSITORY / "deploy/README.md").read_text(), re.MULTILINE | re.DOTALL)
+BLOCKS = re.findall(r"^```\w*\n(.*?)^```$", (REPOSITORY / "deploy/README.md").read_text(), re.MULTILINE | re.DOTALL)
 
 BEGUN = time.monotonic()
 
