@@ -5,7 +5,7 @@ import shutil
 import time
 
 from selenium import webdriver
-from selenium.common.exceptions import StaleElementReferenceException
+from selenium.common.exceptions import ElementClickInterceptedException, StaleElementReferenceException
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
@@ -70,7 +70,8 @@ class Browser:
             try:
                 if found := condition():
                     return found
-            except StaleElementReferenceException:
+            # A notification can cover a button for a few seconds.
+            except (ElementClickInterceptedException, StaleElementReferenceException):
                 pass
             time.sleep(PAUSE_S)
         raise AssertionError(f"no {what}; the page says:\n{self.text()}\n{self.complaints()}")
