@@ -182,17 +182,37 @@ impl Breaker<'_> {
                 // Else the node might not hear that it was removed.
                 let _whole = self.hold_network();
                 cluster.wait_until_all_ready();
-                let directory = cluster.data_directory(*node).display().to_string();
-                let left =
-                    cluster.command(*node, &["node", "leave", "--timeout", "30", "--data-dir", &directory]);
-                self.note(&format!("{} has left: {}", name(*node), left.status.success()));
-                cluster.kill(*node);
+                self.leave(*node);
                 *node
             }
             Fault::Evacuate(node) => {
                 self.evacuate(*node, &["--no-wait", "--duration", "60"]);
                 *node
             }
+        }
+    }
+
+    /// Runs `node leave` and kills the node. The harness interrupts a slow command, which can happen at any step.
+    fn leave(&self, node: usize) {
+        let cluster = self.cluster();
+        let directory = cluster.data_directory(node).display().to_string();
+        let left = cluster.command(node, &["node", "leave", "--timeout", "30", "--data-dir", &directory]);
+        self.note(&format!("{} has left: {}", name(node), left.status.success()));
+        cluster.kill(node);
+    }
+
+    /// Restarts a node after [`Self::leave`]. If the command was interrupted after the removal, it has not marked the
+    /// data directory, and the manual says to run it again.
+    fn rejoin(&self, node: usize) {
+        let cluster = self.cluster();
+        cluster.restart(node);
+        cluster.wait_until(&format!("{} is ready or removed", name(node)), || {
+            cluster.is_ready(node) || cluster.is_removed(node)
+        });
+        if cluster.is_removed(node) {
+            self.leave(node);
+            cluster.restart(node);
+            cluster.wait_until_ready(node);
         }
     }
 
@@ -220,8 +240,7 @@ impl Breaker<'_> {
             Fault::KillAll => (0..cluster.size()).for_each(|node| cluster.restart(node)),
             Fault::Leave(_) => {
                 let _whole = self.hold_network();
-                cluster.restart(node);
-                cluster.wait_until_ready(node);
+                self.rejoin(node);
             }
             Fault::Evacuate(_) => self.evacuate(node, &["--cancel"]),
             Fault::Sick(..) => cluster.machine(node).heal(),

@@ -84,6 +84,31 @@ fn a_cluster_grows_to_five_voters_and_back_and_who_left_joins_anew() {
     });
 }
 
+/// A `node leave` that is interrupted after the removal has not marked the data directory, so the node cannot rejoin.
+#[test]
+fn repeating_an_interrupted_leave_lets_the_node_join_again() {
+    on_own_nodes(Options { learners: 1, ..Options::three(Way::of_choice()) }, |cluster| {
+        let learner = 3;
+        let id = node_id(cluster, learner);
+        // The node is down, so that it must learn of its removal from its peers.
+        cluster.kill(learner);
+        cluster.wait_until("the node is removed", || {
+            cluster.command(0, &["cluster", "remove", &name(learner)]);
+            cluster.status(0).is_ok_and(|status| status.node(&name(learner)).is_none())
+        });
+        cluster.restart(learner);
+        cluster.wait_until("the node reports its removal", || cluster.is_removed(learner));
+
+        let data_dir = cluster.data_directory(learner).display().to_string();
+        let repeated = cluster.command(learner, &["node", "leave", "--data-dir", &data_dir]);
+        assert!(repeated.status.success(), "{}", String::from_utf8_lossy(&repeated.stderr));
+        cluster.stop(learner);
+        cluster.restart(learner);
+        cluster.wait_until_ready(learner);
+        assert_ne!(node_id(cluster, learner), id);
+    });
+}
+
 /// Whether a node serves, as the log says.
 fn is_registered(cluster: &Cluster, asked: usize, node: usize) -> bool {
     let printed = cluster.run(asked, &["cluster", "members", "--format", "json"]);

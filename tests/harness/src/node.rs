@@ -186,6 +186,11 @@ impl Node {
         self.child().try_wait().expect("the process is our child").is_none()
     }
 
+    /// Whether the process runs and its addresses are known.
+    pub fn is_listening(&self) -> bool {
+        self.listeners.get().is_some() && self.is_running()
+    }
+
     /// The operating system's process id.
     pub fn process_id(&self) -> u32 {
         self.child().id()

@@ -249,6 +249,11 @@ impl Cluster {
             && ops::try_get(&process, "/readyz", CHECK_WAIT).is_ok_and(|(code, _)| code == 200)
     }
 
+    /// Whether `/readyz` reports that the node was removed from the cluster.
+    pub fn is_removed(&self, node: usize) -> bool {
+        self.readiness(node).contains("this node was removed from the cluster")
+    }
+
     /// Waits until a node is ready.
     pub fn wait_until_ready(&self, node: usize) {
         self.node(node).wait_until_listening();
@@ -262,16 +267,31 @@ impl Cluster {
         }
     }
 
-    /// Waits for a condition; fails the test with the nodes' last words if it does not come true.
+    /// Waits for a condition. On a timeout, fails the test with each node's last log lines and readiness.
     pub fn wait_until(&self, what: &str, condition: impl FnMut() -> bool) {
-        if !holds_within(WAIT, condition) {
-            let logs =
-                (0..self.size()).map(|node| format!("{}:\n{}", name(node), self.node(node).log().tail(15)));
-            panic!(
-                "waited {} s in vain until {what}\n{}",
-                WAIT.as_secs(),
-                logs.collect::<Vec<_>>().join("\n")
-            );
+        if holds_within(WAIT, condition) {
+            return;
+        }
+        let nodes = 0..self.size();
+        let logs = nodes.clone().map(|node| format!("{}:\n{}", name(node), self.node(node).log().tail(15)));
+        // Readiness comes last, because CI shows only the end of the output.
+        let readiness = nodes.map(|node| format!("{}: {}", name(node), self.readiness(node)));
+        let details: Vec<_> = logs.chain(readiness).collect();
+        panic!("waited {} s in vain until {what}\n{}", WAIT.as_secs(), details.join("\n"));
+    }
+
+    /// The failed checks of a node's `/readyz`, on one line.
+    fn readiness(&self, node: usize) -> String {
+        let process = self.node(node);
+        if !process.is_listening() {
+            return "not listening".to_owned();
+        }
+        match ops::try_get(&process, "/readyz", CHECK_WAIT) {
+            Ok((200, _)) => "ready".to_owned(),
+            Ok((_, body)) => {
+                body.lines().filter(|line| line.starts_with("[-]")).collect::<Vec<_>>().join("; ")
+            }
+            Err(error) => format!("no response from /readyz: {error}"),
         }
     }
 
