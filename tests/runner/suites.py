@@ -56,8 +56,8 @@ NICENESS = 5
 
 # Most tests wait for a socket, not for a core.
 THREADS = 4
-# One for each place of its pool of clusters, and two for the tests that wait until they have all places.
-CLUSTER_THREADS = CORES + 3
+# One for each place of its pool of clusters, and three more, because some tests wait until they have all places.
+CLUSTER_THREADS = CORES + 4
 # A browser does not wait: it takes a core. So does Kafka while it starts.
 THREADS_OF = {"cluster": CLUSTER_THREADS, "console": CORES, "outputs_more": min(CORES, THREADS)}
 

@@ -94,12 +94,19 @@ fn on_own_nodes(options: Options, test: impl FnOnce(&Arc<Cluster>)) {
 
 /// Runs a test on a cluster of its own, whose nodes are another program.
 fn on_nodes_of(program: &str, options: Options, test: impl FnOnce(&Arc<Cluster>)) {
-    in_turn(|| {
-        let cluster = Arc::new(Cluster::start(program, options));
-        let _logs = KeptLogs(Arc::clone(&cluster));
-        test(&cluster);
-        digests::expect_equal_replicas(&cluster);
-    });
+    in_turn(|| start_and_test(program, options, test));
+}
+
+/// As [`on_own_nodes`], while no other test runs: this one needs the cores.
+fn alone_on_own_nodes(options: Options, test: impl FnOnce(&Arc<Cluster>)) {
+    exclusively(|| start_and_test(binary(), options, test));
+}
+
+fn start_and_test(program: &str, options: Options, test: impl FnOnce(&Arc<Cluster>)) {
+    let cluster = Arc::new(Cluster::start(program, options));
+    let _logs = KeptLogs(Arc::clone(&cluster));
+    test(&cluster);
+    digests::expect_equal_replicas(&cluster);
 }
 
 fn start(options: Options) -> Arc<Cluster> {
