@@ -6,7 +6,7 @@ use super::{
     Rule, Violation,
     view::{Message, Receipt, Session, Subscription, View},
 };
-use crate::history::{MessageNumber, SessionNumber, TopicNumber};
+use crate::history::{MessageNumber, SessionNumber, Time, TopicNumber};
 
 /// Messages that one subscriber must get in order: publisher's session, topic, quality of service.
 type Stream = (SessionNumber, TopicNumber, u8);
@@ -31,9 +31,10 @@ pub fn demanded(view: &View) -> Vec<(SessionNumber, MessageNumber)> {
     let acknowledged = acknowledged_by_topic(view);
     let mut demanded = Vec::new();
     for (&number, session) in view.clean_sessions() {
-        let (received, newest) = Receiver { view, number, session }.receipts(&mut Vec::new());
+        let receiver = Receiver { view, number, session };
+        let (received, newest) = receiver.receipts(&mut Vec::new());
         for subscription in &session.subscriptions {
-            let messages = subscription.topics.iter().filter_map(|topic| acknowledged.get(topic)).flatten();
+            let messages = receiver.candidates(subscription, &acknowledged, &newest);
             let is_demanded = |(message, sent): &&(MessageNumber, Message)| {
                 let newest = newest.get(&(sent.session, sent.topic, sent.quality));
                 is_pending(subscription, sent)
@@ -52,16 +53,40 @@ fn is_pending(subscription: &Subscription, message: &Message) -> bool {
     message.sent_at > subscription.from && subscription.until.is_none_or(|until| acknowledged_at < until)
 }
 
-/// Acknowledged messages of each topic.
-fn acknowledged_by_topic(view: &View) -> HashMap<TopicNumber, Vec<(MessageNumber, Message)>> {
+/// The acknowledged messages of one topic, indexed so that a short session does not scan the whole history.
+struct TopicMessages {
+    /// Sorted by number.
+    messages: Vec<(MessageNumber, Message)>,
+    /// For each message, the latest send time up to and including that message.
+    sent_until: Vec<Time>,
+}
+
+impl TopicMessages {
+    fn new(mut messages: Vec<(MessageNumber, Message)>) -> Self {
+        messages.sort_by_key(|(number, _)| *number);
+        let running_maximum = |latest: &mut Time, (_, message): &(MessageNumber, Message)| {
+            *latest = message.sent_at.max(*latest);
+            Some(*latest)
+        };
+        let sent_until = messages.iter().scan(0, running_maximum).collect();
+        Self { messages, sent_until }
+    }
+
+    /// A range that includes every message sent after `sent_after` with a number below `number_end`.
+    fn range(&self, sent_after: Time, number_end: MessageNumber) -> &[(MessageNumber, Message)] {
+        let later = &self.messages[self.sent_until.partition_point(|at| *at <= sent_after)..];
+        &later[..later.partition_point(|(number, _)| *number < number_end)]
+    }
+}
+
+fn acknowledged_by_topic(view: &View) -> HashMap<TopicNumber, TopicMessages> {
     let mut topics: HashMap<_, Vec<_>> = HashMap::new();
     for (&number, &message) in &view.messages {
         if message.quality > 0 && message.acknowledged_at.is_some() {
             topics.entry(message.topic).or_default().push((number, message));
         }
     }
-    topics.values_mut().for_each(|messages| messages.sort_by_key(|(number, _)| *number));
-    topics
+    topics.into_iter().map(|(topic, messages)| (topic, TopicMessages::new(messages))).collect()
 }
 
 /// A session as receiver.
@@ -120,18 +145,33 @@ impl Receiver<'_> {
             && self.session.asked.contains(&sent.topic)
     }
 
+    /// A superset of the messages that a subscription must receive. A session that has ended is owed nothing beyond its
+    /// newest message.
+    fn candidates<'m>(
+        &self,
+        subscription: &'m Subscription,
+        acknowledged: &'m HashMap<TopicNumber, TopicMessages>,
+        newest: &HashMap<Stream, MessageNumber>,
+    ) -> impl Iterator<Item = &'m (MessageNumber, Message)> + use<'m> {
+        let number_end = match self.session.ended_at {
+            Some(_) => newest.values().copied().max().unwrap_or(0),
+            None => MessageNumber::MAX,
+        };
+        let topics = subscription.topics.iter().filter_map(|topic| acknowledged.get(topic));
+        topics.flat_map(move |topic| topic.range(subscription.from, number_end))
+    }
+
     /// Finds acknowledged messages that did not come though they had to. A session that ended is pending only what came
     /// before something that it got: messages of a stream come in order, so a gap will not be filled.
     fn missed(
         &self,
         subscription: &Subscription,
-        acknowledged: &HashMap<TopicNumber, Vec<(MessageNumber, Message)>>,
+        acknowledged: &HashMap<TopicNumber, TopicMessages>,
         received: &HashSet<MessageNumber>,
         newest: &HashMap<Stream, MessageNumber>,
         violations: &mut Vec<Violation>,
     ) {
-        let messages = subscription.topics.iter().filter_map(|topic| acknowledged.get(topic)).flatten();
-        for (number, message) in messages {
+        for (number, message) in self.candidates(subscription, acknowledged, newest) {
             if !is_pending(subscription, message) || received.contains(number) {
                 continue;
             }
