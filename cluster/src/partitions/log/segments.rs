@@ -166,8 +166,9 @@ pub(super) fn recover(
         let content = files.read(segment, 0, usize::MAX)?;
         let is_last = Some(&segment) == segments.last();
         let Some(synced_length) = read_synced_length(&content) else {
-            // The header lies within one sector, so a crash before the first fsync leaves all of it or none.
-            let has_no_header = content.iter().take(HEADER_BYTES as usize).all(|byte| *byte == 0);
+            // A crash before the first fsync leaves a file that ends within its header, or zeros in place of it.
+            let header = content.get(..HEADER_BYTES as usize);
+            let has_no_header = header.is_none_or(|header| header.iter().all(|byte| *byte == 0));
             if is_last && has_no_header && mark.is_none_or(|mark| mark.last < segment) {
                 tracing::warn!(path = %files.path_of(segment).display(), "removing a log segment that has no header");
                 files.remove(segment)?;

@@ -232,3 +232,21 @@ fn only_a_deposed_leader_gets_an_empty_batch_for_replication() {
         }
     }
 }
+
+/// A crash during the first write to a new segment left part of its header, and the intact log counted as damaged.
+#[test]
+fn a_torn_header_is_damage_only_in_a_segment_that_was_synced() {
+    for length in 1..super::HEADER_BYTES as usize {
+        let disk = MemoryDisk::default();
+        let files = disk.open().0;
+        let open = || SharedLog::open(disk.open().0, 4096);
+        open().unwrap().take_work().unwrap().perform().unwrap().confirm();
+        files.create(2).unwrap();
+        files.write(2, 0, &files.read(1, 0, length).unwrap()).unwrap();
+        assert!(open().is_ok(), "{length} bytes");
+        assert_eq!(files.list().unwrap(), [1]);
+
+        disk.tamper(1, |bytes| bytes.truncate(length));
+        assert!(open().is_err(), "{length} bytes");
+    }
+}
