@@ -277,7 +277,7 @@ impl Cluster {
         // Readiness comes last, because CI shows only the end of the output.
         let readiness = nodes.map(|node| format!("{}: {}", name(node), self.readiness(node)));
         let details: Vec<_> = logs.chain(readiness).collect();
-        panic!("waited {} s in vain until {what}\n{}", WAIT.as_secs(), details.join("\n"));
+        panic!("timed out after {} s waiting until {what}\n{}", WAIT.as_secs(), details.join("\n"));
     }
 
     /// The failed checks of a node's `/readyz`, on one line.
