@@ -21,7 +21,7 @@ pub fn sources(store: &Store) -> (Source, FamilySource) {
         let mut samples = vec![
             gauge(
                 "sessions_offline",
-                "Persistent sessions of the whole cluster whose clients are away",
+                "Offline persistent sessions in the cluster",
                 catalog.offline_session_count() as u64,
             ),
             gauge("groups", "Groups of the whole cluster", catalog.group_count() as u64),

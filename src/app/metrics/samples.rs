@@ -97,7 +97,7 @@ pub fn operations(
 fn password_samples(verifier: &PasswordVerifier) -> Vec<Sample> {
     let (waiting, remembered) = (verifier.waiting() as u64, verifier.remembered() as u64);
     vec![
-        Sample::gauge("password_checks_waiting", "Logins that wait for a thread", waiting),
+        Sample::gauge("password_checks_waiting", "Password checks waiting for a thread", waiting),
         Sample::gauge(
             "passwords_remembered",
             "Recently verified passwords, which need no hashing",
@@ -150,7 +150,7 @@ fn space_samples(environment: &Environment) -> Vec<Sample> {
         ),
         Sample::gauge(
             "fenced_since_timestamp_seconds",
-            "Since when the node does not serve, and its figures of the cluster are old; 0 while it serves",
+            "When the node was fenced and its cluster metrics became stale; 0 while it serves",
             serving::fenced_since(&environment.lease).map_or(0, |since| since.seconds()),
         ),
         Sample::gauge(

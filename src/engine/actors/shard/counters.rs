@@ -119,7 +119,7 @@ counters! {
     gauge group_members_slow,
     /// Messages of groups that went to another member, because the first was busy or gone.
     counter group_messages_passed_on,
-    /// QoS 1 messages of groups without queues that no member was left to take.
+    /// QoS 1 messages dropped by in-memory shared subscriptions without members.
     counter group_messages_dropped,
     /// Messages without a subscriber.
     counter messages_unmatched,
@@ -127,7 +127,7 @@ counters! {
     counter stored_messages_left_out,
     /// Connections closed for breaking the protocol.
     counter protocol_violations,
-    /// Connections closed for silence.
+    /// Connections closed by a keep-alive timeout.
     counter keep_alive_timeouts,
     /// Wills published.
     counter wills_published,
