@@ -11,7 +11,7 @@ use rookery_engine::actors::publisher::{self, ExternalMessage, PublisherError};
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::output::Output;
-use rookery_engine::domain::principal::{Principal, SpaceId};
+use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::queue::command::{QueueChange, QueueCommand, Transfer};
 use rookery_engine::domain::queue::envelope::DeadLetterCause;
 use rookery_engine::domain::queue::{QueueAddress, QueuePosition, QueuedMessage};
@@ -70,14 +70,6 @@ pub(crate) fn letter(message: &QueuedMessage, error: &str, is_received: bool) ->
     with_cause(message, Some(DeadLetterCause { at: clock::now(), error, is_received }))
 }
 
-/// The registry or broker of an output, as whom a bridge publishes.
-pub fn owner_of(space: &SpaceId) -> Principal {
-    match space.clone() {
-        SpaceId::Registry(id) => Principal::Registry(id),
-        SpaceId::Broker(id) => Principal::Broker(id),
-    }
-}
-
 /// Why a message that a bridge has received is not published.
 #[derive(Debug)]
 pub(crate) enum NotPublished {
@@ -93,7 +85,7 @@ pub(crate) async fn publish(
     space: &SpaceId,
     message: &QueuedMessage,
 ) -> Result<(), NotPublished> {
-    let (environment, owner) = (&host.environment, owner_of(space));
+    let (environment, owner) = (&host.environment, space.owner());
     if environment.catalog.read(|catalog| catalog.admits(&owner)).is_err() {
         return Err(NotPublished::NotNow("the registry is disabled".to_owned()));
     }

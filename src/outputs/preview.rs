@@ -17,7 +17,6 @@ use rookery_engine::mqtt::topic::validate_topic_name;
 use rookery_proto::rookery::outputs::v1::PreviewResponse;
 use serde_json::Value as Json;
 
-use crate::dead_letters::owner_of;
 use crate::definition::Definition;
 use crate::definition::split::take_secrets;
 use crate::error::InvalidKey;
@@ -96,7 +95,7 @@ fn canonical(
     if let [LIFECYCLE, device, kind] = levels[..] {
         return Ok((CanonicalTopic::lifecycle(&DeviceId::new(device), kind), Some(DeviceId::new(device))));
     }
-    let topic = match resolve::canonical(&owner_of(space), &levels.join("/"), catalog) {
+    let topic = match resolve::canonical(&space.owner(), &levels.join("/"), catalog) {
         Ok(topic) => topic,
         // The rules that make it a topic may be in the file that is being written.
         Err(_) if !text.starts_with('$') => CanonicalTopic::free(&text),

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use lsm_tree::file::{CURRENT_VERSION_FILE, TABLES_FOLDER};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
-use super::files::{damaged_file, evict_from_page_cache, file_error};
+use super::files::{damaged_file, evict_from_page_cache, file_error, read_array};
 
 /// A table ends with the checksum (16 bytes), offset (8) and length (8) of its table of contents.
 const FOOTER_BYTES: u64 = 32;
@@ -134,10 +134,4 @@ fn parse_manifest(path: &Path, tables_directory: &Path) -> io::Result<Vec<TableF
         }
     }
     Ok(tables)
-}
-
-fn read_array<const N: usize>(source: &mut impl Read) -> io::Result<[u8; N]> {
-    let mut bytes = [0; N];
-    source.read_exact(&mut bytes)?;
-    Ok(bytes)
 }

@@ -34,6 +34,12 @@ pub fn timestamp(at: Timestamp) -> prost_types::Timestamp {
     }
 }
 
+/// Nanoseconds since 1970.
+pub fn nanoseconds(at: &prost_types::Timestamp) -> u64 {
+    let seconds = u64::try_from(at.seconds).unwrap_or_default();
+    seconds.saturating_mul(1_000_000_000).saturating_add(u64::try_from(at.nanos).unwrap_or_default())
+}
+
 /// The name of the kind of entity that logged in.
 pub fn entity_type(principal: &Principal) -> &'static str {
     match principal {

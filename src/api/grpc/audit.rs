@@ -17,7 +17,7 @@ use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept, limit};
-use crate::api::convert::timestamp;
+use crate::api::convert::{nanoseconds, timestamp};
 use crate::api::error::ApiError;
 use crate::api::operators::{ClusterAnswers, ask_all};
 use crate::api::validate::FieldViolation;
@@ -103,13 +103,8 @@ impl Place {
     }
 }
 
-fn nanoseconds(at: prost_types::Timestamp) -> u64 {
-    let seconds = u64::try_from(at.seconds).unwrap_or_default();
-    seconds.saturating_mul(1_000_000_000).saturating_add(u64::try_from(at.nanos).unwrap_or_default())
-}
-
 fn time_ns(record: &pb::AuditRecord) -> u64 {
-    record.at.map_or(0, nanoseconds)
+    record.at.as_ref().map_or(0, nanoseconds)
 }
 
 /// What nodes are asked for: so many of their newest records before a time.
@@ -154,7 +149,7 @@ impl AuditPage {
         let size = limit(self.request.limit);
         if self.rounds == 0 {
             let after = self.after.map(|Place(Reverse(at_ns), _)| at_ns.saturating_add(1));
-            let until_ns = after.into_iter().chain(self.request.until.map(nanoseconds)).min();
+            let until_ns = after.into_iter().chain(self.request.until.as_ref().map(nanoseconds)).min();
             return Some(Wanted { until_ns, records: size + SPARE_RECORDS });
         }
         let horizon_ns =

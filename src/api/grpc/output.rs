@@ -8,7 +8,7 @@ use rookery_engine::domain::output::Output;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::token::{ApiAction, ApiToken};
 use rookery_engine::message_properties;
-use rookery_outputs::dead_letters::{DeadLetterAction, owner_of};
+use rookery_outputs::dead_letters::DeadLetterAction;
 use rookery_outputs::definition::SOME_REGISTRY;
 use rookery_outputs::plan::{OutputPlan, WantedOutput};
 use rookery_outputs::preview::PreviewQuestion;
@@ -33,7 +33,7 @@ pub struct OutputApi {
 }
 
 fn allows(token: &ApiToken, action: ApiAction, space: &SpaceId, catalog: &Catalog) -> bool {
-    token.allows(action) || catalog.folder_of(&owner_of(space)).is_some_and(|it| token.allows_in(it, action))
+    token.allows(action) || catalog.folder_of(&space.owner()).is_some_and(|it| token.allows_in(it, action))
 }
 
 impl OutputApi {
@@ -62,7 +62,7 @@ impl OutputApi {
             pb::Output {
                 space_id: output.space.as_str().to_owned(),
                 id: output.id.to_string(),
-                space_name: catalog.name_of(&owner_of(&output.space)).to_owned(),
+                space_name: catalog.name_of(&output.space.owner()).to_owned(),
                 created_at: Some(timestamp(output.created_at)),
                 status: Some(pb::OutputStatus { topic_warnings, ..statuses.get(output, is_editor) }),
                 ..keys
@@ -79,7 +79,7 @@ impl OutputApi {
     async fn plan(&self, call: &Call, mut request: pb::Output) -> Result<OutputPlan, Status> {
         let catalog = self.backend.catalog.view();
         let space = space_of(&catalog, &request.space_id)?;
-        names::resolve_filters(&catalog, &owner_of(&space), &mut request.topics);
+        names::resolve_filters(&catalog, &space.owner(), &mut request.topics);
         let wanted = WantedOutput {
             space,
             name: request.name.clone(),
@@ -151,7 +151,7 @@ impl OutputService for OutputApi {
             let space = SpaceId::Registry(export.registry_id.clone());
             (name.is_empty() && is_meant(&space)).then(|| UnservedExport {
                 registry_id: export.registry_id.to_string(),
-                registry_name: catalog.name_of(&owner_of(&space)).to_owned(),
+                registry_name: catalog.name_of(&space.owner()).to_owned(),
                 stream: export.stream.to_string(),
             })
         });
@@ -194,7 +194,7 @@ impl OutputService for OutputApi {
         };
         let output = match output {
             Some(mut output) => {
-                names::resolve_filters(&self.backend.catalog.view(), &owner_of(&space), &mut output.topics);
+                names::resolve_filters(&self.backend.catalog.view(), &space.owner(), &mut output.topics);
                 output
             }
             None => keys_to_pb(&*self.find(&space_id, &name)?),

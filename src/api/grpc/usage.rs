@@ -13,6 +13,7 @@ use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept, aside};
 use crate::api::audit::AffectedResource;
+use crate::api::convert::entity_type;
 use crate::api::error::ApiError;
 use crate::api::operators::ClusterAnswers;
 use crate::api::usage::{ResourceUsage, ask_nodes, known_folders, memory_of};
@@ -138,7 +139,7 @@ fn folder_usage(
     let space_usage = |space: &SpaceId| pb::SpaceUsage {
         id: space.as_str().to_owned(),
         name: catalog.name_of(&space.owner()).to_owned(),
-        kind: if matches!(space, SpaceId::Registry(_)) { "registry" } else { "broker" }.to_owned(),
+        kind: entity_type(&space.owner()).to_owned(),
         used: Some(used(usage, |it| it.of_space(space))),
         at_fair_share: usage
             .iter()

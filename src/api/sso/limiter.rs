@@ -1,12 +1,13 @@
 //! Limits the work that unauthenticated callers can cause on a node and at an issuer. Excess calls fail at once.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
 use rookery_engine::domain::rate::Rate;
+use rookery_engine::verify::throttle::network_of;
 use smol_str::SmolStr;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -71,13 +72,6 @@ impl LoginLimiter {
         let calls =
             issuers.entry(issuer.clone()).or_insert_with(|| Arc::new(Semaphore::new(ISSUER_CALLS_MAX)));
         Arc::clone(calls).try_acquire_owned().map_err(|_| SsoError::Throttled)
-    }
-}
-
-fn network_of(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
-        address @ IpAddr::V4(_) => address,
     }
 }
 

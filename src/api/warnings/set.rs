@@ -12,6 +12,7 @@ use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_proto::rookery::node::v1::AskWarnings;
 
 use super::kind::{KINDS, WarningKind};
+use crate::api::convert::entity_type;
 use crate::diagnosis::language::Language;
 
 /// Who is affected by a warning. This also decides who may see the warning.
@@ -108,11 +109,7 @@ impl<'a> WarningSet<'a> {
 
     fn describe_entity(&self, principal: &Principal) -> Option<pb::WarningCase> {
         let name = Some(self.catalog.name_of(principal)).filter(|name| !name.is_empty());
-        let entity_kind = match principal {
-            Principal::Registry(_) => "registry",
-            Principal::Device { .. } => "device",
-            Principal::Broker(_) => "broker",
-        };
+        let entity_kind = entity_type(principal);
         Some(pb::WarningCase {
             folder_id: self.catalog.folder_of(principal)?.to_string(),
             entity_kind: entity_kind.to_owned(),

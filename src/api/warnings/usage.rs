@@ -10,6 +10,7 @@ use rookery_proto::rookery::node::v1::NodeUsage;
 
 use super::kind::WarningKind;
 use super::set::{Affected, WarningSet};
+use crate::api::convert::entity_type;
 use crate::api::usage::{ResourceUsage, memory_of};
 
 /// The warning threshold. Except on a disk, the fairness rule refuses nobody below 80%.
@@ -114,7 +115,7 @@ fn warn_at_fair_share(catalog: &Catalog, usage: &ResourceUsage, warnings: &mut W
 }
 
 fn name(catalog: &Catalog, space: &SpaceId) -> String {
-    let kind = if matches!(space, SpaceId::Registry(_)) { "registry" } else { "broker" };
+    let kind = entity_type(&space.owner());
     match catalog.name_of(&space.owner()) {
         "" => format!("{kind} {}", space.as_str()),
         name => format!("{kind} {name}"),

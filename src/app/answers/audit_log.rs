@@ -6,8 +6,7 @@ use rookery_proto::rookery::admin::v1::{
     AuditRecord, ListAuditRecordsRequest, ListAuditRecordsResponse, Person,
 };
 
-use super::connection_log::nanoseconds;
-use crate::api::convert::timestamp;
+use crate::api::convert::{nanoseconds, timestamp};
 
 /// Reads the records of this node.
 ///

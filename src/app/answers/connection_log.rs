@@ -8,7 +8,7 @@ use rookery_proto::rookery::admin::v1::{
     ConnectionLogRecord, ListConnectionLogRequest, ListConnectionLogResponse,
 };
 
-use crate::api::convert::timestamp;
+use crate::api::convert::{nanoseconds, timestamp};
 
 /// Reads the records of this node.
 ///
@@ -48,12 +48,6 @@ fn query(environment: &Environment, request: &ListConnectionLogRequest) -> Query
         levels: levels.collect(),
         limit: usize::try_from(request.limit).unwrap_or_default(),
     }
-}
-
-/// Nanoseconds since 1970.
-pub fn nanoseconds(at: &prost_types::Timestamp) -> u64 {
-    let seconds = u64::try_from(at.seconds).unwrap_or_default();
-    seconds.saturating_mul(1_000_000_000).saturating_add(u64::try_from(at.nanos).unwrap_or_default())
 }
 
 fn record(record: ConnectionRecord) -> ConnectionLogRecord {

@@ -15,8 +15,8 @@ use rookery_engine::verify::certificate;
 use rookery_proto::rookery::fleet::v1 as fleet;
 use rookery_proto::rookery::node::v1 as pb;
 
-use super::connection_log::{folder_filter, nanoseconds};
-use crate::api::convert::timestamp;
+use super::connection_log::folder_filter;
+use crate::api::convert::{nanoseconds, timestamp};
 
 /// Most records to scan. A device that was refused every second for hours may have had a session before that.
 const RECORDS_MAX: usize = 10_000;

@@ -2,7 +2,6 @@
 
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::observe::metrics::{Family, SampleValue};
-use rookery_outputs::dead_letters::owner_of;
 
 /// One series for each output, and for at most `spaces_max` registries and brokers.
 pub fn families(catalog: &Catalog, spaces_max: usize) -> [Family; 3] {
@@ -13,7 +12,7 @@ pub fn families(catalog: &Catalog, spaces_max: usize) -> [Family; 3] {
     let brokers = catalog.all_brokers().take(spaces_max.saturating_sub(catalog.counts().0));
     let outputs = catalog.outputs().map(|output| {
         let (mut labels, value) = series("output", &output.id.to_string(), &output.name);
-        labels.push(("owner", name_or_id(catalog.name_of(&owner_of(&output.space)), output.space.as_str())));
+        labels.push(("owner", name_or_id(catalog.name_of(&output.space.owner()), output.space.as_str())));
         (labels, value)
     });
     [

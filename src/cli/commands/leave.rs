@@ -13,13 +13,13 @@ use serde_json::json;
 
 use self::patience::may_pass;
 use super::CommandContext;
+use super::cluster::CLUSTER;
 use crate::arguments::cluster::Confirmed;
 use crate::error::CliError;
 use crate::kubernetes::{self, PodFate};
 use crate::output::note;
 use crate::output::value::Value;
 
-const CLUSTER: &str = "rookery.admin.v1.ClusterService";
 const NODE: &str = "rookery.admin.v1.NodeService";
 
 /// Time between two attempts.

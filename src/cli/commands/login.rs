@@ -16,6 +16,7 @@ use crate::next::quoted;
 use crate::output::table::seconds;
 use crate::output::value::Value;
 use crate::output::{note, print_object, remark, write};
+use crate::resource::typed;
 
 const LOGIN_SERVICE: &str = "rookery.admin.v1.LoginService";
 
@@ -115,8 +116,4 @@ async fn revoke_saved_login(client: &mut Client) -> Result<(), CliError> {
         Ok(_) | Err(CliError::LoginEnded) => Ok(()),
         Err(error) => Err(error),
     }
-}
-
-fn typed<T: prost::Message + Default>(response: &DynamicMessage) -> Result<T, CliError> {
-    response.transcode_to().map_err(|error| CliError::Answer(error.to_string()))
 }

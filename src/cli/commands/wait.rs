@@ -6,13 +6,12 @@ use rookery_proto::rookery::admin::v1 as pb;
 use serde_json::json;
 use tonic::Code;
 
+use super::cluster::CLUSTER;
 use super::{CommandContext, health};
 use crate::error::CliError;
 use crate::output::value::Value;
 use crate::output::{counted, note, print_object};
 use crate::resource::typed;
-
-const CLUSTER: &str = "rookery.admin.v1.ClusterService";
 
 impl CommandContext {
     pub(super) async fn wait_for_cluster(

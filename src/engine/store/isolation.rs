@@ -15,7 +15,6 @@ use super::duty::Background;
 use super::error::StoreError;
 use super::queues::Queues;
 use super::queues::destinations::{SubscriberIndex, partitions_of_topic, pending_partitions};
-use super::wire::FORMAT_4;
 use crate::clock;
 use crate::domain::catalog::{Catalog, Command, Rejection, SPOOL_BYTES_MAX, SetPermanent};
 use crate::domain::queue::copies::each_partition;
@@ -34,7 +33,7 @@ const BATCH_ITEMS: usize = 4096;
 /// The partitions that exist but have no leader, one bit each. Always 0 before the cluster writes format 4.
 pub fn stopped_partitions(catalog: &CatalogHandle, queues: &Queues) -> u64 {
     let leaderless = queues.leaderless();
-    if leaderless == 0 || catalog.proposer().format() < FORMAT_4 {
+    if leaderless == 0 || !catalog.writes_format_4() {
         return 0;
     }
     catalog.read(|catalog| {

@@ -119,14 +119,16 @@ impl ThrottleSettings {
     }
 }
 
-fn origin(address: IpAddr) -> Origin {
+/// The unit of throttling: an IPv4 address, or the /64 network of an IPv6 address.
+pub fn network_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
-        IpAddr::V6(v6) => {
-            let network = u128::from(v6) & !u128::from(u64::MAX);
-            Origin(IpAddr::V6(Ipv6Addr::from(network)))
-        }
-        v4 => Origin(v4),
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
+        address @ IpAddr::V4(_) => address,
     }
+}
+
+fn origin(address: IpAddr) -> Origin {
+    Origin(network_of(address))
 }
 
 fn login_digest(login: &str) -> LoginDigest {

@@ -27,7 +27,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::database::{self, JournalChange};
 use super::mark;
 use crate::interface::error::ClusterStartError;
-use crate::storage::files::io_error;
+use crate::storage::files::{io_error, read_array};
 
 const START: u8 = 1;
 const ITEM: u8 = 2;
@@ -216,7 +216,7 @@ fn read_record(source: &mut impl Read) -> io::Result<Option<JournalRecord>> {
 }
 
 fn try_read_record(source: &mut impl Read) -> io::Result<Option<JournalRecord>> {
-    let Some((items, sequence)) = start(&read::<START_BYTES>(source)?) else { return Ok(None) };
+    let Some((items, sequence)) = start(&read_array::<START_BYTES>(source)?) else { return Ok(None) };
     let mut hasher = Xxh3::new();
     let mut bytes = START_BYTES + END_BYTES;
     let mut changes = Vec::new();
@@ -226,9 +226,9 @@ fn try_read_record(source: &mut impl Read) -> io::Result<Option<JournalRecord>> 
             None => return Ok(None),
         }
     }
-    let end = read::<1>(source)? == [END];
-    let checksum = u64::from_le_bytes(read(source)?);
-    let good = end && checksum == hasher.digest() && read(source)? == MAGIC;
+    let end = read_array::<1>(source)? == [END];
+    let checksum = u64::from_le_bytes(read_array(source)?);
+    let good = end && checksum == hasher.digest() && read_array(source)? == MAGIC;
     Ok(good.then_some(JournalRecord { bytes: bytes as u64, sequence, changes }))
 }
 
@@ -256,15 +256,15 @@ fn read_item(
     hasher: &mut Xxh3,
     changes: &mut Vec<JournalChange>,
 ) -> io::Result<Option<usize>> {
-    let tag = read::<1>(source)?;
+    let tag = read_array::<1>(source)?;
     hasher.update(&tag);
     match tag[0] {
         CLEAR => {
-            hasher.update(&read::<8>(source)?);
+            hasher.update(&read_array::<8>(source)?);
             Ok(Some(CLEAR_BYTES))
         }
         ITEM => {
-            let header: [u8; ITEM_BYTES - 1] = read(source)?;
+            let header: [u8; ITEM_BYTES - 1] = read_array(source)?;
             hasher.update(&header);
             let item = Item::of(&header);
             let mut key = vec![0; usize::from(item.key_bytes)];
@@ -297,12 +297,6 @@ fn hash_exactly(source: &mut impl Read, bytes: u64, hasher: &mut Xxh3) -> io::Re
         left -= piece as u64;
     }
     Ok(())
-}
-
-fn read<const N: usize>(source: &mut impl Read) -> io::Result<[u8; N]> {
-    let mut bytes = [0; N];
-    source.read_exact(&mut bytes)?;
-    Ok(bytes)
 }
 
 /// The bytes after `offset`, without the trailing zeros.

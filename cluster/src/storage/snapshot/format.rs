@@ -21,6 +21,7 @@ use sha2::{Digest, Sha256};
 use crate::entries::record::SnapshotHeader;
 use crate::interface::replica::SnapshotView;
 use crate::storage::disk::{DiskGuard, Importance};
+use crate::storage::files::read_array;
 
 const MAGIC: &[u8; 8] = b"RKSNAP\r\n";
 /// The format this version writes; also the newest it reads.
@@ -116,12 +117,6 @@ fn read_prefix(source: &mut impl Read) -> Result<u32, FormatError> {
         return Err(FormatError::HeaderLength(header_bytes));
     }
     Ok(header_bytes)
-}
-
-fn read_array<const N: usize>(source: &mut impl Read) -> io::Result<[u8; N]> {
-    let mut bytes = [0; N];
-    source.read_exact(&mut bytes)?;
-    Ok(bytes)
 }
 
 /// What ends writing early.

@@ -12,7 +12,6 @@ use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::queue::QueueId;
 use rookery_engine::domain::token::ApiAction;
 use rookery_outputs::Outputs;
-use rookery_outputs::dead_letters::owner_of;
 use rookery_outputs::plan::WantedOutput;
 use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_proto::rookery::outputs::v1::Output as OutputKeys;
@@ -91,7 +90,7 @@ impl FileOutputs {
         let catalog = self.machine.read(Catalog::clone);
         let token = catalog.token(&self.author.token.id).ok_or(ApiError::Revoked)?;
         let (name, is_administrator) = (listed.keys.name.clone(), token.allows(ApiAction::Administer));
-        names::resolve_filters(&catalog, &owner_of(&space), &mut listed.keys.topics);
+        names::resolve_filters(&catalog, &space.owner(), &mut listed.keys.topics);
         let topic_warnings = names::filter_warnings(&catalog, &space, &listed.keys.topics);
         let wanted = WantedOutput { space, name, keys: keys_of(*listed.keys)?, is_administrator };
         let plan = self.outputs.plan(catalog, wanted).await?;
@@ -145,13 +144,13 @@ impl FileOutputs {
             return Ok(self.machine.make(command).await.map(drop)?);
         };
         self.outputs.change(command).await?;
-        let folder = catalog.read(|catalog| catalog.folder_of(&owner_of(&output.space)).cloned());
+        let folder = catalog.read(|catalog| catalog.folder_of(&output.space.owner()).cloned());
         self.author.note(event_type, (output.space.as_str(), &self.title(output)), folder.as_ref(), Ok(()));
         Ok(())
     }
 
     fn title(&self, output: &Output) -> String {
-        let owner = self.machine.read(|catalog| catalog.name_of(&owner_of(&output.space)).to_owned());
+        let owner = self.machine.read(|catalog| catalog.name_of(&output.space.owner()).to_owned());
         format!("{}/{}", if owner.is_empty() { output.space.as_str() } else { &owner }, output.name)
     }
 }

@@ -3,7 +3,6 @@
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, Owner, PageRequest, RegistryStatus, SessionFilter};
 use rookery_engine::domain::principal::SpaceId;
-use rookery_outputs::dead_letters::owner_of;
 use rookery_proto::rookery::fleet::v1 as pb;
 use tonic::Status;
 
@@ -25,7 +24,7 @@ pub async fn status(backend: &Backend, id: &str) -> Result<pb::BackendStatus, St
     }
     let catalog = backend.catalog.view();
     let space = space_of(&catalog, id)?;
-    let principal = owner_of(&space);
+    let principal = space.owner();
     let answers =
         DiagnosedIdentity { catalog: &catalog, principal: &principal }.ask(&*backend.operators).await;
     // The events may be newer than the first view.
@@ -68,7 +67,7 @@ fn facts(catalog: &Catalog, space: &SpaceId) -> DeviceFacts {
     connected.retain(|session| !session.is_view());
     let persistent = catalog.persistent_sessions(&filter, &page).items;
     let subscriptions = connected.iter().chain(&persistent).flat_map(|session| session.subscriptions.iter());
-    let name = catalog.name_of(&owner_of(space));
+    let name = catalog.name_of(&space.owner());
     DeviceFacts {
         registry: if name.is_empty() { space.as_str() } else { name }.to_owned(),
         is_disabled: catalog.registry(space.as_str()).is_some_and(|it| it.status == RegistryStatus::Disabled),

@@ -170,10 +170,7 @@ fn repeated(text: String, times: u64, first_at: Timestamp) -> String {
 }
 
 fn moment(at: Option<prost_types::Timestamp>) -> Timestamp {
-    let (seconds, nanoseconds) = at.map_or((0, 0), |at| (at.seconds, at.nanos));
-    let whole = Timestamp::default().plus_seconds(u64::try_from(seconds).unwrap_or_default());
-    let nanoseconds = u64::try_from(nanoseconds).unwrap_or_default();
-    Timestamp::from_nanoseconds(whole.nanoseconds.saturating_add(nanoseconds))
+    Timestamp::from_nanoseconds(at.as_ref().map_or(0, convert::nanoseconds))
 }
 
 /// The finding as the API reports it.

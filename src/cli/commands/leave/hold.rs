@@ -9,11 +9,10 @@ use serde_json::json;
 
 use super::Leave;
 use crate::commands::CommandContext;
+use crate::commands::cluster::CLUSTER;
 use crate::error::CliError;
 use crate::output::value::Value;
 use crate::resource::entries;
-
-const CLUSTER: &str = "rookery.admin.v1.ClusterService";
 
 impl CommandContext {
     /// Returns when the cluster can go on without `node`, or when the command's time is over.

@@ -77,11 +77,8 @@ impl LocalSide {
         };
         let environment = &host.environment;
         let partition = home_of_topic(&message.topic, environment.catalog.read(Catalog::partition_count));
-        let letter = dead_letters::letter(
-            &environment.enveloped(message, &dead_letters::owner_of(&output.space)),
-            &error,
-            true,
-        );
+        let letter =
+            dead_letters::letter(&environment.enveloped(message, &output.space.owner()), &error, true);
         let append = vec![QueueCommand::Append(vec![output.dead_letters()], letter)];
         let is_kept = host.submit(partition, environment.lease.epoch().unwrap_or_default(), append).await;
         is_kept.then(|| health.note_dead(1)).ok_or_else(|| not_now("the node has lost its cluster"))
