@@ -8,9 +8,9 @@ use rookery_engine::clock;
 use rookery_engine::domain::plain_text;
 use serde_json::json;
 
-use super::CommandContext;
 use super::health::{self, nodes};
 use super::leave::Leave;
+use super::{CLUSTER, CommandContext};
 use crate::arguments::Format;
 use crate::arguments::cluster::{ClusterCommand, NodeCommand, OptionalNode};
 use crate::error::CliError;
@@ -21,7 +21,6 @@ use crate::output::{
 };
 use crate::resource::entries;
 
-pub(super) const CLUSTER: &str = "rookery.admin.v1.ClusterService";
 pub(super) const NODE: &str = "rookery.admin.v1.NodeService";
 
 /// How often the progress of a drain is asked for.

@@ -12,8 +12,7 @@ use rookery_engine::store::departure;
 use serde_json::json;
 
 use self::patience::may_pass;
-use super::CommandContext;
-use super::cluster::CLUSTER;
+use super::{CLUSTER, CommandContext};
 use crate::arguments::cluster::Confirmed;
 use crate::error::CliError;
 use crate::kubernetes::{self, PodFate};

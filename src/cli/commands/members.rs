@@ -2,9 +2,8 @@
 
 use serde_json::json;
 
-use super::CommandContext;
-use super::cluster::CLUSTER;
 use super::health::nodes;
+use super::{CLUSTER, CommandContext};
 use crate::arguments::cluster::Confirmed;
 use crate::error::CliError;
 use crate::output::value::Value;

@@ -53,6 +53,8 @@ use rookery_engine::store::Formats;
 use super::arguments::{ClientArguments, Format};
 use super::client::Client;
 
+const CLUSTER: &str = "rookery.admin.v1.ClusterService";
+
 /// What every command works with.
 pub struct CommandContext {
     /// The connection.

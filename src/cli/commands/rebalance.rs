@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use super::CommandContext;
-use super::cluster::{CLUSTER, NODE};
+use super::cluster::NODE;
 use super::health::nodes;
+use super::{CLUSTER, CommandContext};
 use crate::error::CliError;
 use crate::output::table::{Column, NAME};
 use crate::output::value::Value;

@@ -7,11 +7,10 @@ use rookery_engine::domain::plain_text;
 use rookery_engine::domain::timestamp::Timestamp;
 use serde_json::{Number, json};
 
-use super::CommandContext;
-use super::cluster::CLUSTER;
 use super::health::{self, nodes};
 use super::output::OutputFindings;
 use super::warnings::{WarningReport, headline, strict_verdict};
+use super::{CLUSTER, CommandContext};
 use crate::arguments::Format;
 use crate::arguments::presence::StatusArguments;
 use crate::error::CliError;

@@ -6,8 +6,7 @@ use rookery_proto::rookery::admin::v1 as pb;
 use serde_json::json;
 use tonic::Code;
 
-use super::cluster::CLUSTER;
-use super::{CommandContext, health};
+use super::{CLUSTER, CommandContext, health};
 use crate::error::CliError;
 use crate::output::value::Value;
 use crate::output::{counted, note, print_object};
@@ -85,7 +84,10 @@ fn judge(status: &pb::ClusterStatus, allow_no_redundancy: bool) -> Result<u32, S
         obstacles.push("there is no leader".to_owned());
     }
     for node in &status.nodes {
-        let problem = node.problems.iter().find(|it| it.critical || it.kind == "lagging");
+        let problem = node
+            .problems
+            .iter()
+            .find(|it| it.critical || matches!(it.kind.as_str(), "lagging" | "peer_unreachable"));
         obstacles.extend(problem.map(|it| format!("{}: {}", node.name, it.kind.replace('_', " "))));
     }
     let counts = [
@@ -140,6 +142,18 @@ mod tests {
         {
             let status = pb::ClusterStatus { queues: Some(queues), ..status(&["voter"; 3], spare) };
             assert_eq!(judge(&status, true), Err(reason.to_owned()));
+        }
+    }
+
+    #[test]
+    fn a_broken_link_is_waited_for() {
+        // The command blamed the number of replicas, and `--allow-no-redundancy` called the cluster healthy.
+        let mut status = status(&["voter"; 3], 0);
+        status.nodes[2]
+            .problems
+            .push(pb::NodeProblem { kind: "peer_unreachable".to_owned(), ..Default::default() });
+        for allow_no_redundancy in [false, true] {
+            assert!(judge(&status, allow_no_redundancy).unwrap_err().contains("peer unreachable"));
         }
     }
 

@@ -8,8 +8,7 @@ use std::time::Instant;
 use serde_json::json;
 
 use super::Leave;
-use crate::commands::CommandContext;
-use crate::commands::cluster::CLUSTER;
+use crate::commands::{CLUSTER, CommandContext};
 use crate::error::CliError;
 use crate::output::value::Value;
 use crate::resource::entries;
