@@ -55,9 +55,7 @@ impl ResourceUsage {
             ledger.add(folder, &space, catalog.used_by(&space, resource));
         }
         let limit = match resource {
-            SharedResource::Connections => {
-                nodes.iter().map(|(_, node)| node.connections_max).reduce(u64::saturating_add)
-            }
+            SharedResource::Connections => connection_limit(nodes, catalog.epochs().count()),
             _ => catalog.total_and_limit(resource).map(|(_, limit)| limit),
         };
         Self { resource, ledger, limit, density: 1.0, transient_bytes: 0 }
@@ -111,4 +109,28 @@ impl ResourceUsage {
 pub fn known_folders(catalog: &Catalog) -> BTreeSet<&FolderId> {
     let with_quotas = catalog.folder_quotas().map(|(folder, _)| folder);
     catalog.all_spaces().map(|(folder, _)| folder).chain(with_quotas).collect()
+}
+
+/// The sum of the nodes' limits. The catalog also counts the clients of a serving node that has not reported, so such a
+/// node is assumed to have the average limit.
+fn connection_limit(nodes: &[(String, NodeUsage)], serving_nodes: usize) -> Option<u64> {
+    let reported = nodes.iter().map(|(_, node)| node.connections_max).reduce(u64::saturating_add)?;
+    let average = reported / nodes.len() as u64;
+    let silent_nodes = serving_nodes.saturating_sub(nodes.len()) as u64;
+    Some(reported.saturating_add(average.saturating_mul(silent_nodes)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_node_does_not_lower_the_connection_limit() {
+        // During a rolling upgrade, the clients of three nodes were compared with the limit of one.
+        let nodes = [100, 300]
+            .map(|connections_max| (String::new(), NodeUsage { connections_max, ..NodeUsage::default() }));
+        assert_eq!(connection_limit(&nodes, 2), Some(400));
+        assert_eq!(connection_limit(&nodes, 3), Some(600));
+        assert_eq!(connection_limit(&[], 3), None);
+    }
 }

@@ -35,6 +35,12 @@ const USER_COLUMNS: &[Column] = &[
     Column::new("SESSIONS", "persistent_sessions").place(3),
 ];
 
+fn note_silent_nodes(usage: &pb::Usage) {
+    for node in &usage.silent_nodes {
+        note(&format!("note: no response from {node}: the queues that it leads are not counted"));
+    }
+}
+
 impl CommandContext {
     /// Prints the limits, and then who uses what.
     pub async fn usage(&mut self, arguments: &UsageArguments) -> Result<(), CliError> {
@@ -42,9 +48,7 @@ impl CommandContext {
             json!({ "folder_id": arguments.folder.clone().unwrap_or_default(), "limit": arguments.limit });
         let answer = self.client.call(USAGE, "Get", request).await?;
         let usage: pb::Usage = typed(&answer)?;
-        for node in &usage.silent_nodes {
-            note(&format!("note: no response from {node}: the queues that it leads are not counted"));
-        }
+        note_silent_nodes(&usage);
         if let Some(folder) = arguments.folder.as_ref().filter(|_| usage.folders.is_empty()) {
             note(&format!("note: folder {folder} has no registries, brokers or quotas"));
         }
@@ -85,6 +89,7 @@ impl CommandContext {
 
     async fn list_quotas(&mut self) -> Result<(), CliError> {
         let answer = self.client.call(USAGE, "Get", json!({})).await?;
+        note_silent_nodes(&typed(&answer)?);
         let mut rows = Vec::new();
         for folder in entries(&answer, "folders") {
             let quotas = quota_rows(&typed(&folder)?);
