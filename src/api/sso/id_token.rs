@@ -6,7 +6,7 @@ use rookery_engine::domain::claims::Claims;
 use rookery_engine::domain::identity::{Issuer, RoleMapping};
 use rookery_engine::domain::plain_text::is_plain;
 use rookery_engine::domain::token::{FolderGrant, Person, Role};
-use serde_json::Value;
+use rookery_outputs::identity::check_id_token;
 use smol_str::SmolStr;
 
 use super::error::SsoError;
@@ -29,17 +29,7 @@ const ROLES_BY_RANK: [Role; 6] = [
 /// # Errors
 /// The first check that fails.
 pub fn check(claims: &Claims, issuer: &Issuer, client_id: &str, nonce: Option<&str>) -> Result<(), SsoError> {
-    let invalid = |reason: &str| Err(SsoError::IdToken(reason.to_owned()));
-    if claims.audiences().any(|audience| issuer.binding(audience).is_some()) {
-        return invalid("token audience (aud) includes an MQTT audience");
-    }
-    let needs_party = claims.audiences().count() > 1 || claims.get("azp").is_some();
-    if needs_party && claims.text("azp").as_deref() != Some(client_id) {
-        return invalid("token authorized party (azp) is not sso.client_id");
-    }
-    if !claims.get("iat").is_some_and(Value::is_number) {
-        return invalid("token has no issue time (iat)");
-    }
+    check_id_token(claims, issuer, client_id).map_err(|reason| SsoError::IdToken(reason.to_owned()))?;
     if nonce.is_some() && claims.text("nonce").as_deref() != nonce {
         return Err(SsoError::Mismatch("nonce"));
     }

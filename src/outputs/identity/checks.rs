@@ -18,6 +18,7 @@ use rookery_engine::store::fresh_id;
 use rookery_engine::verify::jwt::{InvalidJwt, SignedJwt};
 
 use super::binding;
+use super::id_token::check_id_token;
 use super::issuer::{FetchCause, IssuerClient};
 use super::sources::Identities;
 
@@ -83,12 +84,15 @@ impl Identities {
         }
         client.verify_signature(&token).await.map_err(|error| failed("signature", error))?;
         checks.push(passed("signature", "the token is signed with a key of the issuer"));
-        if let Some(sso) =
-            issuer.sso.as_ref().filter(|sso| token.claims().audiences().eq([sso.client_id.as_str()]))
+        if let Some(sso) = &issuer.sso
+            && token.claims().audiences().any(|audience| audience == sso.client_id)
+            && token.claims().audiences().all(|audience| issuer.binding(audience).is_none())
         {
             token
                 .check_claims(&issuer.endpoint.url, &sso.client_id, clock::now())
                 .map_err(|it| explained(it.into()))?;
+            check_id_token(token.claims(), issuer, &sso.client_id)
+                .map_err(|reason| failed("claims", reason))?;
             return Ok(check_roles(sso, token.claims()));
         }
         let identity = binding::identify(issuer, &token).map_err(explained)?;

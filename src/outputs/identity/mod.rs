@@ -4,7 +4,7 @@
 //! Reading order: `http` makes bounded requests; `discovery` fetches an issuer's keys; `issuer` keeps them current and
 //! verifies tokens; `binding` turns a token into an MQTT identity; `authenticator` calls a service, and `cache` holds
 //! its answers; `statistics` feeds metrics and warnings; `sources` holds one client per issuer and authenticator;
-//! `checks` implements `issuer test` and `authenticator test`.
+//! `id_token` checks the claims of a single sign-on; `checks` implements `issuer test` and `authenticator test`.
 //!
 //! Invariants: each source has its own limits, so a slow one delays only its own clients. No error contains a token, a
 //! password or the body of a response.
@@ -15,6 +15,7 @@ mod cache;
 mod checks;
 mod discovery;
 mod http;
+mod id_token;
 mod issuer;
 mod sources;
 mod statistics;
@@ -23,6 +24,7 @@ pub use authenticator::parse_answer;
 pub use checks::IdentityCheck;
 pub use discovery::parse_discovery;
 pub use http::{ProviderAnswer, ProviderError};
+pub use id_token::check_id_token;
 pub use issuer::{IssuerClient, TokenFailure};
 pub use sources::Identities;
 pub use statistics::SourceStatistics;

@@ -103,6 +103,14 @@ def invalid_id_tokens(stage):
         company.refuses(request_for(token), reason)
     same(company.logins(), [])
     same(company.call("finishBrowser", request_for(signed(aud=[CLIENT_ID, "other"], azp=CLIENT_ID)))[0], 200)
+    # `issuer test` disagreed with the login about these tokens.
+    for token, code, words in [
+        (signed(aud=[CLIENT_ID, "other"], azp=CLIENT_ID), 0, "role"),
+        (signed(azp="other"), 1, "(azp)"),
+        (signed(iat=None), 1, "(iat)"),
+    ]:
+        output = company.node.run("issuer", "test", "company", "--jwt-file", stage.secret(token)["file"], code=code)
+        assert words in output, output
     company.check_secrecy()
 
 
