@@ -65,12 +65,14 @@ impl Messages {
         self.by_space.get(space)?.get(topic)
     }
 
-    /// Returns by how many bytes the table would grow.
+    /// Returns by how many bytes the table would grow. With `limits_only_growth`, a table that exceeds a lowered limit
+    /// still accepts a replacement that is no larger.
     pub(super) fn check_room(
         &self,
         space: &SpaceId,
         message: &StoredMessage,
         limits: &CatalogLimits,
+        limits_only_growth: bool,
     ) -> Result<u64, Rejection> {
         let old = self.get(space, &message.topic);
         // The same topic from the same publisher has the same holder, who has it counted already.
@@ -91,7 +93,7 @@ impl Messages {
         }
         let bytes = self.bytes - old.map_or(0, |old| old.counted_bytes()) + message.counted_bytes();
         let max = limits.permanent_bytes_max;
-        if bytes > max {
+        if bytes > max && (bytes > self.bytes || !limits_only_growth) {
             return Err(Rejection::TooMany { limit: Limit::PermanentBytes, max });
         }
         Ok(bytes.saturating_sub(self.bytes))

@@ -156,7 +156,7 @@ impl Catalog {
         if message.payload.is_empty() {
             self.change_messages(&space, |messages| messages.remove(&space, &message.topic));
         } else {
-            let growth = self.messages.check_room(&space, &message, &self.limits)?;
+            let growth = self.messages.check_room(&space, &message, &self.limits, self.has_format_4())?;
             self.check_share(&space, SharedResource::StoredBytes, growth)?;
             self.change_messages(&space, |messages| messages.insert(&space, message));
         }

@@ -111,6 +111,20 @@ fn the_bytes_of_all_stored_messages_are_limited() {
 }
 
 #[test]
+fn a_lowered_limit_blocks_only_growth_from_format_4_on() {
+    // No device could update its state while the total exceeded the limit.
+    let mut fixture = Fixture::new();
+    fixture.set_permanent("$devices/d1/state", "old").expect("allowed");
+    let limits = CatalogLimits { permanent_bytes_max: 100, ..CatalogLimits::default() };
+    fixture.apply(Command::SetLimits(limits)).expect("allowed");
+    let full = Err(Rejection::TooMany { limit: Limit::PermanentBytes, max: 100 });
+    assert_eq!(fixture.set_permanent("$devices/d1/state", "new"), full, "as nodes of 0.3.0 decide");
+    fixture.catalog.enter_format_4();
+    fixture.set_permanent("$devices/d1/state", "new").expect("the same size");
+    assert_eq!(fixture.set_permanent("$devices/d1/state", "larger"), full);
+}
+
+#[test]
 fn a_selection_says_when_it_is_cut_off() {
     let mut fixture = Fixture::new();
     for topic in ["$devices/d1/state/a", "$devices/d1/state/b", "$devices/d1/state/c"] {
