@@ -122,6 +122,10 @@ impl Scrub {
         self.next_at = now + RECHECK_INTERVAL;
         if !is_damage_or_bad_sector(error) {
             tracing::warn!(%error, "the scrub cannot read a file of the queues");
+            if self.finding.is_none() {
+                // The other files must still be verified. The next pass tries this file again.
+                self.remaining.pop();
+            }
         } else if self.finding.is_none() {
             tracing::error!(%error, "the scrub has found a damaged file of the queues");
             self.finding = Some((error.to_string(), now));
@@ -129,6 +133,25 @@ impl Scrub {
                 // The next checkpoint then makes the damaged segment obsolete.
                 self.log.rotate();
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partitions::simulation::MemoryDisk;
+
+    #[test]
+    fn only_a_damaged_file_is_read_again_in_the_same_pass() {
+        // One file without read permission kept the scrub from all other files.
+        for (error, remaining) in [(io::ErrorKind::PermissionDenied, 1), (io::ErrorKind::InvalidData, 2)] {
+            let (files, tree) = MemoryDisk::default().open();
+            let storage = OpenedStorage::read(files, tree, 4096).unwrap();
+            let mut scrub = Scrub::new(&storage, Arc::default(), Instant::now());
+            scrub.remaining = vec![ScrubTarget::Manifest, ScrubTarget::Table(1)];
+            scrub.finish(Err(error.into()), Instant::now());
+            assert_eq!(scrub.remaining.len(), remaining, "{error}");
         }
     }
 }

@@ -103,7 +103,7 @@ impl Comparison {
         self.has_difference() && self.majority().is_none()
     }
 
-    fn majority(&self) -> Option<&Bytes> {
+    pub(super) fn majority(&self) -> Option<&Bytes> {
         let count = |digest: &Bytes| self.digests.values().filter(|other| *other == digest).count();
         self.digests.values().find(|digest| count(digest) > self.voters.len() / 2)
     }

@@ -127,7 +127,9 @@ impl Verifier {
                     "replica digests differ and none has a majority; no replica is rebuilt"
                 );
             }
-            self.has_conflict = comparison.is_conflict();
+            // A comparison with too few digests does not show that an earlier conflict is over.
+            self.has_conflict =
+                comparison.is_conflict() || self.has_conflict && comparison.majority().is_none();
             while let Some(origin) = self.requests.pop_front_if(|_| !self.is_requested) {
                 let answer = Body::Answer(comparison.outcome().encode_to_vec().into());
                 peers.send(origin.node_id, item(partition, origin.call, answer));

@@ -156,3 +156,16 @@ async fn two_different_replicas_are_kept_until_the_third_is_back() {
     world.start(absent);
     expect_repaired(&mut world, partition, leader).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_incomplete_comparison_does_not_clear_a_conflict() {
+    // A single digest differs from no other, so the node stopped reporting the conflict.
+    let (mut world, partition, [leader, follower, absent]) = with_saved_message().await;
+    world.crash(absent);
+    plant(&world, leader, b"changed");
+    let_time_pass(&mut world).await;
+    world.node(follower).disk.fail_reads(true);
+    assert_eq!(verify(&mut world, partition).await.result, "incomplete");
+    world.step(Duration::from_secs(1)).await;
+    assert_eq!(findings(&world, leader), (0, 1));
+}
