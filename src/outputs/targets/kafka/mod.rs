@@ -14,11 +14,11 @@ mod connection;
 mod records;
 mod wire;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join_all, select_ok};
+use futures::future::{join_all, select_ok, try_join_all};
 use parking_lot::Mutex;
 use rookery_engine::domain::principal::SpaceId;
 use tokio::sync::OnceCell;
@@ -228,13 +228,16 @@ impl OutputTarget for KafkaTarget {
         })
     }
 
-    /// Also connects to a leader: a wrong `advertised.listeners` is a common error.
+    /// Also connects to every leader: a wrong `advertised.listeners` is a common error.
     fn test(&self) -> SendFuture<'_> {
         Box::pin(async move {
             let routes = self.fetch_routes().await?;
-            let (address, _) =
-                routes.brokers.get(&routes.leaders[0]).ok_or_else(|| refusal(LEADER_NOT_AVAILABLE))?;
-            self.connect(address).await.map(drop)
+            let mut connecting = Vec::new();
+            for leader in BTreeSet::from_iter(&routes.leaders) {
+                let (address, _) = routes.brokers.get(leader).ok_or_else(|| refusal(LEADER_NOT_AVAILABLE))?;
+                connecting.push(self.connect(address));
+            }
+            try_join_all(connecting).await.map(drop)
         })
     }
 
