@@ -15,6 +15,7 @@ cases!(mosquitto_conformance in conformance { brief_conditions(mosquitto) });
 
 cases!(refusals in refusals { items_continue, retry_after_holds_all_batches });
 cases!(containment in containment { invalid_answers, records_count_as_memory });
+cases!(kafka_leaders in kafka_leaders { unreachable_leader });
 cases!(connecting in connecting { pinned_certificates, oauth, proxy });
 
 cases!(tables in tables {
@@ -47,11 +48,18 @@ cases!(operating in operating {
     queues_of_sessions,
     mistakes_in_files,
     pause_and_resume,
-    skip,
     dead_letters,
     delete_and_prune,
     full_queue,
     export_and_apply,
+});
+
+cases!(skipping in skipping {
+    during_a_pause,
+    during_a_request,
+    in_doubt_during_a_pause,
+    in_doubt_during_a_request,
+    after_the_last_attempt,
 });
 
 cases!(exactly_once in exactly_once {

@@ -64,10 +64,7 @@ pub(super) async fn deliver(state: Arc<RunnerState>, batch: LaneBatch) {
 
 impl Delivery {
     async fn run(&mut self) -> Result<(), RunnerStopped> {
-        if let Some(doubt) = self.doubt.take_if(|doubt| doubt.retries.skips.has_changed().unwrap_or_default())
-        {
-            self.refuse(self.pending.message_end(0), &doubt.failure);
-        }
+        self.skip_doubt_if_requested();
         loop {
             self.pending.settle().await?;
             if self.pending.len() == 0 {
@@ -78,7 +75,7 @@ impl Delivery {
             if std::mem::replace(&mut self.lanes_version, version) != version && self.pending.drop_moved() {
                 self.parts.clear();
                 self.doubt = None;
-            } else {
+            } else if !self.skip_doubt_if_requested() {
                 self.send_next_part().await?;
             }
         }
@@ -167,6 +164,9 @@ impl Delivery {
 
     /// The first `count` records have failed. They are the start of a part of `part` records.
     async fn fail(&mut self, part: usize, count: usize, failure: SendFailure) -> Result<(), RunnerStopped> {
+        if self.skip_doubt_if_requested() {
+            return Ok(());
+        }
         let is_located = self.state.target.answers_each_record();
         match failure.blame {
             Blame::Target => return self.retry_later(part, &failure).await,
@@ -199,29 +199,45 @@ impl Delivery {
         let bound = self.state.renderer.definition.retry;
         let retries = self.retries.get_or_insert_with(|| SendRetries::new(&self.state.health, RETRY));
         retries.failures += 1;
-        let mut gives_up = bound.is_some_and(|bound| retries.failures > bound.attempts);
-        if !gives_up {
+        let is_exhausted = bound.is_some_and(|bound| retries.failures > bound.attempts);
+        if !is_exhausted {
             retries.trouble.note(failure.clone(), self.pending.message_count(count));
             let delay = bound.map_or_else(|| retries.backoff.next_delay(), |bound| bound.wait);
             let pause = async {
                 sleep(delay).await;
                 self.state.pace.until_resumed().await;
             };
-            let is_skipped = async {
+            // A skip also ends the pause, so either branch may be the first to notice the skip.
+            let pause_or_skip = async {
                 tokio::select! {
-                    biased;
-                    _ = retries.skips.changed() => true,
-                    () = pause => false,
+                    () = retries.until_skipped() => {}
+                    () = pause => {}
                 }
             };
-            gives_up = self.state.unless_stopping(is_skipped).await?;
+            self.state.unless_stopping(pause_or_skip).await?;
         }
-        if gives_up {
+        if retries.is_skipped() {
+            self.skip(count, failure);
+        } else if is_exhausted {
             self.refuse(self.pending.message_end(count - 1), failure);
         } else {
             self.push_part(count);
         }
         Ok(())
+    }
+
+    /// Returns whether an operator has skipped the message in doubt.
+    fn skip_doubt_if_requested(&mut self) -> bool {
+        let Some(doubt) = self.doubt.take_if(|doubt| doubt.retries.is_skipped()) else { return false };
+        self.skip(1, &doubt.failure);
+        true
+    }
+
+    /// Gives up on the messages of the first `count` records, as an operator has requested.
+    fn skip(&mut self, count: usize, failure: &SendFailure) {
+        // A request that was in flight during the skip may have started a new pause.
+        self.state.pace.resume();
+        self.refuse(self.pending.message_end(count - 1), failure);
     }
 
     fn refuse(&mut self, count: usize, failure: &SendFailure) {

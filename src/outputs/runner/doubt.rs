@@ -35,7 +35,7 @@ const PROBE_PAUSE_MAX: Duration = Duration::from_secs(600);
 /// Consecutive failures of the same records. The output is `retrying` until this is dropped.
 pub(super) struct SendRetries {
     pub trouble: Trouble,
-    pub skips: watch::Receiver<()>,
+    skips: watch::Receiver<()>,
     pub backoff: Backoff,
     pub failures: u32,
 }
@@ -43,6 +43,16 @@ pub(super) struct SendRetries {
 impl SendRetries {
     pub fn new(health: &Arc<OutputHealth>, backoff: Backoff) -> Self {
         Self { trouble: Trouble::new(health), skips: health.skips.subscribe(), backoff, failures: 0 }
+    }
+
+    /// Whether an operator has run `output skip` since the first failure.
+    pub fn is_skipped(&self) -> bool {
+        self.skips.has_changed().unwrap_or_default()
+    }
+
+    pub async fn until_skipped(&self) {
+        // Waiting on a clone leaves the change unseen for `is_skipped`.
+        self.skips.clone().changed().await.expect("`trouble` keeps the sender alive");
     }
 }
 

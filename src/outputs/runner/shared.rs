@@ -1,6 +1,7 @@
 //! What a runner and its batches work with.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_engine::domain::output::Output;
@@ -9,13 +10,17 @@ use tokio::sync::{Notify, watch};
 use super::doubt::TargetEvidence;
 use super::lanes::Lanes;
 use super::memory::RecordMemory;
-use crate::health::OutputHealth;
+use crate::failure::SendFailure;
+use crate::health::{OutputHealth, Trouble};
 use crate::host::OutputHost;
 use crate::pace::{Pace, now};
 use crate::record::Renderer;
 use crate::secrets::Secrets;
 use crate::targets::contract::OutputTarget;
 use crate::turns::TurnQueue;
+
+/// A longer pause shows in the status even if no message is failing. Shorter pauses are ordinary throttling.
+const UNREPORTED_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// One revision of an output, in one epoch of this node.
 pub(super) struct RunnerState {
@@ -56,6 +61,10 @@ impl RunnerState {
     pub async fn until_allowed_to_send(&self) -> Result<(), RunnerStopped> {
         let lease = &self.host.environment.lease;
         if *self.is_stopping.borrow() || !lease.is_valid() || now() < self.pace.paused_until() {
+            let trouble = Trouble::new(&self.health);
+            if now() + UNREPORTED_PAUSE_MAX < self.pace.paused_until() {
+                trouble.note(SendFailure::not_ready("send", "the target has asked for a pause"), 0);
+            }
             self.unless_stopping(self.pace.until_resumed()).await?;
             self.unless_stopping(lease.until_valid()).await?;
         }

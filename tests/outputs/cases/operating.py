@@ -108,20 +108,6 @@ def pause_and_resume(stage):
     same(old.requests, [])
 
 
-def skip(stage):
-    # It asks for an hour of rest, so only `skip` can end the wait.
-    stuck = (503, {"retry-after": "3600"}, b"")
-    plant, receiver = Plant(stage), Receiver(stage, lambda request: stuck if b"stuck" in request.body else 200)
-    plant.apply(out=receiver.output())
-    plant.client().publish(*numbered([1, "stuck", 2]))
-    plant.until_status(state="retrying", waiting=2)
-    plant.node.run("output", "skip", "out")
-    plant.until_status(state="ok", waiting=0, dead=1)
-    same(numbers(receiver, 2), [1, 2])
-    same([it.status for it in receiver.requests], [200, 503, 200])
-    assert "503" in plant.dead_letters()[0]["error"]
-
-
 def dead_letters(stage):
     plant, receiver = Plant(stage), Receiver(stage, lambda _: (422, {}, b"no such pump"))
     node = plant.node
