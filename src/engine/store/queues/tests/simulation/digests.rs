@@ -164,8 +164,9 @@ async fn an_incomplete_comparison_does_not_clear_a_conflict() {
     world.crash(absent);
     plant(&world, leader, b"changed");
     let_time_pass(&mut world).await;
-    world.node(follower).disk.fail_reads(true);
+    // A node with a full disk abandons its digest.
+    world.node(follower).process.as_ref().unwrap().port.lock().is_full = true;
+    let_time_pass(&mut world).await;
     assert_eq!(verify(&mut world, partition).await.result, "incomplete");
-    world.step(Duration::from_secs(1)).await;
     assert_eq!(findings(&world, leader), (0, 1));
 }
