@@ -140,16 +140,16 @@ def one_node_deleted(stage):
 
 
 def three_nodes_emptied(stage):
-    run_matrix(stage, cluster(stage), stored.empty)
+    run_matrix(stage, cluster(stage, long_lease=True), stored.empty)
 
 
 def three_nodes_truncated(stage):
-    run_matrix(stage, cluster(stage), stored.truncate)
+    run_matrix(stage, cluster(stage, long_lease=True), stored.truncate)
 
 
 def three_nodes_bit_flipped(stage):
-    run_matrix(stage, cluster(stage), stored.flip_bit)
+    run_matrix(stage, cluster(stage, long_lease=True), stored.flip_bit)
 
 
 def three_nodes_deleted(stage):
-    run_matrix(stage, cluster(stage), stored.delete)
+    run_matrix(stage, cluster(stage, long_lease=True), stored.delete)

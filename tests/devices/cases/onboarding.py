@@ -231,7 +231,7 @@ def quota(stage):
 
 def two_nodes_at_once(stage):
     """One certificate gets in at both. Of two for one name that begin together, one does."""
-    nodes = cluster(stage)
+    nodes = cluster(stage, long_lease=True)
     fleet, ca = factory(stage, nodes[0])
     with ThreadPoolExecutor(2) as threads:
         for number in range(4):

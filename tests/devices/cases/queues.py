@@ -151,7 +151,7 @@ def dropped_stored_values_come_again(stage):
 
 def large_messages_go_to_a_member_that_takes_them(stage):
     """A group dropped what one member found too large, without counting it."""
-    nodes = cluster(stage)
+    nodes = cluster(stage, long_lease=True)
     fleet = QueueFleet(stage, node=nodes[0])
     small = fleet.backend("small", 5, packet_max=500).subscribe(SHARED)
     meter, path = fleet.meter(), fleet.group_path()

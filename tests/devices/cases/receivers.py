@@ -95,7 +95,7 @@ def expiry(stage):
     """Messages never expired while they waited for a clean MQTT 3.1.1 session."""
     stage.environment["ROOKERY_LIMITS__IN_FLIGHT_MESSAGES_MAX"] = "1"
     stage.environment["ROOKERY_LIMITS__REDELIVERY_INTERVAL_S"] = "0"
-    nodes = cluster(stage)
+    nodes = cluster(stage, long_lease=True)
     fleet = Fleet(stage, nodes[0])
 
     def busy(node, version, topic=COMMANDS):

@@ -95,7 +95,7 @@ def reason_strings(stage):
 
 def bursts(stage):
     """A burst overflowed the mailbox of a device that was online and acknowledging."""
-    nodes = cluster(stage)
+    nodes = cluster(stage, long_lease=True)
     fleet = Fleet(stage, nodes[0])
     fleet.change(mailbox="1h")
     device = fleet.listener()

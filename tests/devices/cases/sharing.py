@@ -133,7 +133,7 @@ def who_may_see_and_set(stage):
 
 def three_nodes(stage):
     """A queue quota applies on every node, whichever node leads the partition."""
-    nodes = cluster(stage)
+    nodes = cluster(stage, long_lease=True)
     red, blue = Team(nodes[0], "red"), Team(nodes[0], "blue")
     red.abandon_session(EVENTS, STATE)
     blue.abandon_session("$devices/+/events")

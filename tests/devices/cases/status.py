@@ -74,7 +74,7 @@ def stalls_and_drops(stage):
 
 
 def rejected_subscriptions_across_nodes_and_folders(stage):
-    nodes = cluster(stage)
+    nodes = cluster(stage, long_lease=True)
     fleet = Fleet(stage, nodes[0])
     annex = {"id": "annex", "folder": "elsewhere", "passwords": fleet.registry["passwords"], "log": {"off": True}}
     fleet.node.run("apply", "-f", stage.file("annex.yaml", json.dumps({"registries": [annex]})))

@@ -189,7 +189,7 @@ def documents_are_text_in_grpc(stage):
 
 def concurrent_patches(stage):
     """100 through three nodes keep all keys, while a device that connects again and again ends with the last config."""
-    nodes, count = cluster(stage), 100
+    nodes, count = cluster(stage, long_lease=True), 100
     fleet, seen = Fleet(stage, nodes[0]), []
     fleet.patch({"first": 0})
 

@@ -59,7 +59,7 @@ def check_appearance(browser, name):
 
 
 def through_a_load_balancer(stage):
-    nodes, port = cluster(stage), stage.port()
+    nodes, port = cluster(stage, long_lease=True), stage.port()
     url = f"https://{HOST}:{port}"
     company = Company(stage, nodes, f"{url}/")
     company.provider.set(people=PEOPLE | {"markup-1": {"email": MARKUP, "groups": ["admins"]}})
