@@ -49,7 +49,17 @@ LONGEST_FIRST = (
 
 # Suites whose nodes lose their leases when they are starved. All other work gives way to them, but only a little: on a
 # busy machine a job that is nicer still would never end.
-WITH_LEASES = {"cluster", "damage", "deploy", "devices", "operations", "outputs", "replication", "rookery_cluster-lib"}
+WITH_LEASES = {
+    "cluster",
+    "damage",
+    "deploy",
+    "devices",
+    "operations",
+    "outputs",
+    "outputs_more",
+    "replication",
+    "rookery_cluster-lib",
+}
 # Nor may a browser be starved: a live page would be drawn anew between each look at a button and its click.
 PREFERRED = WITH_LEASES | {"console"}
 NICENESS = 5

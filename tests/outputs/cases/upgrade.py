@@ -1,5 +1,6 @@
 """Outputs in a cluster that still writes format 3, and on the way from release 0.3.0."""
 
+import json
 import os
 
 from nodes import Node, cluster, until_serving, until_whole
@@ -13,7 +14,12 @@ HOLD_FORMAT = "ROOKERY_CLUSTER__HOLD_FORMAT"
 
 
 def until_format_4(node):
-    until(lambda: int(node.json("cluster", "status")["format"]) == 4, "the cluster writes format 4")
+    def writes_format_4():
+        # The command fails briefly while partition leadership moves back to a restarted node.
+        ended = node.attempt("cluster", "status", "--format", "json")
+        return ended.returncode == 0 and json.loads(ended.stdout)["format"] == 4
+
+    until(writes_format_4, "the cluster is healthy and writes format 4")
 
 
 def held_format(stage, database):
