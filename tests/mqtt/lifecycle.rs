@@ -123,7 +123,7 @@ fn idle_connections_are_limited_and_do_not_lock_a_health_probe_out() {
     assert_eq!(ops::get(&node, "/livez").0, 200);
     // Shorter than the timeout of an idle connection, so only the limit can have closed it.
     idle[0].set_read_timeout(Some(WAIT)).expect("it is not zero");
-    assert_eq!(idle[0].read(&mut [0]).expect("the oldest connection is closed"), 0);
+    assert_eq!(idle[0].read_to_end(&mut Vec::new()).expect("the oldest connection is closed"), 0);
 }
 
 /// A node needs no cluster to start, only to serve.

@@ -45,10 +45,15 @@ fn passes(from: &mut TcpStream, to: &mut TcpStream) {
     assert_eq!(&read, b"abc");
 }
 
+/// Why no byte can be read. Unlike `read`, `read_exact` retries after a signal, such as the SIGCHLD of another test.
+fn read_error(stream: &mut TcpStream) -> ErrorKind {
+    stream.read_exact(&mut [0; 1]).unwrap_err().kind()
+}
+
 fn is_silent(stream: &mut TcpStream) {
     stream.set_read_timeout(Some(SILENCE)).unwrap();
-    let error = stream.read(&mut [0; 1]).unwrap_err();
-    assert!(matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut), "{error}");
+    let error = read_error(stream);
+    assert!(matches!(error, ErrorKind::WouldBlock | ErrorKind::TimedOut), "{error}");
     stream.set_read_timeout(Some(WAIT)).unwrap();
 }
 
@@ -79,7 +84,7 @@ fn the_end_of_a_connection_is_held_back_as_well() {
     drop(line.near);
     is_silent(&mut line.far);
     line.proxy.change(|table| table.clear());
-    assert_eq!(line.far.read(&mut [0; 1]).unwrap(), 0);
+    assert_eq!(read_error(&mut line.far), ErrorKind::UnexpectedEof);
 }
 
 #[test]
@@ -102,9 +107,10 @@ fn a_connection_dialled_into_a_cut_hangs_until_it_is_healed() {
 fn refusing_ends_what_is_open_and_what_comes() {
     let mut line = line();
     line.proxy.change(|table| table.pair(0, 1).refuse = true);
-    assert_eq!(line.far.read(&mut [0; 1]).unwrap_or(0), 0);
-    assert_eq!(line.near.read(&mut [0; 1]).unwrap_or(0), 0);
-    assert_eq!(dial(&line.proxy).read(&mut [0; 1]).unwrap_or(0), 0);
+    for stream in [&mut line.far, &mut line.near, &mut dial(&line.proxy)] {
+        let error = read_error(stream);
+        assert!(matches!(error, ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset), "{error}");
+    }
 }
 
 #[test]
