@@ -227,7 +227,7 @@ settings! {
         /// Rate limit for incoming replica transfers. The minimum lets a chunk arrive before its request times out.
         move_bytes_per_second_max: u64 = 50 * 1024 * 1024, 1024 * 1024..=u64::MAX;
         /// How long a busy node collects queued and stored messages for one commit; 0: never wait.
-        commit_interval_ms: u64 = 16, 0..=50;
+        commit_interval_ms: u64 = 17, 0..=50;
         /// The pause between two comparisons of the replicas of a partition; 0: compare only on request.
         verify_interval_s: u64 = 6 * 3600, ANY;
         /// Number of partitions, for tests and benchmarks. Fixed once the first persistent session or output exists.

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The default interval.
-pub const COMMIT_INTERVAL: Duration = Duration::from_millis(16);
+/// The default interval: about the longest that keeps the p99 latency of a shared subscription below 25 ms.
+pub const COMMIT_INTERVAL: Duration = Duration::from_millis(17);
 /// Commands wait only if this many deferrable ones have arrived in the current or the previous [`RATE_WINDOW`].
 const BUSY_COMMANDS: u32 = 10;
 const RATE_WINDOW: Duration = Duration::from_millis(200);
