@@ -27,8 +27,6 @@ use crate::store::{CatalogHandle, Urgency};
 
 /// The maximum number of group messages in flight to one member. Other members cannot take over what a slow one holds.
 const IN_FLIGHT_MAX: usize = 100;
-/// Delivery to a member pauses while the member has this many unwritten bytes.
-const UNWRITTEN_BYTES_MAX: usize = 256 * 1024;
 /// Messages that no member has accepted within this many ticks are returned to the leader.
 const WAIT_TICKS_MAX: u32 = 2;
 
@@ -192,7 +190,7 @@ impl PersistentGroups<'_> {
     /// The number of messages that a member can accept now; `None` if the member has disconnected.
     fn room_for_taken(&mut self, target: LocalSlot) -> Option<usize> {
         let limits = self.shard.window_limits();
-        let unwritten_max = self.shard.plain_limit().min(UNWRITTEN_BYTES_MAX);
+        let unwritten_max = self.shard.queued_delivery_limit();
         let outbox = self.shard.get(target)?;
         let (messages, bytes) = outbox.queued();
         // The session's own queue goes first, because nobody else can take its messages.

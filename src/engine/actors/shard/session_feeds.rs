@@ -26,8 +26,6 @@ use crate::mqtt::qos::PacketIdentifier;
 use crate::store::Urgency;
 use crate::store::queues::Fetch;
 
-/// Delivery of queued messages pauses while a connection has this many unwritten bytes.
-const UNWRITTEN_BYTES_MAX: usize = 256 * 1024;
 const NANOSECONDS_PER_US: u64 = 1000;
 
 /// Delivers the queues of persistent sessions to the connections of a shard.
@@ -116,7 +114,7 @@ impl SessionFeeds<'_> {
     /// [`RetainedTurn::Waits`] until the client has room again; [`RetainedTurn::Over`] until the next page arrives.
     pub fn next_message(mut self, target: LocalSlot) -> Result<NextMessage, RetainedTurn> {
         let limits = self.shard.limits.window;
-        let unwritten_max = self.shard.plain_limit().min(UNWRITTEN_BYTES_MAX);
+        let unwritten_max = self.shard.queued_delivery_limit();
         loop {
             let outbox = self.shard.get(target).ok_or(RetainedTurn::Over)?;
             let in_flight_max = usize::from(limits.in_flight_messages_max.min(outbox.receive_maximum));

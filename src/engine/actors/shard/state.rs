@@ -270,6 +270,12 @@ impl ShardState {
         self.limits.plain_bytes_max + 2 * self.limits.window.bytes_max
     }
 
+    /// Delivery from a queue pauses while the connection has this many unwritten bytes.
+    pub(super) fn queued_delivery_limit(&self) -> usize {
+        const UNWRITTEN_BYTES_MAX: usize = 256 * 1024;
+        self.plain_limit().min(UNWRITTEN_BYTES_MAX)
+    }
+
     pub(super) fn plain_limit(&self) -> usize {
         if self.bytes > self.limits.shard_bytes_max {
             self.limits.overloaded_bytes_max
