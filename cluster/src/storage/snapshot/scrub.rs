@@ -37,7 +37,7 @@ fn is_newest_damaged(snapshots: &SnapshotStore) -> bool {
     }
     match snapshots.verify(&path) {
         Err(error) if snapshots.current_path().as_ref() == Some(&path) => {
-            tracing::error!(path = %path.display(), %error, "the catalog's snapshot is damaged; writing a new one");
+            tracing::error!(path = %path.display(), %error, "the catalog's snapshot failed verification; writing a new one");
             true
         }
         _ => false,
