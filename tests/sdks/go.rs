@@ -14,8 +14,8 @@ fn program() -> &'static PathBuf {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     PROGRAM.get_or_init(|| {
         let program = built("go").join("scenarios");
-        let mut build = Command::new("nice");
-        build.args(["go", "build", "-buildvcs=false"]).args(FLAGS).arg("-o").arg(&program);
+        let mut build = Command::new("go");
+        build.args(["build", "-buildvcs=false"]).args(FLAGS).arg("-o").arg(&program);
         succeed(build.current_dir(sources("go")), "", "golang-go");
         program
     })
