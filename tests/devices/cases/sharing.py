@@ -161,3 +161,4 @@ def three_nodes(stage):
 
     nodes[2].stop()
     same(red.api.get("usage")["silentNodes"], ["n3"])
+    assert "no response from n3" in nodes[0].run("quota", "list")
