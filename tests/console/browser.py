@@ -34,6 +34,15 @@ MIGHT_BE_NAMED = VISIBLE + """.filter((each) => {
   return squeezed(texts.join('')).includes(squeezed(arguments[1]));
 })"""
 
+# GET requests hang until `resumeReads` is called.
+STALL_READS = """
+const original = window.fetch;
+const resumed = new Promise((resolve) => { window.resumeReads = resolve; });
+window.fetch = async (url, options) => {
+  if (options?.method === 'GET') await resumed;
+  return original(url, options);
+};"""
+
 
 class Browser:
     """Ends with its `with`."""
@@ -131,6 +140,16 @@ class Browser:
     def arrived(self):
         ready = "return Boolean(document.querySelector('main h1') && !document.querySelector('main[aria-busy]'))"
         self.wait(lambda: self.script(ready), "page")
+
+    def stall_reads(self):
+        """Simulates a slow server until `leave`."""
+        self.script(STALL_READS)
+
+    def leave(self):
+        """Navigates away, which cancels the stalled requests."""
+        self.open("nothing")
+        self.heading("Page not found")
+        self.script("resumeReads()")
 
     def sign_in(self, token):
         self.driver.get(self.url)

@@ -72,7 +72,7 @@ def first_message():
         browser.open("audit")
         # The audit log said "create", and not what.
         browser.says("create token")
-        assert not browser.complaints()
+        assert not (logged := browser.complaints()), logged
 
 
 def hostile_names():
@@ -98,7 +98,7 @@ def hostile_names():
             if place in places:
                 browser.says(HOSTILE)
             assert not browser.script("return window.ran || document.querySelector('img[src=x]')"), place
-        assert not browser.complaints()
+        assert not (logged := browser.complaints()), logged
 
 
 def revoked_token():
@@ -162,7 +162,7 @@ def by_keyboard():
         tab_to("Create device")
         focused().send_keys(Keys.ENTER)
         browser.says("by-hand is ready")
-        assert not browser.complaints()
+        assert not (logged := browser.complaints()), logged
     found = call("GET", f"/iot-devices/v1/devices?registryId={registry['id']}")["devices"]
     assert "by-hand" in [device["name"] for device in found]
 
@@ -221,7 +221,7 @@ def long_list():
         browser.driver.back()
         browser.heading("Devices")
         browser.says("10 devices")
-        assert not browser.complaints()
+        assert not (logged := browser.complaints()), logged
 
 
 def refused_client():
@@ -257,7 +257,7 @@ def refused_client():
             browser.says("Waiting for the first message from esp-7712")
             subprocess.run(publish, check=True)
             browser.says("esp-7712 has sent its first message.")
-            assert not browser.complaints()
+            assert not (logged := browser.complaints()), logged
 
 
 def live_messages():
@@ -287,7 +287,7 @@ def live_messages():
         browser.write("Payload", "<b>open</b>")
         browser.named("dialog button", "Publish").click()
         browser.wait(lambda: any("<b>open</b>" in each.text for each in browser.visible(".feed summary")), "message")
-        assert not browser.complaints()
+        assert not (logged := browser.complaints()), logged
 
 
 def edits_and_commands():
@@ -374,7 +374,7 @@ def contractor():
         browser.says("plant-7")
         browser.press("Sessions")
         browser.says("No connected clients")
-        assert not browser.complaints()
+        assert not (logged := browser.complaints()), logged
 
 
 def viewer():
@@ -390,7 +390,7 @@ def viewer():
             # In a list, which is never empty: a page that is drawn anew meanwhile is read again.
             [offered] = browser.wait(lambda: [{each.text for each in browser.visible("main button")}], "buttons")
             assert not offered & {"New device", "Edit", "Delete"}, offered
-        assert not browser.complaints()
+        assert not (logged := browser.complaints()), logged
 
 
 def mqttjs():
@@ -449,8 +449,11 @@ def sleeping_device():
         assert browser.wait(lambda: browser.visible("dialog pre"), "payload")[0].text == HOSTILE + "!"
         browser.press("Remove message")
         browser.says("Remove this message?")
+        # Leaving cancels the refresh that follows the removal, which must not be reported as an error.
+        browser.stall_reads()
         browser.click("dialog .danger")
         browser.wait(lambda: len(browser.visible("dialog summary")) == 1, "one message")
+        browser.leave()
         browser.open("sessions?view=offline")
         browser.press("Totals")
         browser.says("Dropped: queue full")
@@ -469,7 +472,8 @@ def sleeping_device():
         browser.says("Delete this session?")
         browser.press("Delete session")
         browser.says("No offline sessions")
-        assert browser.script("return window.ran") is None and not browser.complaints()
+        assert browser.script("return window.ran") is None
+        assert not (logged := browser.complaints()), logged
     assert not call("GET", offline)["sessions"]
 
 
@@ -528,7 +532,8 @@ def group_of_workers():
             browser.press(action)
             browser.wait(lambda: not browser.visible("dialog"), "end of the dialog")
         browser.wait(lambda: listed()["members"] == 1 and listed()["queue"]["messages"] == 0, "empty queue")
-        assert browser.script("return window.ran") is None and not browser.complaints()
+        assert browser.script("return window.ran") is None
+        assert not (logged := browser.complaints()), logged
         browser.press("Delete session")
         browser.says("Delete this session?")
         browser.press("Delete session")
@@ -675,7 +680,8 @@ def output_to_a_hook():
         browser.press("Pause")
         browser.says("paused")
         assert browser.driver.switch_to.active_element.text == "Resume"
-        assert browser.script("return window.ran") is None and not browser.complaints()
+        assert browser.script("return window.ran") is None
+        assert not (logged := browser.complaints()), logged
 
         # A message that comes while the question is open is not lost without another one.
         browser.press("Delete")

@@ -155,7 +155,7 @@ def life_of_a_device():
         submit(browser, "Disable")
         browser.named("button", "Enable")
         assert device("pub", "events", "-m", "1").returncode != 0
-        assert not browser.complaints()
+        assert not (logged := browser.complaints()), logged
 
 
 def many_devices():
@@ -294,7 +294,7 @@ def charts_and_trees():
         browser.says("было 20.5 (+1.5)")
         browser.says("t: 22")
         looks_right(browser)
-        assert not browser.complaints()
+        assert not (logged := browser.complaints()), logged
 
 
 def custom_topics():

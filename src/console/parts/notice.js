@@ -3,8 +3,9 @@
 import { make } from '../dom.js';
 import { t } from '../i18n.js';
 
-/** An error with what to do about it. */
+/** An error with what to do about it. Empty for a request that was canceled because the user navigated away. */
 export function failure(error) {
+  if (error.name === 'AbortError') return '';
   if (!(error instanceof Error) || error.status === undefined) console.error(error);
   const advice = {
     0: 'error.advice_unreachable',

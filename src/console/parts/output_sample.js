@@ -75,7 +75,7 @@ export function outputSample(source, preview, signal) {
       fill(status);
       if (message) use(message);
     } catch (error) {
-      fill(status, error.name !== 'AbortError' && failure(error));
+      fill(status, failure(error));
     } finally {
       capturing.abort();
       capturing = undefined;

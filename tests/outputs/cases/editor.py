@@ -141,7 +141,7 @@ def edit_on_a_phone_in_russian(stage):
     plant.node.run("output", "resume", "out")
     request = until(lambda: receiver.requests, "a request")[0]
     same((request.json(), request.headers["authorization"], request.headers["x-key"]), ({"n": 200}, "hush", "quiet"))
-    assert not browser.complaints()
+    assert not (logged := browser.complaints()), logged
 
 
 def saving_changes_nothing_by_itself(stage):
