@@ -1,4 +1,4 @@
-"""45,000 connected devices on three nodes, and a right of all of them that goes and comes back."""
+"""50,000 connected devices on five nodes, and a right of all of them that goes and comes back."""
 
 import asyncio
 import base64
@@ -10,8 +10,8 @@ from client import Client
 from nodes import PASSWORDS, started
 from rolling import PASSWORD
 
-# With a limit of 20,000 open files, one registry's fair share is about 15,900 connections per node.
-DEVICES, NODES, WITNESSES = 45_000, 3, 30
+# Three nodes are too few with a limit of 20,000 open files: a registry's fair share is then 15,900 connections per node.
+DEVICES, NODES, WITNESSES = 50_000, 5, 30
 ROUNDS, ROUND_S = 10, 3
 STAYS = {"publish": ["dt/{name}/#"], "subscribe": ["cmd/{name}/#"]}
 GOES = {"subscribe": ["update/{name}/#"]}
