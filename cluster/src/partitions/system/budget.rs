@@ -7,9 +7,10 @@ use std::io;
 use std::panic::RefUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
+use parking_lot::Mutex;
 
 use crate::interface::disk_space::{DiskProbe, DiskSpace};
 use crate::partitions::storage_metrics::StorageMetrics;
@@ -35,7 +36,26 @@ pub(super) struct SpaceBudget {
     path: PathBuf,
     probe: Arc<dyn DiskProbe>,
     reserve_bytes: u64,
+    output: Arc<CompactionOutput>,
     pub(super) metrics: Arc<StorageMetrics>,
+}
+
+/// The files that the running compaction has written.
+#[derive(Default)]
+struct CompactionOutput {
+    measure: Mutex<Option<Box<dyn Fn() -> u64 + Send>>>,
+    /// The last result of `measure`. Only the compaction's thread measures, because that can wait for the disk.
+    bytes: AtomicU64,
+}
+
+/// Ends the tracking of a compaction's output when dropped.
+pub(super) struct OutputGuard<'a>(&'a CompactionOutput);
+
+impl Drop for OutputGuard<'_> {
+    fn drop(&mut self) {
+        *self.0.measure.lock() = None;
+        self.0.bytes.store(0, Ordering::Relaxed);
+    }
 }
 
 // A probe only measures, so a panic leaves no broken state behind.
@@ -48,7 +68,7 @@ impl SpaceBudget {
         reserve_bytes: u64,
         metrics: Arc<StorageMetrics>,
     ) -> SpaceBudget {
-        SpaceBudget { path: path.to_owned(), probe, reserve_bytes, metrics }
+        SpaceBudget { path: path.to_owned(), probe, reserve_bytes, output: Arc::default(), metrics }
     }
 
     fn measure(&self) -> Option<DiskSpace> {
@@ -57,10 +77,30 @@ impl SpaceBudget {
 
     /// The space for new messages. It shrinks while compaction lags, so that the next compaction still fits.
     pub(super) fn space_for_messages(&self) -> Option<DiskSpace> {
+        let unwritten_bytes = self.unwritten_bytes();
         let space = self.measure()?;
-        let free_bytes =
-            space.free_bytes.saturating_sub(self.metrics.uncompacted_bytes.load(Ordering::Relaxed));
-        Some(DiskSpace { free_bytes, ..space })
+        Some(DiskSpace { free_bytes: space.free_bytes.saturating_sub(unwritten_bytes), ..space })
+    }
+
+    /// What compaction has yet to write. Its output so far is already missing from the free space.
+    fn unwritten_bytes(&self) -> u64 {
+        let written_bytes = self.output.bytes.load(Ordering::Relaxed);
+        self.metrics.uncompacted_bytes.load(Ordering::Relaxed).saturating_sub(written_bytes)
+    }
+
+    /// Tracks the compaction that starts next. `measure` returns the size of its output on disk.
+    pub(super) fn track_output(&self, measure: impl Fn() -> u64 + Send + 'static) -> OutputGuard<'_> {
+        *self.output.measure.lock() = Some(Box::new(measure));
+        OutputGuard(&self.output)
+    }
+
+    /// Stops measuring once the result makes no difference, because a major compaction can write thousands of files.
+    fn measure_output(&self) {
+        if self.unwritten_bytes() > 0
+            && let Some(measure) = &*self.output.measure.lock()
+        {
+            self.output.bytes.store(measure(), Ordering::Relaxed);
+        }
     }
 
     pub(super) fn set_uncompacted_bytes(&self, bytes: u64) {
@@ -105,6 +145,7 @@ impl CompactionFilter for SpaceCheck {
     fn filter_item(&mut self, item: ItemAccessor<'_>, _context: &Context) -> lsm_tree::Result<Verdict> {
         self.unchecked_bytes += (item.key().len() + item.value()?.len()) as u64;
         if self.unchecked_bytes > UNCHECKED_BYTES {
+            self.budget.measure_output();
             if self.budget.room_bytes() < self.unchecked_bytes {
                 return Err(io::Error::other(OutOfRoom).into());
             }

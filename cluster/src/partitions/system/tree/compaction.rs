@@ -4,13 +4,15 @@
 //! counted, and reclaimed by a major compaction if a second copy of the live data fits. Otherwise the tree is rewritten
 //! one table at a time. A compaction without room is postponed, and never fails the storage.
 
+use std::collections::HashSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::{fs, io};
 
 use lsm_tree::compaction::Leveled;
 use lsm_tree::file::TABLES_FOLDER;
-use lsm_tree::{AbstractTree as _, InternalValue, KeyRange, Table};
+use lsm_tree::{AbstractTree as _, AnyTree, InternalValue, KeyRange, Table};
 
 use super::LsmTree;
 use super::live_items::{self, TableUsage};
@@ -67,6 +69,16 @@ pub(super) fn with_low_priority<T: Send>(work: impl FnOnce() -> T + Send) -> io:
         })?;
         thread.join().map_err(|_panic| io::Error::other("a compaction has panicked"))
     })
+}
+
+/// The files of the tables from `first` on that the manifest does not list.
+fn unlisted_tables(tree: &AnyTree, first: u64) -> impl Iterator<Item = PathBuf> {
+    let folder = tree.tree_config().path.join(TABLES_FOLDER);
+    let listed: HashSet<u64> =
+        tree.current_version().iter_tables().map(Table::id).filter(|id| *id >= first).collect();
+    (first..tree.next_table_id())
+        .filter(move |id| !listed.contains(id))
+        .map(move |id| folder.join(id.to_string()))
 }
 
 impl LsmTree {
@@ -227,8 +239,13 @@ impl LsmTree {
 
     /// Runs one compaction, and deletes the files that it has replaced or abandoned.
     fn step(&self, compaction: impl FnOnce() -> lsm_tree::Result<()>) -> lsm_tree::Result<StepOutcome> {
-        let replaced = self.tree.current_version();
         let first_new_table = self.tree.next_table_id();
+        let tree = self.tree.clone();
+        // Dropped after `replaced`: the data is on disk twice until the replaced files are deleted.
+        let _tracking = self.budget.track_output(move || {
+            unlisted_tables(&tree, first_new_table).flat_map(fs::metadata).map(|file| file.len()).sum()
+        });
+        let replaced = self.tree.current_version();
         match compaction() {
             Err(lsm_tree::Error::Io(error))
                 if error.get_ref().is_some_and(|cause| cause.is::<OutOfRoom>()) =>
@@ -249,9 +266,8 @@ impl LsmTree {
     fn remove_abandoned_tables(&self, first: u64) -> io::Result<()> {
         // A running flush has a table that the manifest does not list yet.
         let _no_flush = self.tree.get_flush_lock();
-        let listed = self.tables();
-        for id in (first..self.tree.next_table_id()).filter(|id| !listed.contains(id)) {
-            match fs::remove_file(self.path.join(TABLES_FOLDER).join(id.to_string())) {
+        for path in unlisted_tables(&self.tree, first) {
+            match fs::remove_file(path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }

@@ -1,7 +1,8 @@
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::{fs, io};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+use std::{fs, io, thread};
 
 use bytes::Bytes;
 use lsm_tree::AbstractTree as _;
@@ -318,4 +319,62 @@ fn damage_that_a_read_has_found_fails_the_storage() {
     tree.check().unwrap();
     assert_names_damaged_file(&tree.get(&key(4)).unwrap_err(), &path);
     assert_names_damaged_file(&tree.check().unwrap_err(), &path);
+}
+
+/// Stops a compaction whenever it measures the disk, until the test drops the sender that it receives.
+struct PausingDisk {
+    disk: Arc<TestDisk>,
+    pauses: mpsc::Sender<mpsc::Sender<()>>,
+}
+
+impl DiskProbe for PausingDisk {
+    fn measure(&self, path: &Path) -> io::Result<DiskSpace> {
+        if thread::current().name() == Some("compaction") {
+            let (resume, resumed) = mpsc::channel();
+            self.pauses.send(resume).unwrap();
+            resumed.recv().unwrap_err();
+        }
+        self.disk.measure(path)
+    }
+}
+
+/// The output was counted both as reserved and as used, so a large compaction made the node refuse all messages.
+#[test]
+fn a_running_compaction_does_not_change_the_space_for_messages() {
+    for compressible_bytes in [0, 32 * 1024] {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = TestDisk::new(200 * MIB);
+        let (pauses, paused) = mpsc::channel();
+        let probe = Arc::new(PausingDisk { disk: disk.clone(), pauses });
+        let budget = SpaceBudget::new(directory.path(), probe, RESERVE_BYTES, Arc::default());
+        let tree = LsmTree::open(directory.path(), budget.clone()).unwrap();
+        let padded = |number| Bytes::from([value(number).to_vec(), vec![0; compressible_bytes]].concat());
+        for run in 0..4 {
+            let numbers = (run..8 * VALUES_PER_MIB).step_by(4);
+            tree.write(numbers.map(|number| (key(number), Some(padded(number)))).collect());
+            tree.flush().unwrap();
+        }
+        let space = || budget.space_for_messages().unwrap().free_bytes;
+        let before = space();
+        let tables = tree.tables();
+
+        let mut during = Vec::new();
+        thread::scope(|scope| {
+            let compaction = scope.spawn(|| tree.compact(0).unwrap());
+            while !compaction.is_finished() {
+                if let Ok(_resume) = paused.recv_timeout(Duration::from_millis(10))
+                    && tree.tables() == tables
+                {
+                    during.push(space());
+                }
+            }
+        });
+        assert!(disk.least_free_bytes.load(Ordering::Relaxed) < 186 * MIB, "the data was on disk twice");
+        assert!(during.len() > 10);
+        assert!(during.iter().all(|bytes| bytes.abs_diff(before) < MIB), "{before}, then {during:?}");
+
+        let after = space();
+        write(&tree, 0..2 * VALUES_PER_MIB);
+        assert!(after - space() >= 4 * MIB, "space is reserved for the next compaction");
+    }
 }
