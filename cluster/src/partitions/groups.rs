@@ -26,7 +26,7 @@ use super::owner::{RequestOrigin, node_of};
 use super::peers::item;
 use super::storage::OpenedStorage;
 use super::survivor::Survivor;
-use super::verify::VerifyBudget;
+use super::verify::{DigestThrottle, VerifyBudget};
 use crate::consensus::assumptions::NOBODY;
 use crate::entries::convert;
 use crate::interface::health::SyncTimer;
@@ -77,6 +77,7 @@ pub(super) struct Groups {
     intake: PieceIntake,
     exports: Exports,
     verify: VerifyOptions,
+    digest_throttle: DigestThrottle,
 }
 
 impl Groups {
@@ -111,6 +112,7 @@ impl Groups {
             intake: PieceIntake::new(options.move_bytes_per_second, host.peers.now),
             exports: Exports::default(),
             verify: options.verify.clone(),
+            digest_throttle: DigestThrottle::default(),
         }
     }
 
@@ -414,7 +416,8 @@ impl Groups {
 
     fn tick_verifiers(&mut self, host: &mut HostContext) {
         let is_computing = self.groups.values().any(|group| group.verifier.is_computing());
-        let mut budget = VerifyBudget::new(&self.verify, &self.jobs.token, is_computing);
+        let mut budget =
+            VerifyBudget::new(&self.verify, &self.jobs.token, &mut self.digest_throttle, is_computing);
         for group in self.groups.values_mut() {
             group.has_diverged |= group.verifier.tick(&group.core, host, &mut budget);
             if let Some(leadership) = group.leadership.as_mut().filter(|it| it.is_announced) {

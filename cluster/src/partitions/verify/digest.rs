@@ -2,21 +2,45 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::time::Instant;
 
 use crate::partitions::environment::PartitionEnvironment;
 use crate::partitions::owner::DigestScan;
 
 /// The first slice is read on the partitions' thread, so that a nearly empty partition needs no background job.
 const FIRST_SLICE_BYTES: usize = 32 * 1024;
-/// A node reads one slice per tick, which limits digests to 20 MiB/s.
+/// A node reads at most one slice per tick, which limits digests to 20 MiB/s.
 const SLICE_BYTES: usize = 2 << 20;
+/// The pause after a slice, as a multiple of the time that the slice took.
+const PAUSE_FACTOR: u32 = 20;
+/// A digest must finish on a busy node too, because its scan keeps replaced files on disk.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Paces the digests of one node. They follow every restart and move, just when clients fetch their backlogs. A slice
+/// that has to wait for a core or for the disk takes longer, so digests slow down while the node is busy.
+#[derive(Default)]
+pub(in crate::partitions) struct DigestThrottle {
+    paused_until: Option<Instant>,
+}
+
+impl DigestThrottle {
+    fn record_slice(&mut self, duration: Duration, now: Instant) {
+        let pause = (duration * PAUSE_FACTOR).min(PAUSE_MAX);
+        self.paused_until = self.paused_until.max(Some(now + pause));
+    }
+
+    pub(super) fn allows_slice(&self, now: Instant) -> bool {
+        self.paused_until.is_none_or(|until| now >= until)
+    }
+}
 
 pub(super) enum DigestProgress {
     Paused(Box<dyn DigestScan>),
-    Reading(oneshot::Receiver<DigestProgress>),
+    Reading(oneshot::Receiver<(DigestProgress, Duration)>),
     Done(Bytes),
     Abandoned,
 }
@@ -49,10 +73,13 @@ impl DigestProgress {
     }
 
     /// Collects the result of a finished slice.
-    pub(super) fn poll(&mut self, partition: u16) {
+    pub(super) fn poll(&mut self, partition: u16, throttle: &mut DigestThrottle, now: Instant) {
         let Self::Reading(result) = self else { return };
         match result.try_recv() {
-            Ok(progress) => *self = progress,
+            Ok((progress, duration)) => {
+                throttle.record_slice(duration, now);
+                *self = progress;
+            }
             Err(TryRecvError::Empty) => {}
             Err(TryRecvError::Closed) => {
                 *self = Self::abandon(partition, &io::Error::other("the job panicked"))
@@ -67,12 +94,39 @@ impl DigestProgress {
                 let (sender, result) = oneshot::channel();
                 let token = Arc::clone(token);
                 environment.run(Box::new(move || {
-                    drop(sender.send(Self::read(partition, scan, SLICE_BYTES)));
+                    let started_at = Instant::now();
+                    let progress = Self::read(partition, scan, SLICE_BYTES);
+                    drop(sender.send((progress, started_at.elapsed())));
                     drop(token);
                 }));
                 Self::Reading(result)
             }
             other => other,
         };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn finish_slice(throttle: &mut DigestThrottle, duration_ms: u64, now: Instant) {
+        let (sender, result) = oneshot::channel();
+        drop(sender.send((DigestProgress::Done(Bytes::new()), Duration::from_millis(duration_ms))));
+        DigestProgress::Reading(result).poll(0, throttle, now);
+    }
+
+    #[test]
+    fn the_pause_grows_with_the_duration_of_a_slice_up_to_a_limit() {
+        for (duration_ms, pause_ms) in [(5, 100), (30, 600), (60_000, 1000)] {
+            let now = Instant::now();
+            let mut throttle = DigestThrottle::default();
+            assert!(throttle.allows_slice(now));
+            finish_slice(&mut throttle, duration_ms, now);
+            // A quick slice of another partition does not shorten the pause.
+            finish_slice(&mut throttle, 1, now);
+            assert!(!throttle.allows_slice(now + Duration::from_millis(pause_ms - 1)));
+            assert!(throttle.allows_slice(now + Duration::from_millis(pause_ms)));
+        }
     }
 }

@@ -11,4 +11,5 @@ mod comparison;
 mod digest;
 mod verifier;
 
+pub(super) use digest::DigestThrottle;
 pub(super) use verifier::{Verifier, VerifyBudget};

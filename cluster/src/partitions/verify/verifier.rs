@@ -12,7 +12,7 @@ use rookery_proto::rookery::cluster::v1::{DigestReport, VerifyRequest};
 use tokio::time::Instant;
 
 use super::comparison::{Comparison, REBUILD_DELAY};
-use super::digest::DigestProgress;
+use super::digest::{DigestProgress, DigestThrottle};
 use crate::partitions::core::{HostContext, ReplicaCore};
 use crate::partitions::leadership::Leadership;
 use crate::partitions::options::VerifyOptions;
@@ -28,6 +28,7 @@ const REQUESTS_MAX: usize = 16;
 pub(in crate::partitions) struct VerifyBudget<'a> {
     options: &'a VerifyOptions,
     job_token: &'a Arc<()>,
+    throttle: &'a mut DigestThrottle,
     may_read: bool,
     /// An open scan keeps replaced files on disk, so a node starts no comparison while it computes a digest.
     may_start: bool,
@@ -37,9 +38,16 @@ impl<'a> VerifyBudget<'a> {
     pub(in crate::partitions) fn new(
         options: &'a VerifyOptions,
         job_token: &'a Arc<()>,
+        throttle: &'a mut DigestThrottle,
         is_computing: bool,
     ) -> Self {
-        Self { options, job_token, may_read: true, may_start: !is_computing && (options.is_supported)() }
+        Self {
+            options,
+            job_token,
+            throttle,
+            may_read: true,
+            may_start: !is_computing && (options.is_supported)(),
+        }
     }
 }
 
@@ -107,12 +115,12 @@ impl Verifier {
         let metrics = &budget.options.metrics;
         let peers = &mut host.peers;
 
-        comparison.own.poll(partition);
+        comparison.own.poll(partition, budget.throttle, peers.now);
         if comparison.own.is_running() {
             if peers.is_full(peers.own_id) {
                 // The scan would keep compactions from freeing space.
                 comparison.own = DigestProgress::abandon(partition, &io::ErrorKind::StorageFull.into());
-            } else if std::mem::take(&mut budget.may_read) {
+            } else if budget.throttle.allows_slice(peers.now) && std::mem::take(&mut budget.may_read) {
                 comparison.own.resume(partition, &*peers.environment, budget.job_token);
             }
         }
