@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -175,14 +176,30 @@ impl Listeners {
     }
 }
 
-/// A port of the loopback address that is free now.
+/// A free loopback port above Linux's ephemeral range, where the kernel cannot assign it to another socket.
 pub(super) fn free_port() -> anyhow::Result<SocketAddr> {
-    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?)
+    const FIRST: u32 = 61_000;
+    const COUNT: u32 = 4_500;
+    static TRIED: AtomicU32 = AtomicU32::new(0);
+    for _ in 0..COUNT {
+        let port = FIRST + (std::process::id() + TRIED.fetch_add(1, Ordering::Relaxed)) % COUNT;
+        if let Ok(listener) = TcpListener::bind((Ipv4Addr::LOCALHOST, u16::try_from(port)?)) {
+            return Ok(listener.local_addr()?);
+        }
+    }
+    anyhow::bail!("none of the {COUNT} loopback ports from {FIRST} on is free")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn free_ports_are_distinct_and_not_ephemeral() {
+        let ports: std::collections::BTreeSet<_> = (0..100).map(|_| free_port().unwrap().port()).collect();
+        assert_eq!(ports.len(), 100);
+        assert!(ports.iter().all(|port| *port > 60_999), "{ports:?}");
+    }
 
     #[test]
     fn the_addresses_are_read_when_all_are_bound() {
