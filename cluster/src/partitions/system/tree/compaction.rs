@@ -10,12 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::{fs, io};
 
-use lsm_tree::compaction::Leveled;
 use lsm_tree::file::TABLES_FOLDER;
 use lsm_tree::{AbstractTree as _, AnyTree, InternalValue, KeyRange, Table};
 
-use super::LsmTree;
 use super::live_items::{self, TableUsage};
+use super::{LsmTree, levels};
 use crate::partitions::environment::Tree as _;
 use crate::partitions::records;
 use crate::partitions::system::budget::{OutOfRoom, UNCHECKED_BYTES};
@@ -151,7 +150,7 @@ impl LsmTree {
             return Ok(());
         }
         progress.leveled_lacked = None;
-        let strategy = Arc::new(Leveled::default().with_table_target_size(self.budget.table_bytes()));
+        let strategy = Arc::new(levels::strategy(self.budget.table_bytes()));
         for _ in 0..LEVELED_STEPS_MAX {
             let outcome = self.step(|| self.tree.compact(strategy.clone(), self.watermark()))?;
             if outcome == StepOutcome::OutOfRoom {

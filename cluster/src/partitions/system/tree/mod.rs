@@ -5,6 +5,7 @@
 
 mod compaction;
 mod errors;
+mod levels;
 mod live_items;
 mod readable;
 #[cfg(test)]
@@ -121,13 +122,9 @@ impl LsmTree {
         self.tree.get_version_history_lock().maintenance(&self.path, watermark)
     }
 
-    /// The flushed tables, and the level that they are merged into. The last level is that target only while it is
-    /// small.
     fn next_compaction_bytes(&self) -> u64 {
-        let version = self.tree.current_version();
-        let mut sizes = version.iter_levels().take(version.level_count() - 1).map(|level| level.size());
-        let flushed_bytes = sizes.next().unwrap_or(0);
-        flushed_bytes + sizes.find(|bytes| *bytes > 0).unwrap_or(0)
+        let sizes: Vec<u64> = self.tree.current_version().iter_levels().map(|level| level.size()).collect();
+        levels::next_compaction_bytes(&sizes, self.budget.table_bytes())
     }
 
     fn can_add_run(&self) -> bool {
