@@ -24,6 +24,8 @@ pub struct QueueAllowance {
     has_competitors: AtomicBool,
     /// What this node has queued for the space in the current interval. Stays 0 without competitors.
     added_bytes: AtomicU64,
+    /// The same for the previous interval, whose last messages may not have reached the disk yet.
+    previous_bytes: AtomicU64,
 }
 
 impl QueueAllowance {
@@ -41,7 +43,7 @@ impl QueueAllowance {
     /// Starts the interval until the next measurement.
     pub fn begin_interval(&self, has_competitors: bool) {
         self.has_competitors.store(has_competitors, Ordering::Relaxed);
-        self.added_bytes.store(0, Ordering::Relaxed);
+        self.previous_bytes.store(self.added_bytes.swap(0, Ordering::Relaxed), Ordering::Relaxed);
     }
 
     /// Counts bytes that the space has sent to a partition.
@@ -58,11 +60,18 @@ impl QueueAllowance {
         let added_bytes = self.added_bytes.load(Ordering::Relaxed);
         if !self.allows(&disk_room) {
             PartitionLoad::Full
-        } else if added_bytes > 0 && added_bytes > disk_room() / ROOM_PER_ADDED_BYTE {
+        } else if added_bytes > 0 && added_bytes > self.burst_bytes(disk_room()) {
             PartitionLoad::Congested
         } else {
             PartitionLoad::Free
         }
+    }
+
+    /// What the space may add in the current interval. A burst may briefly use half of the reserve: otherwise
+    /// publishers would slow down more and more near their fair share, instead of reaching it and getting an error.
+    fn burst_bytes(&self, disk_room: u64) -> u64 {
+        let usable_bytes = disk_room.saturating_sub(self.reserve_bytes.load(Ordering::Relaxed) / 2);
+        (usable_bytes / ROOM_PER_ADDED_BYTE).saturating_sub(self.previous_bytes.load(Ordering::Relaxed))
     }
 
     /// Whether the space may add a message to a disk with this much room.
@@ -103,5 +112,29 @@ mod tests {
         assert_eq!(allowance.load(|| 1000), PartitionLoad::Free);
         allowance.set_reserve(1001);
         assert_eq!(allowance.load(|| 1000), PartitionLoad::Full);
+    }
+
+    fn add_until_congested(allowance: &QueueAllowance, disk_room: u64) -> usize {
+        allowance.begin_interval(true);
+        let mut added_bytes = 0;
+        while allowance.load(|| disk_room) == PartitionLoad::Free {
+            allowance.charge(1);
+            added_bytes += 1;
+        }
+        added_bytes
+    }
+
+    /// A burst across the end of an interval was allowed twice for the same free space.
+    #[test]
+    fn two_consecutive_intervals_share_one_burst() {
+        let allowance = QueueAllowance::default();
+        assert_eq!([1000; 3].map(|room| add_until_congested(&allowance, room)), [251, 1, 250]);
+    }
+
+    #[test]
+    fn a_burst_leaves_half_of_the_reserve() {
+        let allowance = QueueAllowance::default();
+        allowance.set_reserve(1000);
+        assert_eq!(add_until_congested(&allowance, 1000), 126);
     }
 }
