@@ -72,7 +72,5 @@ def fill_queue_disk(red):
     # The catalog has two snapshots on this disk, and a large user must leave room for the next.
     used = red.usage()["used"]
     available = disk.total - 3 * (used["storedBytes"] + used["commandBytes"])
-    # 15% of the disk stays free. If compaction lags, the backlog counts three times: as stored, as the room for its
-    # compaction, and in what a large user must leave free.
-    assert queued > available / 5, f"only {queued} bytes were queued on {disk}"
+    assert queued > available / 4, f"only {queued} bytes were queued on {disk}"
     return queued
