@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+const FULL_THRESHOLD_BYTES_MAX: u64 = 4 << 30;
+const FULL_THRESHOLD_PERCENT: u64 = 15;
+
 /// The size of a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskSpace {
@@ -9,6 +12,14 @@ pub struct DiskSpace {
     pub free_bytes: u64,
     /// All bytes of the file system.
     pub total_bytes: u64,
+}
+
+impl DiskSpace {
+    /// A node refuses new messages below this much free space. The rest is for acknowledgements, compaction and the
+    /// catalog.
+    pub(crate) fn full_threshold_bytes(self) -> u64 {
+        FULL_THRESHOLD_BYTES_MAX.min(self.total_bytes / 100 * FULL_THRESHOLD_PERCENT)
+    }
 }
 
 /// Measures free space; replaced in tests.

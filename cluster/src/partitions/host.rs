@@ -51,10 +51,6 @@ const EVENTS_MAX: usize = 4096;
 const ROUNDS_MAX: usize = 8;
 /// The pause before storage that has failed is opened again.
 const REOPEN_AFTER: Duration = Duration::from_secs(2);
-/// A disk counts as full below this much free space, or [`RESERVE_PERCENT`] if that is less. The reserve is for
-/// acknowledgements and compaction.
-const RESERVE_BYTES: u64 = 4 << 30;
-const RESERVE_PERCENT: u64 = 15;
 
 enum Storage {
     /// The storage will be opened at this time, if needed.
@@ -451,9 +447,8 @@ impl Host {
                 NodeHeartbeat { knows_held, ..NodeHeartbeat::default() }
             }
         };
-        let reserve_bytes = |space: DiskSpace| RESERVE_BYTES.min(space.total_bytes / 100 * RESERVE_PERCENT);
-        let is_full = self.space.is_some_and(|it| it.free_bytes < reserve_bytes(it));
-        let room_bytes = self.space.map(|it| it.free_bytes.saturating_sub(reserve_bytes(it)));
+        let is_full = self.space.is_some_and(|it| it.free_bytes < it.full_threshold_bytes());
+        let room_bytes = self.space.map(|it| it.free_bytes.saturating_sub(it.full_threshold_bytes()));
         let is_damaged = self.damage.description().is_some();
         let sync_ms = self.context.peers.own_latency.current().as_millis() as u64;
         let heartbeat =

@@ -76,16 +76,26 @@ impl SpaceBudget {
     }
 
     /// The space for new messages. It shrinks while compaction lags, so that the next compaction still fits.
+    ///
+    /// The output of a running compaction counts as free, because that much space returns when the compaction completes
+    /// or is aborted.
     pub(super) fn space_for_messages(&self) -> Option<DiskSpace> {
-        let unwritten_bytes = self.unwritten_bytes();
+        let output_bytes = self.output.bytes.load(Ordering::Relaxed);
+        let uncompacted_bytes = self.uncompacted_bytes();
         let space = self.measure()?;
-        Some(DiskSpace { free_bytes: space.free_bytes.saturating_sub(unwritten_bytes), ..space })
+        let credit_bytes = output_bytes.min(uncompacted_bytes + self.headroom_bytes(space));
+        let free_bytes = space.free_bytes.saturating_add(credit_bytes).saturating_sub(uncompacted_bytes);
+        Some(DiskSpace { free_bytes, ..space })
     }
 
-    /// What compaction has yet to write. Its output so far is already missing from the free space.
-    fn unwritten_bytes(&self) -> u64 {
-        let written_bytes = self.output.bytes.load(Ordering::Relaxed);
-        self.metrics.uncompacted_bytes.load(Ordering::Relaxed).saturating_sub(written_bytes)
+    /// The space below the full threshold that compaction may use. Counting more output than this as free would let
+    /// messages into the catalog's reserve while a compaction hangs.
+    fn headroom_bytes(&self, space: DiskSpace) -> u64 {
+        self.room_in(DiskSpace { free_bytes: space.full_threshold_bytes(), ..space })
+    }
+
+    fn uncompacted_bytes(&self) -> u64 {
+        self.metrics.uncompacted_bytes.load(Ordering::Relaxed)
     }
 
     /// Tracks the compaction that starts next. `measure` returns the size of its output on disk.
@@ -95,8 +105,8 @@ impl SpaceBudget {
     }
 
     /// Stops measuring once the result makes no difference, because a major compaction can write thousands of files.
-    fn measure_output(&self) {
-        if self.unwritten_bytes() > 0
+    fn measure_output(&self, space: DiskSpace) {
+        if self.output.bytes.load(Ordering::Relaxed) < self.uncompacted_bytes() + self.headroom_bytes(space)
             && let Some(measure) = &*self.output.measure.lock()
         {
             self.output.bytes.store(measure(), Ordering::Relaxed);
@@ -109,8 +119,7 @@ impl SpaceBudget {
 
     /// The target size of a table.
     pub(super) fn table_bytes(&self) -> u64 {
-        let total_bytes = self.measure().map_or(u64::MAX, |space| space.total_bytes);
-        (total_bytes / TABLES_PER_DISK_MIN).clamp(TABLE_BYTES_MIN, TABLE_BYTES_MAX)
+        self.measure().map_or(TABLE_BYTES_MAX, table_bytes_for)
     }
 
     /// The largest checkpoint that suits this disk.
@@ -120,9 +129,22 @@ impl SpaceBudget {
 
     /// What a compaction may write now: the free space, less the catalog's reserve and room for one checkpoint.
     pub(super) fn room_bytes(&self) -> u64 {
-        let free_bytes = self.measure().map_or(u64::MAX, |space| space.free_bytes);
-        free_bytes.saturating_sub(self.reserve_bytes).saturating_sub(self.checkpoint_bytes())
+        self.measure().map_or(u64::MAX, |space| self.room_in(space))
     }
+
+    fn room_in(&self, space: DiskSpace) -> u64 {
+        let checkpoint_bytes = TABLES_PER_CHECKPOINT * table_bytes_for(space);
+        space.free_bytes.saturating_sub(self.reserve_bytes).saturating_sub(checkpoint_bytes)
+    }
+
+    /// A new check for the output of one compaction.
+    pub(super) fn space_check(&self) -> SpaceCheck {
+        SpaceCheck { budget: self.clone(), unchecked_bytes: 0 }
+    }
+}
+
+fn table_bytes_for(space: DiskSpace) -> u64 {
+    (space.total_bytes / TABLES_PER_DISK_MIN).clamp(TABLE_BYTES_MIN, TABLE_BYTES_MAX)
 }
 
 impl Factory for SpaceBudget {
@@ -131,26 +153,36 @@ impl Factory for SpaceBudget {
     }
 
     fn make_filter(&self, _context: &Context) -> Box<dyn CompactionFilter> {
-        Box::new(SpaceCheck { budget: self.clone(), unchecked_bytes: 0 })
+        Box::new(self.space_check())
     }
 }
 
 /// Sees each value that a compaction writes, and fails with [`OutOfRoom`] when the budget is used up.
-struct SpaceCheck {
+pub(super) struct SpaceCheck {
     budget: SpaceBudget,
     unchecked_bytes: u64,
 }
 
+impl SpaceCheck {
+    /// Counts an item that is about to be written.
+    pub(super) fn admit(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
+        self.unchecked_bytes += (key.len() + value.len()) as u64;
+        if self.unchecked_bytes <= UNCHECKED_BYTES {
+            return Ok(());
+        }
+        let needed_bytes = std::mem::take(&mut self.unchecked_bytes);
+        let Some(space) = self.budget.measure() else { return Ok(()) };
+        self.budget.measure_output(space);
+        if self.budget.room_in(space) < needed_bytes {
+            return Err(io::Error::other(OutOfRoom));
+        }
+        Ok(())
+    }
+}
+
 impl CompactionFilter for SpaceCheck {
     fn filter_item(&mut self, item: ItemAccessor<'_>, _context: &Context) -> lsm_tree::Result<Verdict> {
-        self.unchecked_bytes += (item.key().len() + item.value()?.len()) as u64;
-        if self.unchecked_bytes > UNCHECKED_BYTES {
-            self.budget.measure_output();
-            if self.budget.room_bytes() < self.unchecked_bytes {
-                return Err(io::Error::other(OutOfRoom).into());
-            }
-            self.unchecked_bytes = 0;
-        }
+        self.admit(item.key(), &item.value()?)?;
         Ok(Verdict::Keep)
     }
 }

@@ -225,8 +225,14 @@ impl LsmTree {
         let last = live_items::newest_item(&all, &beyond)?
             .unwrap_or_else(|| InternalValue::new_tombstone(beyond, 0));
         let scans = replaced.iter().map(|table| table.scan()).collect::<Result<Vec<_>, _>>()?;
+        let mut space_check = self.budget.space_check();
         let items = live_items::newest_of_each_key(scans)
-            .filter_map(|item| item.and_then(|item| live_items::keep_if_live(item, &others)).transpose());
+            .filter_map(|item| item.and_then(|item| live_items::keep_if_live(item, &others)).transpose())
+            .map(|item| {
+                let item = item?;
+                space_check.admit(&item.key.user_key, &item.value)?;
+                Ok(item)
+            });
         let Some((written, _)) = self.tree.flush_to_tables(items.chain([Ok(last)]))? else { return Ok(()) };
         if written.iter().any(is_within) {
             // The items compressed worse than before, and took more than one table.

@@ -338,43 +338,109 @@ impl DiskProbe for PausingDisk {
     }
 }
 
+/// The free space at one moment of a compaction.
+#[derive(Debug)]
+struct SpaceSample {
+    on_disk: u64,
+    for_messages: u64,
+}
+
+/// Opens the tree and compacts it. Samples the space before that, and then until all tables are replaced.
+fn sample_compaction(path: &Path, disk: &Arc<TestDisk>, removed_bytes: u64) -> (LsmTree, Vec<SpaceSample>) {
+    let (pauses, paused) = mpsc::channel();
+    let probe = Arc::new(PausingDisk { disk: disk.clone(), pauses });
+    let tree = LsmTree::open(path, SpaceBudget::new(path, probe, RESERVE_BYTES, Arc::default())).unwrap();
+    tree.release_versions().unwrap();
+    let sample = || SpaceSample {
+        on_disk: disk.measure(path).unwrap().free_bytes,
+        for_messages: tree.budget.space_for_messages().unwrap().free_bytes,
+    };
+    let tables = tree.tables();
+    let mut samples = vec![sample()];
+    thread::scope(|scope| {
+        let compaction = scope.spawn(|| tree.compact(removed_bytes).unwrap());
+        while !compaction.is_finished() {
+            if let Ok(_resume) = paused.recv_timeout(Duration::from_millis(10))
+                && tables.iter().any(|table| tree.tables().contains(table))
+            {
+                samples.push(sample());
+            }
+        }
+    });
+    (tree, samples)
+}
+
+fn assert_space_for_messages_is_steady(samples: &[SpaceSample]) {
+    let before = &samples[0];
+    assert!(samples.len() > 10);
+    assert!(samples.iter().any(|it| it.on_disk + 6 * MIB < before.on_disk), "the data was on disk twice");
+    assert!(samples.iter().all(|it| it.for_messages.abs_diff(before.for_messages) < MIB), "{samples:?}");
+}
+
 /// The output was counted both as reserved and as used, so a large compaction made the node refuse all messages.
 #[test]
 fn a_running_compaction_does_not_change_the_space_for_messages() {
     for compressible_bytes in [0, 32 * 1024] {
         let directory = tempfile::tempdir().unwrap();
-        let disk = TestDisk::new(200 * MIB);
-        let (pauses, paused) = mpsc::channel();
-        let probe = Arc::new(PausingDisk { disk: disk.clone(), pauses });
-        let budget = SpaceBudget::new(directory.path(), probe, RESERVE_BYTES, Arc::default());
-        let tree = LsmTree::open(directory.path(), budget.clone()).unwrap();
+        let tree = open(directory.path()).unwrap();
         let padded = |number| Bytes::from([value(number).to_vec(), vec![0; compressible_bytes]].concat());
         for run in 0..4 {
             let numbers = (run..8 * VALUES_PER_MIB).step_by(4);
             tree.write(numbers.map(|number| (key(number), Some(padded(number)))).collect());
             tree.flush().unwrap();
         }
-        let space = || budget.space_for_messages().unwrap().free_bytes;
-        let before = space();
-        let tables = tree.tables();
+        drop(tree);
+        let (tree, samples) = sample_compaction(directory.path(), &TestDisk::new(200 * MIB), 0);
+        assert_space_for_messages_is_steady(&samples);
 
-        let mut during = Vec::new();
-        thread::scope(|scope| {
-            let compaction = scope.spawn(|| tree.compact(0).unwrap());
-            while !compaction.is_finished() {
-                if let Ok(_resume) = paused.recv_timeout(Duration::from_millis(10))
-                    && tree.tables() == tables
-                {
-                    during.push(space());
-                }
-            }
-        });
-        assert!(disk.least_free_bytes.load(Ordering::Relaxed) < 186 * MIB, "the data was on disk twice");
-        assert!(during.len() > 10);
-        assert!(during.iter().all(|bytes| bytes.abs_diff(before) < MIB), "{before}, then {during:?}");
-
+        let space = || tree.budget.space_for_messages().unwrap().free_bytes;
         let after = space();
         write(&tree, 0..2 * VALUES_PER_MIB);
         assert!(after - space() >= 4 * MIB, "space is reserved for the next compaction");
     }
+}
+
+/// Writes one table into the last level, for which no space is reserved.
+fn write_last_level(path: &Path, mebibytes: u32) -> LsmTree {
+    let tree = open(path).unwrap();
+    write(&tree, 0..mebibytes * VALUES_PER_MIB);
+    tree.compact(0).unwrap();
+    assert_eq!(tree.next_compaction_bytes(), 0);
+    tree
+}
+
+#[test]
+fn a_major_compaction_does_not_change_the_space_for_messages() {
+    let directory = tempfile::tempdir().unwrap();
+    drop(write_last_level(directory.path(), 8));
+    let (_, samples) = sample_compaction(directory.path(), &TestDisk::new(200 * MIB), 8 * MIB);
+    assert_space_for_messages_is_steady(&samples);
+}
+
+#[test]
+fn the_output_of_a_rewritten_piece_counts_as_space_for_messages() {
+    let directory = tempfile::tempdir().unwrap();
+    let tree = write_last_level(directory.path(), 24);
+    tree.write((0..4 * VALUES_PER_MIB).map(|number| (key(number), None)).collect());
+    tree.flush().unwrap();
+    drop(tree);
+    // The live data takes more than half of the room, which rules out a major compaction.
+    let disk = TestDisk::new(52 * MIB);
+    let full_bytes = disk.measure(directory.path()).unwrap().full_threshold_bytes();
+    let (tree, samples) = sample_compaction(directory.path(), &disk, 24 * MIB);
+    assert_eq!(count(&tree).unwrap(), 20 * VALUES_PER_MIB as usize);
+    assert!(samples.iter().any(|it| it.on_disk < full_bytes + MIB), "{samples:?}");
+    assert!(samples.iter().all(|it| it.for_messages > full_bytes + 4 * MIB), "{samples:?}");
+}
+
+/// A compaction can hang at any point, so messages must fit beside its output.
+#[test]
+fn messages_get_no_space_from_the_reserve_during_a_compaction() {
+    let directory = tempfile::tempdir().unwrap();
+    drop(write_last_level(directory.path(), 8));
+    let disk = TestDisk::new(32 * MIB);
+    let full_bytes = disk.measure(directory.path()).unwrap().full_threshold_bytes();
+    let (tree, samples) = sample_compaction(directory.path(), &disk, 8 * MIB);
+    let least_left = samples.iter().map(|it| it.on_disk - (it.for_messages - full_bytes)).min();
+    assert_eq!(least_left, Some(RESERVE_BYTES + tree.budget.checkpoint_bytes()));
 }
