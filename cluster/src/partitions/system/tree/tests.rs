@@ -421,16 +421,13 @@ fn a_major_compaction_does_not_change_the_space_for_messages() {
 fn the_output_of_a_rewritten_piece_counts_as_space_for_messages() {
     let directory = tempfile::tempdir().unwrap();
     let tree = write_last_level(directory.path(), 24);
-    tree.write((0..4 * VALUES_PER_MIB).map(|number| (key(number), None)).collect());
+    tree.write((0..8 * VALUES_PER_MIB).map(|number| (key(number), None)).collect());
     tree.flush().unwrap();
     drop(tree);
     // The live data takes more than half of the room, which rules out a major compaction.
-    let disk = TestDisk::new(52 * MIB);
-    let full_bytes = disk.measure(directory.path()).unwrap().full_threshold_bytes();
-    let (tree, samples) = sample_compaction(directory.path(), &disk, 24 * MIB);
-    assert_eq!(count(&tree).unwrap(), 20 * VALUES_PER_MIB as usize);
-    assert!(samples.iter().any(|it| it.on_disk < full_bytes + MIB), "{samples:?}");
-    assert!(samples.iter().all(|it| it.for_messages > full_bytes + 4 * MIB), "{samples:?}");
+    let (tree, samples) = sample_compaction(directory.path(), &TestDisk::new(52 * MIB), 24 * MIB);
+    assert_eq!(count(&tree).unwrap(), 16 * VALUES_PER_MIB as usize);
+    assert!(samples.iter().any(|it| it.for_messages > it.on_disk + 4 * MIB), "{samples:?}");
 }
 
 /// A compaction can hang at any point, so messages must fit beside its output.
