@@ -41,6 +41,8 @@ pub(super) enum ReplicaEvent {
     Followed(u64),
     /// Whether the log contains the committed entry that a heartbeat reported.
     Checked(pb::Lead, bool),
+    /// Asks whether the node of a replica is reachable.
+    IsReachable(u64, oneshot::Sender<bool>),
     /// Asks for a snapshot.
     Export(SnapshotAnswer),
     /// The core has accepted the snapshot that has arrived.
@@ -122,6 +124,11 @@ impl ReplicaClient {
     /// Sends the current state, which is at least as new as the snapshot openraft asked for. Returns the receiver's
     /// vote.
     async fn send_snapshot(&self, vote: Vote) -> Option<Vote> {
+        // A snapshot that nobody receives would pin table files, and a damaged block in it would stop this node's
+        // replicas just when the majority needs them.
+        while !self.events.ask(|answer| ReplicaEvent::IsReachable(self.target, answer)).await.ok()? {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
         let (replica, scan, transfer) = self.events.ask(ReplicaEvent::Export).await.ok()?;
         let vote = Some(convert::vote_message(&vote));
         let mut scan = scan.peekable();

@@ -134,6 +134,9 @@ impl Group {
                     self.core.send(&mut host.peers, leader, NO_CALL, Body::Behind(Empty {}));
                 }
             }
+            ReplicaEvent::IsReachable(replica, answer) => {
+                let _ended = answer.send(host.peers.is_heard(node_of(replica)));
+            }
             ReplicaEvent::Export(answer) => self.wanted_snapshots.push(answer),
             ReplicaEvent::Install(record, done) => {
                 self.receiver.install(&mut self.core, record);

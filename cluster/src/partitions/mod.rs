@@ -19,6 +19,8 @@
 //! from its seed. Only fsyncs, flushes and compactions run in the background.
 
 mod adapters;
+#[cfg(test)]
+mod adapters_tests;
 mod applied;
 pub mod backup;
 mod checkpoint;
