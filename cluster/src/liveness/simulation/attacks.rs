@@ -14,6 +14,8 @@ const CALM: Weather = Weather {
     reports: 0,
     leases: 0,
     commits: 300,
+    // A healthy node registers as soon as the leader admits the node. A random delay would exceed any deadline.
+    registrations: 1000,
 };
 
 proptest! {
@@ -32,7 +34,8 @@ proptest! {
         leases in 0_u32..10,
         commits in 3_u32..200,
     ) {
-        let weather = Weather { delay_max: delay_ms * MS, lost, crashes, pauses, elections, reports, leases, commits };
+        let delay_max = delay_ms * MS;
+        let weather = Weather { delay_max, lost, crashes, pauses, elections, reports, leases, commits, registrations: 50 };
         let mut world = World::new(seed, if is_large { 5 } else { 3 }, weather);
         world.run(90_000 * MS);
         prop_assert!(world.fault.is_none(), "{}", world.fault.unwrap());

@@ -53,6 +53,8 @@ struct Weather {
     leases: u32,
     /// How ready a leader is to commit what it has.
     commits: u32,
+    /// In how many of 1,000 steps an admitted node proposes its registration.
+    registrations: u32,
 }
 
 struct World {
@@ -352,7 +354,7 @@ impl World {
     /// Sends a request if it is time, and asks to be registered.
     fn ask(&mut self, index: usize) {
         let nodes = self.nodes(self.processes[index].applied);
-        let wants = self.chance(50);
+        let wants = self.chance(self.weather.registrations);
         let now = self.now;
         let process = &mut self.processes[index];
         let local = process.clock(now);
