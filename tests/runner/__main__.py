@@ -72,6 +72,8 @@ class Run:
             machine.install_cargo_deny(self.executor)
         if self.report.has_failed:
             return "Left out: everything, because the set-up has failed."
+        os.environ.setdefault("PROPTEST_RNG_SEED", str(suites.property_seed(is_fresh=options.all)))
+        print(f"Property tests use PROPTEST_RNG_SEED={os.environ['PROPTEST_RNG_SEED']}", flush=True)
         if options.is_selection:
             return self.selection()
         self.report.heading("cheap checks")

@@ -146,6 +146,11 @@ def other_packages(*, has_clippy: bool) -> Iterator[Job]:
     yield Job("fuzz targets with libFuzzer", [command], niceness=NICENESS)
 
 
+def property_seed(*, is_fresh: bool) -> int:
+    """The seed of all property tests: fixed, so that a commit always gets the same result, or fresh, to find new cases."""
+    return random.randrange(10**9) if is_fresh else 1
+
+
 def more_seeds(engine: Job) -> Job:
     """The simulation of the queues, with fresh seeds. The name of the job shows them."""
     first = random.randrange(10**9)
