@@ -14,7 +14,8 @@ const CALM: Weather = Weather {
     reports: 0,
     leases: 0,
     commits: 300,
-    // A healthy node registers as soon as the leader admits the node. A random delay would exceed any deadline.
+    // Admitted nodes register immediately, because a random delay can exceed any deadline.
+    // The backoff of `FlapDamping` is not simulated.
     registrations: 1000,
 };
 
