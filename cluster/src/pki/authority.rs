@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 use super::PeerPkiError;
 use super::name::{PeerIdentity, host_name};
 
-/// Certificates are valid from this year on: clocks of machines that just booted may be far behind.
+/// Start of every certificate's validity. The clock of a machine that has just booted may be far behind.
 const FROM_YEAR: i32 = 1970;
 /// Certificates do not expire, see [`super`].
 const TO_YEAR: i32 = 9999;
@@ -28,7 +28,7 @@ pub(crate) struct ClusterAuthority {
 }
 
 impl ClusterAuthority {
-    /// A new authority for a new cluster.
+    /// Generates the CA of a new cluster.
     pub(crate) fn generate(cluster_id: &str) -> Result<ClusterAuthority, PeerPkiError> {
         let key = KeyPair::generate().map_err(failed("make the key of the cluster's authority"))?;
         let mut params = params(&format!("rookery cluster {cluster_id}"));
@@ -38,7 +38,7 @@ impl ClusterAuthority {
         ClusterAuthority::from_pem(&certificate.pem(), &Zeroizing::new(key.serialize_pem()))
     }
 
-    /// An authority that was made before.
+    /// Loads an existing CA.
     pub(crate) fn from_pem(
         certificate_pem: &str,
         key_pem: &Zeroizing<String>,
@@ -57,7 +57,7 @@ impl ClusterAuthority {
         Ok(authority)
     }
 
-    /// Checks that this authority's key has signed a certificate. TLS would notice damage only at the other node.
+    /// Checks that this CA signed `certificate`. With TLS alone, only the peer would notice a damaged certificate.
     pub(crate) fn check_signed(&self, certificate: &[u8], what: &'static str) -> Result<(), PeerPkiError> {
         let key = self.issuer.key().subject_public_key_info();
         let verify = || {
@@ -68,8 +68,7 @@ impl ClusterAuthority {
         verify().ok_or(PeerPkiError::Signature { what })
     }
 
-    /// Certifies the key of a PKCS #10 request (DER) for a node; whatever else the request asks for is ignored. Returns
-    /// PEM.
+    /// Issues a node certificate (PEM) for the key in a PKCS #10 request (DER). The rest of the request is ignored.
     pub(crate) fn certify(&self, request: &[u8], identity: &PeerIdentity) -> Result<String, PeerPkiError> {
         let request = CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(request))
             .map_err(failed("read a request for a certificate"))?;
@@ -89,24 +88,22 @@ impl ClusterAuthority {
         Ok(certificate.pem())
     }
 
-    /// The authority's certificate, PEM.
     pub(crate) fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }
 
-    /// The authority's key, PEM. Every member gets it.
+    /// The CA's private key, which every member holds.
     pub(crate) fn key_pem(&self) -> &Zeroizing<String> {
         &self.key_pem
     }
 
-    /// A key for one purpose, which only members can compute.
+    /// Derives a key for `purpose` from the CA's key, so only members can compute it.
     pub(crate) fn derived_key(&self, purpose: &str) -> Zeroizing<[u8; 32]> {
         let mac = Hmac::<Sha256>::new_from_slice(self.key_pem.trim().as_bytes());
         let mac = mac.expect("HMAC takes keys of any length").chain_update(purpose.as_bytes());
         Zeroizing::new(mac.finalize().into_bytes().into())
     }
 
-    /// The authority's certificate.
     pub(crate) fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
     }
@@ -118,12 +115,11 @@ pub(crate) struct NodeKey {
 }
 
 impl NodeKey {
-    /// A new key.
     pub(crate) fn generate() -> Result<NodeKey, PeerPkiError> {
         Ok(NodeKey { key: KeyPair::generate().map_err(failed("make the node's key"))? })
     }
 
-    /// A request to certify the key: PKCS #10, DER.
+    /// A certificate signing request for this key (PKCS #10, DER).
     pub(crate) fn request(&self) -> Result<Vec<u8>, PeerPkiError> {
         let request = CertificateParams::default()
             .serialize_request(&self.key)
@@ -131,12 +127,11 @@ impl NodeKey {
         Ok(request.der().to_vec())
     }
 
-    /// PEM.
     pub(crate) fn pem(&self) -> Zeroizing<String> {
         Zeroizing::new(self.key.serialize_pem())
     }
 
-    /// A certificate that only this key vouches for, for a node without a cluster.
+    /// A self-signed certificate, for a node that has not joined a cluster yet.
     pub(crate) fn self_signed(&self) -> Result<CertificateDer<'static>, PeerPkiError> {
         let made = params("rookery node without a cluster").self_signed(&self.key);
         Ok(made.map_err(failed("make a temporary certificate"))?.der().clone())

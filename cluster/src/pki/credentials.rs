@@ -1,4 +1,4 @@
-//! What a member holds: its own key and certificate, and the cluster's authority.
+//! A member's credentials: its own key and certificate, and the cluster's CA.
 
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
@@ -8,7 +8,6 @@ use zeroize::Zeroizing;
 use super::authority::{ClusterAuthority, NodeKey, certificate_from_pem};
 use super::{PeerIdentity, PeerPkiError};
 
-/// The credentials of a member of a cluster.
 pub(crate) struct PeerCredentials {
     identity: PeerIdentity,
     authority: ClusterAuthority,
@@ -18,7 +17,7 @@ pub(crate) struct PeerCredentials {
 }
 
 impl PeerCredentials {
-    /// Those of the node that founds a cluster: with a new authority.
+    /// Generates a new CA and the credentials of the node that bootstraps the cluster.
     pub(crate) fn found(identity: &PeerIdentity) -> Result<PeerCredentials, PeerPkiError> {
         let authority = ClusterAuthority::generate(&identity.cluster_id)?;
         let key = NodeKey::generate()?;
@@ -26,7 +25,7 @@ impl PeerCredentials {
         PeerCredentials::new(authority, &certificate_pem, key.pem())
     }
 
-    /// Those of a node that was certified; the identity is that of its certificate.
+    /// Builds credentials from an issued certificate, which determines the node's identity.
     ///
     /// # Errors
     /// When the certificate names no node, or the key is not the certificate's.
@@ -44,38 +43,33 @@ impl PeerCredentials {
             certificate,
             key_pem,
         };
-        // Notices a key that is not the certificate's.
+        // Fails if the key does not match the certificate.
         let chain = vec![credentials.certificate.clone()];
         CertifiedKey::from_der(chain, credentials.key()?, rookery_tls::provider())?;
         Ok(credentials)
     }
 
-    /// Which node of which cluster.
     pub(crate) fn identity(&self) -> &PeerIdentity {
         &self.identity
     }
 
-    /// The cluster's authority.
     pub(crate) fn authority(&self) -> &ClusterAuthority {
         &self.authority
     }
 
-    /// The node's certificate.
     pub(crate) fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
     }
 
-    /// The node's certificate as text.
     pub(crate) fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }
 
-    /// The node's key as text.
     pub(crate) fn key_pem(&self) -> &str {
         &self.key_pem
     }
 
-    /// The node's key, as TLS wants it.
+    /// The node's private key in DER, for rustls.
     pub(crate) fn key(&self) -> Result<PrivateKeyDer<'static>, PeerPkiError> {
         PrivateKeyDer::from_pem_slice(self.key_pem.as_bytes())
             .map_err(|_invalid| PeerPkiError::Pem { what: "the node's key" })

@@ -1,11 +1,11 @@
 //! Authentication of nodes: the cluster's own certificate authority and the certificates of its nodes.
 //!
-//! The founder makes the authority; every member holds its key, so that any of them can certify a new one. A node's
-//! certificate names the cluster and the node, see [`name`]. Certificates do not expire: a node is shut out by its
-//! removal, which the replicated table of nodes remembers forever.
+//! The first node creates the CA. Every member holds the CA's key, so any member can issue a certificate to a new node.
+//! A certificate names the cluster and the node (see [`name`]). Certificates do not expire. To revoke a node's access,
+//! remove the node: the replicated node table records removals permanently.
 //!
-//! Reading order: [`authority`] certifies keys, [`credentials`] is what a member holds, [`tls`] configures the peer
-//! listener and its clients with them.
+//! Reading order: [`authority`] issues certificates, [`credentials`] holds a member's keys and certificates, and
+//! [`tls`] configures the peer listener and its clients with them.
 
 pub(crate) mod authority;
 pub(crate) mod credentials;
@@ -16,10 +16,10 @@ pub(crate) use authority::{ClusterAuthority, NodeKey};
 pub(crate) use credentials::PeerCredentials;
 pub(crate) use name::PeerIdentity;
 
-/// What only the two ends of one TLS session know.
+/// A channel binding: a secret that only the two ends of one TLS session share.
 pub(crate) type SessionBinding = [u8; 32];
 
-/// Why something could not be certified or understood.
+/// An error in creating, parsing or using a key or certificate.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PeerPkiError {
     /// A key or certificate could not be made or read.
@@ -41,13 +41,13 @@ pub(crate) enum PeerPkiError {
     /// Key and certificates do not belong together.
     #[error("cannot use the node's certificate: {0}")]
     Tls(#[from] rustls::Error),
-    /// The authority's certificate cannot be used to check others.
+    /// The CA certificate cannot be used to verify other certificates.
     #[error("cannot use the cluster's authority: {0}")]
     Verifier(#[from] rustls::server::VerifierBuilderError),
 }
 
-/// Key material exported from a TLS session (RFC 5705, label of RFC 9266): equal at its two ends, different in every
-/// other session. Also with a man in the middle, who has two of them.
+/// Exports key material from a TLS session (RFC 5705, with the label from RFC 9266). The value is unique to the
+/// session, so a man in the middle, who runs two sessions, causes the two nodes to see different values.
 pub(crate) fn session_binding<Data>(
     session: &rustls::ConnectionCommon<Data>,
 ) -> Result<SessionBinding, rustls::Error> {

@@ -11,9 +11,8 @@ use super::PeerPkiError;
 /// The node that a certificate was issued to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PeerIdentity {
-    /// The cluster.
     pub(crate) cluster_id: String,
-    /// Raft identifier.
+    /// The Raft ID.
     pub(crate) node_id: u64,
 }
 
@@ -23,7 +22,7 @@ impl PeerIdentity {
         format!("rookery://{}/node/{}", self.cluster_id, self.node_id)
     }
 
-    /// Reads the identity of a certificate that was verified before.
+    /// Reads the identity from a certificate. Does not verify the certificate.
     pub(crate) fn of_certificate(certificate: &CertificateDer<'_>) -> Result<PeerIdentity, PeerPkiError> {
         let (_, certificate) =
             X509Certificate::from_der(certificate).map_err(|_invalid| PeerPkiError::NoIdentity)?;
@@ -44,7 +43,7 @@ pub(crate) fn host_name(node_id: u64) -> String {
     format!("node-{node_id}.rookery.peer")
 }
 
-/// The same, for a TLS client.
+/// [`host_name`] as the server name that a TLS client expects.
 pub(crate) fn server_name(node_id: u64) -> ServerName<'static> {
     ServerName::try_from(host_name(node_id)).expect("digits in a fixed name are a valid name")
 }
@@ -53,7 +52,7 @@ fn parse(uri: &str) -> Option<PeerIdentity> {
     let (cluster_id, node_id) = uri.strip_prefix("rookery://")?.split_once("/node/")?;
     let node_id: u64 = node_id.parse().ok()?;
     let identity = PeerIdentity { cluster_id: cluster_id.to_owned(), node_id };
-    // Only the spelling that this program writes.
+    // Accept only the canonical spelling.
     (node_id != 0 && !cluster_id.is_empty() && identity.uri() == uri).then_some(identity)
 }
 

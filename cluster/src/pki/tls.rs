@@ -16,8 +16,8 @@ const ALPN: &[u8] = b"h2";
 /// The certificate that the listener presents, and the certificates that it trusts.
 pub(crate) type ServerTls = Arc<ServerConfig>;
 
-/// The listener of a member. A certificate of the cluster's authority is asked for but not required, because a node
-/// that introduces itself has none; any other certificate ends the handshake.
+/// The server configuration of a member. A client certificate is optional, because a joining node has none yet. A
+/// certificate that the cluster's CA did not issue fails the handshake.
 pub(crate) fn member_server(credentials: &PeerCredentials) -> Result<ServerTls, PeerPkiError> {
     let verifier = WebPkiClientVerifier::builder_with_provider(
         Arc::new(roots(credentials)?),
@@ -32,8 +32,8 @@ pub(crate) fn member_server(credentials: &PeerCredentials) -> Result<ServerTls, 
     Ok(Arc::new(config))
 }
 
-/// The listener of a node that belongs to no cluster yet: it accepts no certificates and shows one that it signed
-/// itself.
+/// The server configuration of a node that has not joined a cluster yet: a self-signed certificate, and no client
+/// authentication.
 pub(crate) fn unknown_server() -> Result<ServerTls, PeerPkiError> {
     let key = NodeKey::generate()?;
     let certificate = key.self_signed()?;
@@ -45,7 +45,7 @@ pub(crate) fn unknown_server() -> Result<ServerTls, PeerPkiError> {
     Ok(Arc::new(config))
 }
 
-/// Dials members, as a member.
+/// The client configuration for mutual TLS between members.
 pub(crate) fn member_client(credentials: &PeerCredentials) -> Result<Arc<ClientConfig>, PeerPkiError> {
     let mut config = rookery_tls::client(&[&version::TLS13])
         .with_root_certificates(roots(credentials)?)
@@ -54,7 +54,8 @@ pub(crate) fn member_client(credentials: &PeerCredentials) -> Result<Arc<ClientC
     Ok(Arc::new(config))
 }
 
-/// Dials any node, without a certificate of its own: for an introduction, whose proofs are bound to the session.
+/// The client configuration for an introduction (the join handshake). It presents no certificate and accepts any,
+/// because the nodes authenticate with proofs that are bound to the TLS session.
 pub(crate) fn introduction_client() -> Result<Arc<ClientConfig>, PeerPkiError> {
     let mut config = rookery_tls::client(&[&version::TLS13])
         .dangerous()

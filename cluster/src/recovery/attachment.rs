@@ -1,11 +1,11 @@
-//! What a backup may hold after its snapshot.
+//! The optional attachment that follows the snapshot in a backup file. It holds the queues.
 //!
 //! | Bytes | Content |
 //! |---|---|
 //! | … | the snapshot file |
 //! | … | the attachment |
-//! | 8 | its length, little-endian |
-//! | 32 | its SHA-256 |
+//! | 8 | length of the attachment, little-endian |
+//! | 32 | SHA-256 of the attachment |
 //! | 8 | magic `RKMORE\r\n` |
 
 use std::fs::File;
@@ -19,7 +19,7 @@ use sha2::{Digest as _, Sha256};
 const MAGIC: &[u8; 8] = b"RKMORE\r\n";
 const TRAILER_BYTES: usize = 48;
 
-/// Sums up an attachment while it is written.
+/// Computes an attachment's length and checksum while it is written.
 #[derive(Default)]
 pub struct AttachmentWriter {
     bytes: u64,
@@ -27,13 +27,13 @@ pub struct AttachmentWriter {
 }
 
 impl AttachmentWriter {
-    /// Its next bytes.
+    /// Adds the next bytes of the attachment.
     pub fn add(&mut self, bytes: &[u8]) {
         self.bytes += bytes.len() as u64;
         self.sha.update(bytes);
     }
 
-    /// What ends the file.
+    /// The length, checksum and magic number that end the file.
     #[must_use]
     pub fn trailer(self) -> Bytes {
         [&self.bytes.to_le_bytes()[..], &self.sha.finalize(), MAGIC].concat().into()
@@ -43,13 +43,13 @@ impl AttachmentWriter {
 /// An attachment whose checksum was verified.
 pub(super) struct Attachment {
     file: File,
-    /// Where it begins, and the snapshot ends.
+    /// The file offset at which the snapshot ends and the attachment starts.
     pub(super) offset: u64,
     bytes: u64,
 }
 
 impl Attachment {
-    /// Reads the whole attachment of a file once, if it has one.
+    /// Locates and verifies the attachment of a backup file, if there is one. Reads the whole attachment.
     pub(super) fn find(path: &Path) -> io::Result<Option<Attachment>> {
         let (file, mut trailer) = (File::open(path)?, [0; TRAILER_BYTES]);
         let Some(end) = file.metadata()?.len().checked_sub(TRAILER_BYTES as u64) else { return Ok(None) };

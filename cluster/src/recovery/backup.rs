@@ -1,8 +1,8 @@
-//! Backups: a snapshot of one node, kept outside of the cluster, and a new cluster made out of it.
+//! Verifies backups, and restores them into a new cluster.
 //!
-//! A snapshot file has everything that is replicated, at one log index, under a checksum, so a backup is that
-//! file, perhaps with an attachment. What it says about nodes is of no use in another cluster: [`restore`] makes a
-//! directory that looks like one of a former member and lets it continue alone, see [`crate::recovery::recover`].
+//! A backup is a snapshot file, which holds the replicated state at one log index under a checksum, plus an optional
+//! attachment. The snapshot's membership does not apply to a new cluster. [`restore`] therefore builds the data
+//! directory of a former member, and turns it into a single-node cluster with [`crate::recovery::recover`].
 
 use std::fs;
 use std::io::{self, BufRead, Read};
@@ -30,23 +30,23 @@ use crate::storage::snapshot::store::SnapshotStore;
 /// Why a backup cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// Truncated, changed, of a newer version, or no backup at all.
+    /// The file is truncated, modified, from a newer version, or not a backup.
     #[error("{}: {rule}", path.display())]
     Invalid {
         /// The file.
         path: PathBuf,
-        /// What it must be.
+        /// The requirement that the file violates.
         rule: String,
     },
-    /// The replica cannot read what the file holds.
+    /// The replica cannot decode the file's content.
     #[error("{}: {error}", path.display())]
     Content {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The replica's error.
         error: RestoreError,
     },
-    /// There is something already where the new cluster is to be.
+    /// The target directory is not empty.
     #[error("{} must be empty or not exist: a backup is restored into a new cluster", .0.display())]
     NotEmpty(PathBuf),
     /// The directory could not be made.
@@ -54,21 +54,21 @@ pub enum BackupError {
     Start(#[from] ClusterStartError),
 }
 
-/// What a backup says about itself.
+/// The metadata of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupFacts {
-    /// The cluster that it belongs to.
+    /// The cluster from which the backup was taken.
     pub cluster_id: String,
-    /// The last log entry that it covers.
+    /// The last log entry that the backup covers.
     pub log_index: u64,
     /// Size of the file.
     pub bytes: u64,
 }
 
-/// Reads a backup as a whole, compares its checksums, and lets `content` read its state and its attachment.
+/// Verifies a backup's checksums, then passes its state and its attachment to `content`.
 ///
 /// # Errors
-/// [`BackupError`], which names the rule.
+/// If the file is invalid, or `content` fails.
 pub fn verify(
     path: &Path,
     content: impl FnOnce(&mut dyn Read, Option<&mut dyn BufRead>) -> Result<(), RestoreError>,
@@ -87,20 +87,19 @@ pub struct RestoreTarget<'a> {
     pub storage: &'a Path,
     /// The owner of all restored files.
     pub owner: FileOwner,
-    /// The name to which an existing state is moved, beside the storage. Without it, a storage that is not empty is
-    /// refused.
+    /// The name of a sibling directory to which existing data is moved. If `None`, `storage` must be empty.
     pub aside: Option<&'a str>,
 }
 
-/// Makes the storage directory of the only node of a new cluster out of a backup. It has what the backup has, and knows
-/// none of the nodes of the old cluster. If interrupted, it leaves the directory as it was; the partial result lies
-/// beside it, unreadable for other users, and the next attempt removes it.
+/// Restores a backup as the storage directory of a new single-node cluster, without the old cluster's nodes. An
+/// interrupted restore leaves the directory unchanged. The partial result stays in a sibling directory that other users
+/// cannot read, and the next attempt removes it.
 ///
-/// `content` reads the state and the attachment, and may return a state that takes the place of the former. Then
-/// `unpack` is given the new directory, if there is an attachment.
+/// `content` reads the state and the attachment, and may return a replacement for the state. If there is an attachment,
+/// `unpack` then extracts it into the new directory.
 ///
 /// # Errors
-/// [`BackupError`]; the directory is as it was.
+/// See [`BackupError`]. The directory is left unchanged.
 pub fn restore(
     target: RestoreTarget<'_>,
     backup: &Path,
@@ -111,7 +110,7 @@ pub fn restore(
     unpack: impl FnOnce(&Path, &mut dyn BufRead) -> io::Result<()>,
 ) -> Result<Recovered, BackupError> {
     let RestoreTarget { storage, owner, aside } = target;
-    // It may be a link to a larger disk, and is to stay one.
+    // The path may be a symlink to a larger disk, which must be preserved.
     let storage = &match fs::canonicalize(storage) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => storage.to_owned(),
         found => found.map_err(io_error("find", storage))?,
@@ -125,7 +124,7 @@ pub fn restore(
     if !is_empty && aside.is_none() {
         return Err(BackupError::NotEmpty(storage.to_owned()));
     }
-    // A node that runs must not lose its directory.
+    // The lock prevents moving the directory of a running node.
     let _old = aside.as_ref().map(|_| DataDir::lock(storage)).transpose()?;
     let (verified, attachment) = open(backup)?;
     let replaced = read(backup, (&verified, attachment.as_ref()), content)?;
@@ -157,8 +156,8 @@ fn remove(path: &Path) -> Result<(), ClusterStartError> {
     }
 }
 
-/// Gives the new state the name of the storage. An old one gets the name `aside` atomically with that, so that a node
-/// which is started at any time finds one of the two.
+/// Renames `new` to `storage`. Existing data moves to `aside` in the same atomic step, so a node that starts at any
+/// moment finds either the old or the new data.
 fn put_in_place(new: &Path, storage: &Path, aside: Option<&Path>) -> io::Result<()> {
     let Some(aside) = aside else {
         return match fs::remove_dir(storage) {
@@ -168,7 +167,7 @@ fn put_in_place(new: &Path, storage: &Path, aside: Option<&Path>) -> io::Result<
     };
     fs::rename(new, aside)?;
     if renameat_with(CWD, aside, CWD, storage, RenameFlags::EXCHANGE).is_err() {
-        // A file system that cannot exchange two names.
+        // Fallback for file systems without atomic exchange.
         fs::rename(aside, new)?;
         fs::rename(storage, aside)?;
         fs::rename(new, storage)?;
@@ -195,7 +194,7 @@ fn read<T>(
         .map_err(|error| BackupError::Content { path: path.to_owned(), error })
 }
 
-/// The directory of a member of the old cluster that has received the snapshot and nothing after it.
+/// Creates the directory of a member of the old cluster that has the snapshot and no later log entries.
 fn imitate_member(
     directory: &Path,
     backup: &Path,
@@ -208,7 +207,7 @@ fn imitate_member(
     let covered = covered.ok_or_else(|| invalid("it must cover at least one log entry".to_owned()))?;
     let members = header.membership.iter().flat_map(|membership| &membership.peers);
     let node_id = members.map(|peer| peer.node_id).min().unwrap_or(FOUNDER_NODE_ID);
-    // It holds hashes of passwords and stored messages.
+    // The directory will hold password hashes and stored messages.
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
     made.map_err(io_error("create", directory))?;
     let data_dir = DataDir::lock(directory)?;

@@ -1,5 +1,5 @@
-//! Makes a new cluster out of files while no node runs: of what a lost cluster has left ([`recover`]), or of a
-//! [`backup`] with its [`attachment`].
+//! Creates a new cluster offline, either from the files of a surviving node ([`recover`]), or from a [`backup`] and its
+//! [`attachment`].
 
 pub mod attachment;
 pub mod backup;

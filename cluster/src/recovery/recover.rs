@@ -1,12 +1,12 @@
-//! The last resort when a quorum is lost for good: one node goes on alone as a new cluster.
+//! The last resort after a permanent loss of quorum: one node becomes a new single-node cluster.
 //!
-//! Everything that this node has on disk is kept, including entries that may not have been committed. What only others
-//! had is lost. The node gets a cluster identifier, an authority and a Raft identifier that were never used; every old
-//! identifier is removed in the log. So a node of the old cluster that comes back is refused by its certificate, and
-//! nothing that it held for clients is valid any more. It can join again with an empty data directory.
+//! Everything on this node's disk is kept, including entries that may not have been committed. Entries that only other
+//! nodes had are lost. The node gets a new cluster ID, CA and Raft ID, and new log entries remove every old Raft ID. If
+//! a node of the old cluster returns, its certificate is rejected and its client state is no longer valid. It can join
+//! again with an empty data directory.
 //!
-//! If the operation is interrupted it must be repeated, and the node does not start until then: `recover.json` records
-//! what it was about to become. The order is snapshot, log, certificates, identity.
+//! An interrupted recovery must be repeated before the node can start; `recover.json` stores the plan. The files are
+//! rewritten in this order: snapshot, log, certificates, identity.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -34,7 +34,7 @@ use crate::storage::ownership::FileOwner;
 use crate::storage::snapshot::format::Verified;
 use crate::storage::snapshot::store::SnapshotStore;
 
-/// What a node became by [`unsafe_new_cluster`].
+/// The result of [`unsafe_new_cluster`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovered {
     /// Identifier of the new cluster.
@@ -43,21 +43,20 @@ pub struct Recovered {
     pub former_cluster_id: String,
     /// Raft identifier of the only member.
     pub node_id: u64,
-    /// Identifiers of the old cluster, this node's own included. They are refused forever.
+    /// The Raft IDs of the old cluster, including this node's. They are permanently rejected.
     pub removed: Vec<u64>,
     /// The last log entry that was kept.
     pub last_log_index: u64,
 }
 
-/// Makes the node of a data directory the only member of a new cluster. The node must not run. Afterwards it
-/// is started as usual; what it had replicated is there. All files are given to `owner`.
+/// Makes a stopped node the only member of a new cluster. The node can then be started as usual, and has all the data
+/// that it had replicated. All files will belong to `owner`.
 ///
-/// **This loses every change that was acknowledged without this node, and splits the cluster if its other
-/// nodes live.** All other nodes must be stopped and their data directories removed.
+/// **This loses every change that was acknowledged without this node, and causes a split brain if other nodes are still
+/// running.** All other nodes must be stopped and their data directories removed.
 ///
 /// # Errors
-/// When a process holds the directory, when it belongs to no cluster, or when its files are damaged. Repeat
-/// it after an error.
+/// If the directory is locked, belongs to no cluster, or has damaged files. Repeat the call after an error.
 pub fn unsafe_new_cluster(data_dir: &Path, owner: FileOwner) -> Result<Recovered, ClusterStartError> {
     let data_dir = DataDir::lock(data_dir)?;
     let Some(former) = data_dir.read_identity()? else {
@@ -79,7 +78,7 @@ pub fn unsafe_new_cluster(data_dir: &Path, owner: FileOwner) -> Result<Recovered
     plan.rewrite_snapshot(&data_dir.path, former.node_id, &guard)?;
     plan.extend_log(&data_dir.path)?;
     plan.take_identity(&data_dir, &former)?;
-    // Before the plan is removed: a node that starts must be able to read its files.
+    // Removing the plan allows the node to start, so its files must be readable first.
     owner.take(&data_dir.path).map_err(io_error("change the owner of", &data_dir.path))?;
     plan_is_done(&data_dir.path)?;
     Ok(Recovered {
@@ -102,7 +101,7 @@ fn plan_is_done(data_dir: &Path) -> Result<(), ClusterStartError> {
     std::fs::remove_file(&path).and_then(|()| sync_parent(&path)).map_err(io_error("remove", &path))
 }
 
-/// What the node is about to become; on disk before anything is changed.
+/// The node's new identity. It is saved before any other file changes, so that a retry uses the same values.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Plan {
     cluster_id: String,
@@ -165,7 +164,7 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Writes the newest snapshot again, as one of the new cluster.
+    /// Rewrites the newest snapshot with the new cluster ID.
     fn rewrite_snapshot(
         &self,
         data_dir: &Path,
@@ -173,7 +172,7 @@ impl Plan {
         guard: &Arc<DiskGuard>,
     ) -> Result<(), ClusterStartError> {
         if SnapshotStore::open(data_dir, &self.cluster_id, node_id, Arc::clone(guard)).is_ok() {
-            // There is none, or it was written before an interruption.
+            // Either there is no snapshot, or an interrupted attempt has already rewritten it.
             return Ok(());
         }
         let (_, snapshot) =
@@ -187,7 +186,7 @@ impl Plan {
         })
     }
 
-    /// Appends what makes this node the only member, unless that is done.
+    /// Appends the log entries that make this node the only member. Idempotent.
     fn extend_log(&self, data_dir: &Path) -> Result<(), ClusterStartError> {
         let log = OfflineLog::open(&data_dir.join("log"), None)?;
         let mut is_done = false;
@@ -195,7 +194,7 @@ impl Plan {
         if is_done {
             return Ok(());
         }
-        // A term in which no leader was elected; its leader is an identifier that is removed here.
+        // Use a new term, and attribute the entries to one of the nodes that they remove.
         let vote_term = log.vote().map_or(0, |vote| vote.leader_id.term);
         let term = vote_term.max(log.last().map_or(0, |id| id.leader_id.term)) + 1;
         let author = self.removed.first().copied().unwrap_or_default();
@@ -218,7 +217,7 @@ impl Plan {
         log.extend(&entries, &Vote::new(term, author))
     }
 
-    /// New certificates, then the new identity, which ends the old one.
+    /// Writes the new certificates, then replaces the identity file.
     fn take_identity(&self, data_dir: &DataDir, former: &NodeIdentity) -> Result<(), ClusterStartError> {
         let identity = PeerIdentity { cluster_id: self.cluster_id.clone(), node_id: self.node_id };
         let credentials =
@@ -236,7 +235,7 @@ impl Plan {
     }
 }
 
-/// What the files say about the nodes of the cluster.
+/// The old cluster's nodes, according to the snapshot and the log.
 struct Known {
     nodes: Nodes,
     peers: BTreeMap<u64, RaftMember>,
@@ -276,11 +275,11 @@ impl Known {
             EntryPayload::Blank => {}
             EntryPayload::Normal(payload) => {
                 if let Some(system) = &payload.0.system {
-                    // What it means for the replica comes when the node starts.
+                    // The replica sees this change when the node starts and replays the log.
                     let _change = self.nodes.apply(entry.log_id.index, system);
                 }
             }
-            // Those of former memberships as well: they were members.
+            // Accumulate, so that members of earlier configurations are included.
             EntryPayload::Membership(membership) => {
                 self.peers.extend(membership.nodes().map(|(node_id, peer)| (*node_id, peer.clone())));
             }
@@ -297,7 +296,7 @@ fn remove(node_id: u64) -> SystemCommand {
     SystemCommand { change: Some(SystemChange::Remove(RemoveNode { node_id, is_dead: true })) }
 }
 
-/// The replica's bytes of another snapshot.
+/// A view that copies the body of an existing snapshot.
 pub(crate) struct Copied<'a>(pub(crate) &'a Verified);
 
 impl SnapshotView for Copied<'_> {
@@ -333,8 +332,8 @@ mod tests {
         Entry { log_id: LogId::new(CommittedLeaderId::new(3, 1), index), payload }
     }
 
-    /// What node 2 of nodes 1, 2 and 3 has: a snapshot up to entry 4, and entries 5 and 6 after it, one of which admits
-    /// node 4.
+    /// Creates the directory of node 2 in a cluster of nodes 1 to 3. It has a snapshot up to entry 4, followed by
+    /// entries 5 and 6, one of which admits node 4.
     fn member(dir: &Path) -> Arc<DiskGuard> {
         let data_dir = DataDir::lock(dir).unwrap();
         let mut identity = NodeIdentity::new(FORMER, 2);

@@ -1,4 +1,4 @@
-//! Keeps a reserve of free disk space: when it is used up, writes are refused.
+//! Keeps a reserve of free disk space by rejecting writes that would use it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,15 +12,15 @@ const RESERVE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Default reserve: at most this share of the file system, in percent.
 const RESERVE_PERCENT: u64 = 5;
 
-/// Free space this close above the reserve is measured again for every command.
+/// Within this margin above the reserve, free space is measured for every command.
 const NEAR_BYTES: u64 = 16 * 1024 * 1024;
 
 /// How much of the reserve a command may use when the disk is nearly full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Importance {
-    /// It must leave the whole reserve.
+    /// The command may not use the reserve.
     Ordinary,
-    /// It may use half of the reserve: for commands caused by clients connecting and leaving.
+    /// The command may use half of the reserve. Applies to client connects and disconnects.
     Essential,
 }
 
@@ -88,7 +88,7 @@ impl DiskGuard {
         self.free_bytes()
     }
 
-    /// Whether the last known free space keeps the reserve.
+    /// Fails if the last known free space is below the reserve.
     pub(crate) fn check(&self) -> Result<(), BelowReserve> {
         self.check_for(Importance::Ordinary)
     }
@@ -102,7 +102,7 @@ impl DiskGuard {
         if free_bytes >= reserve_bytes { Ok(()) } else { Err(BelowReserve { free_bytes, reserve_bytes }) }
     }
 
-    /// Decides about `bytes` more to write, measuring first when the reserve is near.
+    /// Accepts or rejects a write of `bytes`. Measures free space first if it is close to the reserve.
     pub(crate) fn admit(&self, bytes: u64, importance: Importance) -> Result<(), BelowReserve> {
         if self.reserve_bytes == 0 {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Writes files so that they survive a crash whole, and names the file in each error.
+//! File helpers: crash-safe writes, and errors that include the file's path.
 
 use std::fmt::Display;
 use std::fs::File;

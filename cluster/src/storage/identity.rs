@@ -1,8 +1,8 @@
 //! The identity of this node: the identity file, and the lock on the data directory.
 //!
-//! `<data_dir>/identity.json` says which cluster the directory belongs to, which Raft identifier it holds and how
-//! often it was opened. The identifier is bound to the directory, not to a name: a node with an empty directory is a
-//! new node, because a node that forgot its vote under an old identifier could elect two leaders.
+//! `<data_dir>/identity.json` stores the cluster ID, the Raft ID, and how often the directory has been opened. The Raft
+//! ID belongs to the directory, not to the node's name, so a node with an empty directory is a new node. A node that
+//! kept its ID but lost its vote could vote twice and elect two leaders.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::os::unix::fs::DirBuilderExt;
@@ -34,7 +34,7 @@ pub(crate) struct NodeIdentity {
     pub(crate) incarnation: u64,
     /// Whether the log has held a vote. From then on an empty log means data loss, not a new node.
     pub(crate) initialized: bool,
-    /// Whether the node has certificates. From then on it is a loss if they are missing.
+    /// Whether certificates were ever stored. From then on, missing certificates mean data loss.
     #[serde(default)]
     pub(crate) certified: bool,
 }
@@ -79,7 +79,7 @@ pub(crate) fn new_cluster_id() -> String {
     id.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// What the identity file says while a process has the directory, and its changes.
+/// The identity file of a running node, cached in memory.
 #[derive(Debug)]
 pub(crate) struct IdentityFile {
     data_dir: PathBuf,
@@ -96,7 +96,7 @@ impl IdentityFile {
         self.content.lock().initialized
     }
 
-    /// Changes the identity and returns it. What is new is on disk when this returns.
+    /// Updates the identity, fsyncs any change, and returns the result.
     pub(crate) fn change(
         &self,
         change: impl FnOnce(&mut NodeIdentity),
@@ -112,7 +112,7 @@ impl IdentityFile {
     }
 }
 
-/// The locked data directory. The lock ends with this value or with the process.
+/// The locked data directory. The lock is released on drop, or when the process exits.
 #[derive(Debug)]
 pub(crate) struct DataDir {
     pub(crate) path: PathBuf,
@@ -121,13 +121,13 @@ pub(crate) struct DataDir {
 
 impl Drop for DataDir {
     fn drop(&mut self) {
-        // Closing the file is not enough: a process that is being started holds a copy until it runs its own program.
+        // Closing the file is not enough: a forked child holds a copy of the descriptor until it calls `exec`.
         let _closed_next = flock(&self.lock, FlockOperation::Unlock);
     }
 }
 
 impl DataDir {
-    /// Creates the directory when missing, for its owner only, and locks it.
+    /// Locks the directory, creating it with mode 0700 if it is missing.
     pub(crate) fn lock(path: &Path) -> Result<DataDir, ClusterStartError> {
         DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(io_error("create", path))?;
         let lock_path = path.join("lock");
@@ -153,8 +153,7 @@ impl DataDir {
         Ok(identity)
     }
 
-    /// Reads the identity and counts this opening; the new content is on disk when this returns. `None` if the
-    /// directory was never used.
+    /// Reads the identity and durably increments its incarnation. `None` if the directory was never used.
     pub(crate) fn open_identity(&self) -> Result<Option<NodeIdentity>, ClusterStartError> {
         refuse_unfinished_recovery(&self.path)?;
         let Some(mut identity) = self.read_identity()? else { return Ok(None) };
@@ -172,7 +171,7 @@ impl DataDir {
         identity_path(&self.path)
     }
 
-    /// Without an identity file there must be no log and no snapshot, or the file was lost.
+    /// A log or snapshot without an identity file means that the identity file was lost, which is an error.
     fn refuse_foreign_files(&self) -> Result<(), ClusterStartError> {
         match ["log", "snapshots"].iter().map(|name| self.path.join(name)).find(|path| path.exists()) {
             None => Ok(()),
@@ -184,13 +183,13 @@ impl DataDir {
     }
 }
 
-/// Which node of which cluster a directory holds, which may be in use. `None` if it belongs to none yet.
+/// Reads the cluster and node ID of a directory without locking it. `None` if it belongs to no cluster yet.
 pub(crate) fn membership_of(data_dir: &Path) -> Result<Option<PeerIdentity>, ClusterStartError> {
     let identity = read(data_dir)?;
     Ok(identity.map(|NodeIdentity { cluster_id, node_id, .. }| PeerIdentity { cluster_id, node_id }))
 }
 
-/// The plan of a recovery. While it exists, one has begun and not ended.
+/// The path of the recovery plan. The file exists only while a recovery is unfinished.
 pub(crate) fn recovery_plan_path(data_dir: &Path) -> PathBuf {
     data_dir.join("recover.json")
 }
@@ -269,8 +268,8 @@ mod tests {
 
     #[test]
     fn a_new_directory_is_closed_to_others() {
-        // Commands hold what must not be read by other users of the machine, hashes of passwords for example. In a
-        // parent that the operator had made with the usual mode, 0755, every user could read the log and the snapshots.
+        // The log and the snapshots hold secrets such as password hashes. Other users must not be able to read them,
+        // even if the parent directory has the usual mode 0755.
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("raft");
         let _held = DataDir::lock(&path).unwrap();

@@ -1,8 +1,8 @@
-//! The identifier of this node's request to join, kept on disk until the node is a member.
+//! The ID of this node's join request, kept on disk until the node is a member.
 //!
-//! A node that is cut off while it joins asks again with the same identifier and gets the same Raft
-//! identifier, so none is lost. Before the node runs for the first time the file is removed for good: an
-//! empty log under a Raft identifier that has voted could elect two leaders, so nothing may lead back to it.
+//! A node whose join is interrupted retries with the same request ID and gets the same Raft ID, so no Raft ID is
+//! orphaned. The file is removed before the node first runs. A node with an empty log must never regain a Raft ID that
+//! has voted, because it could vote twice and elect two leaders.
 
 use std::path::{Path, PathBuf};
 
@@ -14,12 +14,12 @@ use crate::storage::files::{io_error, sync_parent, write_atomically};
 /// Length of a request's identifier in bytes.
 pub(crate) const REQUEST_ID_BYTES: usize = 16;
 
-/// The identifier from the data directory, or a new one, which is on disk when this returns.
+/// Reads the request ID from the data directory, or creates and fsyncs a new one.
 pub(crate) fn load_or_create(data_dir: &Path) -> Result<Vec<u8>, ClusterStartError> {
     let path = path(data_dir);
     match std::fs::read(&path) {
         Ok(id) if id.len() == REQUEST_ID_BYTES => Ok(id),
-        // Written by rename, so never half; whatever it is, a new identifier is always right.
+        // The file is written atomically, so this is not a partial write. A new ID is always safe.
         Ok(_other) => create(&path),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => create(&path),
         Err(error) => Err(io_error("read", &path)(error)),

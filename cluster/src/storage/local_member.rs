@@ -1,5 +1,5 @@
-//! What a node has once it belongs to a cluster: identifier, certificates, snapshots. A node that is still looking for
-//! a cluster runs without them.
+//! The state that a node has once it belongs to a cluster: its ID, certificates and snapshots. A node that is still
+//! looking for a cluster runs without this state.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +15,7 @@ pub(crate) struct LocalMember {
     pub(crate) cluster_id: String,
     /// Raft identifier.
     pub(crate) node_id: u64,
-    /// Which process of the node this is; 0, which no process has, until [`LocalMember::number`].
+    /// Distinguishes successive processes of this node. 0 (invalid) until [`LocalMember::number`] is called.
     pub(crate) incarnation: AtomicU64,
     pub(crate) identity: IdentityFile,
     pub(crate) snapshots: Arc<SnapshotStore>,
@@ -29,9 +29,9 @@ impl LocalMember {
         ProcessId { node_id: self.node_id, incarnation: self.incarnation.load(Ordering::Acquire) }
     }
 
-    /// Gives this process its incarnation: above the last one that the cluster has on record of this node. The
-    /// directory alone does not know that one if it was restored from a copy; then commands of this process would be
-    /// mistaken for duplicates, and its registration for a late one.
+    /// Assigns this process an incarnation above `recorded`, the highest that the cluster has seen from this node. A
+    /// directory that was restored from a copy has a stale incarnation. With that value, the cluster would discard this
+    /// process's commands as duplicates, and its registration as outdated.
     ///
     /// # Errors
     /// When the identity cannot be written.

@@ -1,10 +1,10 @@
 //! The data directory of a node. `DESIGN.md` lists its files.
 //!
-//! [`identity`] locks the directory and says which node it belongs to, [`credentials`] keeps the certificates,
-//! [`join_request`] the identifier of a request to join. [`local_member`] holds the parts of this that a member works
-//! with. [`log_store`] is the log, [`snapshot`] what replaces the log's beginning. [`disk`] keeps space free, [`files`]
-//! writes so that a crash leaves files whole, [`ownership`] lets them belong to the service. [`lsm_files`] verifies the
-//! files of the storage engine.
+//! [`identity`] locks the directory and identifies its node. [`credentials`] stores the certificates, and
+//! [`join_request`] the ID of a pending join request. [`local_member`] bundles the state of a node that has joined.
+//! [`log_store`] is the Raft log, and [`snapshot`] stores snapshots. [`disk`] keeps a reserve of free space, [`files`]
+//! has crash-safe writes, [`ownership`] gives files to the service's user, and [`lsm_files`] verifies the files of the
+//! storage engine.
 
 pub(crate) mod credentials;
 pub(crate) mod disk;

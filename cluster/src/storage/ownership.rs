@@ -1,5 +1,5 @@
-//! The owners of files. A service has a user of its own, and its commands are often run by root: what root writes into
-//! the service's directory must be the service's, or its next start cannot read it.
+//! File ownership. The service runs as its own user, but operators often run commands as root. Files that root writes
+//! into the data directory must belong to the service's user, or the node cannot read them at its next start.
 
 use std::fs;
 use std::io;
@@ -14,10 +14,10 @@ pub struct FileOwner {
 }
 
 impl FileOwner {
-    /// The owner of a directory, or of the nearest one above it that exists.
+    /// The owner of a directory, or of its nearest existing ancestor.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// If the metadata cannot be read.
     pub fn of(directory: &Path) -> io::Result<FileOwner> {
         let absolute = std::path::absolute(directory)?;
         for place in absolute.ancestors() {
@@ -30,11 +30,11 @@ impl FileOwner {
         Err(io::ErrorKind::NotFound.into())
     }
 
-    /// As [`Self::of`], of a data directory with a storage in it. The top of a volume often belongs to root while the
-    /// node gets in by its group; then the storage shows which user the node runs as.
+    /// The user that a node runs as: the owner of `data_dir`, or of `storage` if root owns `data_dir`. The mount point
+    /// of a volume often belongs to root, and the node has access through its group.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// If the metadata cannot be read.
     pub fn of_node(data_dir: &Path, storage: &Path) -> io::Result<FileOwner> {
         let owner = Self::of(data_dir)?;
         match owner.user {
@@ -43,17 +43,16 @@ impl FileOwner {
         }
     }
 
-    /// Gives a file, or a directory with all that is in it, to the owner. Follows no links. Only root writes for
-    /// others, so for other users it does nothing.
+    /// Recursively changes the owner of `path`, without following symlinks. Does nothing unless run as root.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// If a directory cannot be read, or an owner cannot be changed.
     pub fn take(self, path: &Path) -> io::Result<()> {
         if !rustix::process::geteuid().is_root() {
             return Ok(());
         }
         let found = match fs::symlink_metadata(path) {
-            // A node that runs removes files of its own.
+            // A running node may delete files concurrently.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             found => found?,
         };
@@ -62,7 +61,7 @@ impl FileOwner {
                 self.take(&entry?.path())?;
             }
         } else if found.nlink() > 1 {
-            // None of our files has a second hard link; a file that has one may be a trap for root.
+            // Our files have no extra hard links. Such a link could trick root into giving away another file.
             return Ok(());
         }
         match (found.uid(), found.gid()) == (self.user, self.group) {
@@ -71,10 +70,10 @@ impl FileOwner {
         }
     }
 
-    /// Makes a directory for the owner only, with those above it that are missing.
+    /// Creates a directory and its missing parents, with mode 0700 and this owner.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// If a directory cannot be created, or its owner cannot be changed.
     pub fn make_directory(self, path: &Path) -> io::Result<()> {
         match fs::metadata(path) {
             Ok(found) if found.is_dir() => return Ok(()),
@@ -101,7 +100,7 @@ mod tests {
     #[test]
     fn what_root_writes_is_given_to_whose_directory_it_is() {
         if !rustix::process::geteuid().is_root() {
-            // The line of `tests/harness/src/skip.rs`, which this package does not depend on.
+            // Prints the same line as `tests/harness/src/skip.rs`, which this package does not depend on.
             let line = b"\nnot checked: storage::ownership, because only root writes for others\n";
             return io::Write::write_all(&mut io::stderr(), line).unwrap();
         }
@@ -124,7 +123,7 @@ mod tests {
             ((10_001, 10_002), (10_001, 10_002))
         );
         assert_eq!(owner(&outside), (0, 0), "neither by a link nor by a second name");
-        // A volume of Kubernetes: its top belongs to root.
+        // Root owns the mount point of a Kubernetes volume.
         lchown(&data_dir, Some(0), Some(10_002)).unwrap();
         assert_eq!(FileOwner::of_node(&data_dir, &data_dir.join("raft")).unwrap(), service);
     }

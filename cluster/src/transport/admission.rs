@@ -1,4 +1,4 @@
-//! Which nodes may call this node.
+//! Decides which nodes may call this node: members of the same cluster that have not been removed.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -14,14 +14,14 @@ use super::origins::Origins;
 use super::refusal::PeerRefusal;
 use crate::pki::{PeerIdentity, SessionBinding};
 
-/// How long the connections of a node that was removed stay open, for answers in flight.
+/// How long a removed node's connections stay open, so that in-flight responses can be sent.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
-/// What decides whether a node is admitted; shared by the listener, its connections and the replicated state.
+/// The admission state, shared by the listener, its connections and the replicated state machine.
 #[derive(Debug)]
 pub(crate) struct PeerAdmission {
     state: watch::Sender<State>,
-    /// From where the admitted nodes call.
+    /// The source IP addresses of admitted nodes.
     pub(crate) origins: Origins,
 }
 
@@ -31,23 +31,22 @@ struct State {
     cluster_id: Option<String>,
     /// Raft identifiers that were removed.
     removed: BTreeSet<u64>,
-    /// The node ends.
+    /// Whether this node is shutting down.
     closed: bool,
 }
 
-/// What is known about the connection that a call came over: its [`ConnectionInfo`].
+/// Describes the connection on which a call arrived. Stored in the request's [`ConnectionInfo`].
 #[derive(Debug, Clone)]
 pub(crate) struct PeerInfo {
     /// The node that the client's certificate names; `None` if it came without one.
     pub(crate) identity: Option<PeerIdentity>,
-    /// What only the two ends of the connection know.
+    /// The TLS channel binding, a secret that only the two ends of the connection share.
     pub(crate) binding: SessionBinding,
-    /// The other end.
     pub(crate) remote: SocketAddr,
     pub(crate) admission: Arc<PeerAdmission>,
 }
 
-/// The Raft identifier of the node that calls.
+/// Returns the caller's Raft ID.
 ///
 /// # Errors
 /// `UNAUTHENTICATED` without a certificate; `PERMISSION_DENIED` for another cluster or a removed node.
@@ -67,17 +66,17 @@ impl Default for PeerAdmission {
 }
 
 impl PeerAdmission {
-    /// Admits nobody yet.
+    /// Rejects every node until [`Self::set_cluster`] is called.
     pub(crate) fn new(origins: Origins) -> PeerAdmission {
         PeerAdmission { state: watch::channel(State::default()).0, origins }
     }
 
-    /// This node belongs to the cluster from now on.
+    /// Starts admitting members of this cluster.
     pub(crate) fn set_cluster(&self, cluster_id: &str) {
         self.state.send_modify(|state| state.cluster_id = Some(cluster_id.to_owned()));
     }
 
-    /// The removed nodes have changed. Their connections end.
+    /// Replaces the set of removed nodes, and closes their connections.
     pub(crate) fn set_removed(&self, removed: BTreeSet<u64>) {
         self.origins.forget(&removed);
         self.state.send_if_modified(|state| {
@@ -111,9 +110,9 @@ impl PeerAdmission {
             let refused = |state: &State| {
                 state.closed || node_id.is_some_and(|node_id| state.removed.contains(&node_id))
             };
-            // The listener is gone: that is an end as well.
+            // An error means that the listener was dropped, which also closes the connection.
             drop(state.wait_for(refused).await);
-            // Further calls are refused at once; but one that is being answered may be about this very removal.
+            // New calls are already rejected, but a call in progress may be the one that requested this removal.
             drop(timeout(LAST_WORDS, state.wait_for(|state| state.closed)).await);
         }
     }

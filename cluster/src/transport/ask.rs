@@ -1,4 +1,4 @@
-//! Requests from the owner of one node to the owner of another.
+//! Opaque request/response calls between nodes, on behalf of the application that embeds this crate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use super::{ChannelError, Channels, MESSAGE_BYTES_MAX, Purpose, authenticated};
 use crate::interface::error::AskError;
 use crate::interface::peer::PeerService;
 
-/// A question is answered within this time, or never.
+/// The request timeout, enforced on both nodes.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks another node.
+/// Sends a request to another node.
 pub(crate) fn ask(
     channels: &Channels,
     node_id: u64,
@@ -45,7 +45,7 @@ async fn call(channels: &Channels, node_id: u64, question: Bytes) -> Result<Byte
     }
 }
 
-/// Asks this node itself.
+/// Handles a request that is addressed to the local node.
 pub(crate) async fn ask_self(
     service: &Arc<dyn PeerService>,
     node_id: u64,
@@ -57,7 +57,7 @@ pub(crate) async fn ask_self(
     }
 }
 
-/// Answers another node.
+/// Handles a request from another node.
 pub(crate) async fn answer(
     service: &Arc<dyn PeerService>,
     request: Request<AskRequest>,

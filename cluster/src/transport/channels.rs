@@ -1,4 +1,4 @@
-//! The kept channels to the other members.
+//! A cache of gRPC channels to the other members.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -12,12 +12,12 @@ use super::dial::{DialTarget, dial, lazy_channel};
 use super::origins::Origins;
 use crate::pki::name::server_name;
 
-/// What a channel is for. Each purpose has a connection of its own, so that bulk traffic never delays a heartbeat.
+/// A channel's traffic class. Each class has its own connection, so bulk traffic never delays a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Purpose {
     /// Replication, proposals, leases, membership.
     Raft,
-    /// Snapshots, questions.
+    /// Snapshots and application requests.
     Bulk,
 }
 
@@ -49,15 +49,15 @@ struct Inner {
 #[derive(Default)]
 struct State {
     tls: Option<Arc<ClientConfig>>,
-    /// Where the members are, as the log has it.
+    /// The members' addresses according to the Raft log.
     addresses: BTreeMap<u64, String>,
-    /// Where members were found that are not at their address in the log.
+    /// Discovered addresses of members that have moved. These override `addresses`.
     found: BTreeMap<u64, String>,
     kept: HashMap<(u64, Purpose), Channel>,
 }
 
 impl Channels {
-    /// No channels yet. All will be dialled from `source`, if given.
+    /// Creates an empty cache. `source` is the local address for outgoing connections.
     pub(crate) fn new(source: Option<IpAddr>) -> Channels {
         Channels { inner: Arc::new(Inner { source, ..Inner::default() }) }
     }
@@ -67,19 +67,19 @@ impl Channels {
         self.inner.source
     }
 
-    /// From where the members call; they are dialled there if their names fail.
+    /// The members' source IP addresses, used as a fallback when dialling a host name fails.
     pub(crate) fn origins(&self) -> &Origins {
         &self.inner.origins
     }
 
-    /// This node has become a member: what it presents from now on.
+    /// Sets the client certificate to present, once this node has become a member.
     pub(crate) fn set_identity(&self, tls: Arc<ClientConfig>) {
         let mut state = self.inner.state.lock();
         state.tls = Some(tls);
         state.kept.clear();
     }
 
-    /// Where the members are. Channels to nodes that moved or went are dropped, which ends their calls.
+    /// Updates the members' addresses. Channels to nodes that moved or left are dropped, which ends their calls.
     pub(crate) fn set_addresses(&self, addresses: BTreeMap<u64, String>) {
         let mut state = self.inner.state.lock();
         if state.addresses != addresses {
@@ -90,19 +90,19 @@ impl Channels {
         }
     }
 
-    /// Where the members are, as the log has it.
+    /// The members' addresses according to the Raft log.
     pub(crate) fn addresses(&self) -> BTreeMap<u64, String> {
         self.inner.state.lock().addresses.clone()
     }
 
-    /// A member was found at this address; it is dialled there until the log has a new one.
+    /// Overrides a member's address with a discovered one, until its address in the Raft log changes.
     pub(crate) fn set_found(&self, node_id: u64, address: String) {
         let mut state = self.inner.state.lock();
         state.found.insert(node_id, address);
         state.kept.retain(|(kept, _), _| *kept != node_id);
     }
 
-    /// Whether the member answers where it is dialled.
+    /// Whether the member is reachable at its current address.
     pub(crate) async fn answers(&self, node_id: u64) -> bool {
         let target = self.target(&self.inner.state.lock(), node_id);
         match target {
@@ -122,11 +122,10 @@ impl Channels {
         }
     }
 
-    /// The channel to a member. It connects when it is used, again after its connection was lost, and only to the
-    /// holder of the member's certificate.
+    /// The cached channel to a member. It connects and reconnects lazily, and requires the member's certificate.
     ///
     /// # Errors
-    /// See [`ChannelError`]. That the member cannot be reached is known only by a call.
+    /// See [`ChannelError`]. An unreachable member causes an error only when the channel is used.
     pub(crate) fn channel(&self, node_id: u64, purpose: Purpose) -> Result<Channel, ChannelError> {
         let mut state = self.inner.state.lock();
         if let Some(channel) = state.kept.get(&(node_id, purpose)) {

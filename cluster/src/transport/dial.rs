@@ -20,18 +20,18 @@ use tower::{Service, service_fn};
 use super::{CONNECTION_WINDOW_BYTES, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES};
 use crate::pki::{self, PeerIdentity, SessionBinding, session_binding};
 
-/// Name resolution, TCP and TLS together get this long.
+/// The total timeout for name resolution, the TCP connect and the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the address of a node is tried alone: one that a pod has left answers nothing, not even a refusal.
+/// The delay before the fallback address is tried in parallel. A pod's former IP address silently drops packets.
 const HEAD_START: Duration = Duration::from_millis(200);
 
-/// Where a connection goes, and how.
+/// The destination and TLS settings of a connection.
 #[derive(Clone)]
 pub(crate) struct DialTarget {
     /// `host:port`.
     pub(crate) address: String,
-    /// Where the node may be if it is not there. Asked at each attempt, because a channel keeps its target.
+    /// Returns a fallback address. Called on each attempt, because a channel reuses its target.
     pub(crate) elsewhere: Option<Arc<dyn Fn() -> Option<SocketAddr> + Send + Sync>>,
     /// The name that the other end's certificate must carry.
     pub(crate) name: ServerName<'static>,
@@ -40,7 +40,7 @@ pub(crate) struct DialTarget {
     pub(crate) source: Option<IpAddr>,
 }
 
-/// Opens a connection.
+/// Connects to the target's address, or to its fallback address if the first fails or is slow.
 pub(crate) async fn dial(target: DialTarget) -> io::Result<TlsStream<TcpStream>> {
     let connecting = async {
         let mut first = dial_at(&target, &target.address);
@@ -92,8 +92,8 @@ pub(crate) fn lazy_channel(target: DialTarget) -> Channel {
     endpoint().connect_with_connector_lazy(connector(Box::new(move || dial(target.clone()).boxed())))
 }
 
-/// A channel to whichever node answers at `address`, and what binds the proofs of an introduction to its connection.
-/// The channel ends with the connection.
+/// Connects to whichever node listens at `address`, for an introduction (the join handshake). Also returns the TLS
+/// channel binding for the handshake's proofs. The channel does not reconnect.
 ///
 /// # Errors
 /// When there is no connection within a second.
@@ -134,7 +134,7 @@ fn connector(
 }
 
 fn endpoint() -> Endpoint {
-    // The authority of the requests; the connectors above know where to go, and speak TLS.
+    // This URI only sets the requests' `:authority`. The connectors above choose the address and handle TLS.
     Endpoint::from_static("http://rookery.peer")
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)

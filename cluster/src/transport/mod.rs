@@ -1,9 +1,9 @@
 //! Connections between nodes: authentication, admission and dialling.
 //!
-//! [`server`] accepts TLS connections and knows from their certificate which node calls ([`authenticated`]);
-//! [`admission`] decides which may, [`refusal`] encodes refusals that the caller acts on. [`dial`] connects,
-//! also to the [`origins`] of members' calls; [`channels`] keeps the connections. [`ask`] carries questions of the
-//! owners of the nodes.
+//! [`server`] accepts TLS connections and identifies the caller by its certificate ([`authenticated`]). [`admission`]
+//! decides which nodes may call, and [`refusal`] encodes the rejections that a caller must act on. [`dial`] opens
+//! connections, falling back to a member's last source address ([`origins`]), and [`channels`] caches them. [`ask`]
+//! carries the application's requests between nodes.
 
 pub(crate) mod admission;
 pub(crate) mod ask;
@@ -25,13 +25,12 @@ use std::time::Duration;
 pub(crate) const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// An idle or stuck connection is probed this often, from both ends.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// A connection whose probe is not answered for this long is closed. Together with the interval well below a lease.
+/// A connection is closed if a probe gets no response in this time. Interval plus timeout is well below a lease.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Bytes of one call that may be in flight; enough for a full replication message, and usually for what a link has in
-/// flight.
+/// The HTTP/2 stream window. It fits a full replication message, and usually all of a link's in-flight data.
 const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// Largest frame that the listener accepts. A frame is written at once, and its payload not cut into pieces, so that
-/// TLS gets full records.
+/// The largest HTTP/2 frame that the listener accepts. Each frame is written in one piece, so large frames produce full
+/// TLS records.
 const FRAME_BYTES_MAX: u32 = 1024 * 1024;
-/// Bytes of all calls of one connection that may be in flight.
+/// The HTTP/2 connection window, shared by all calls on a connection.
 const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;

@@ -1,8 +1,8 @@
-//! From which IP addresses the members call.
+//! Tracks the members' source IP addresses, as a fallback for stale DNS.
 //!
-//! A member that is known by a name may get another IP address, as a pod does at every start, and DNS caches hand out
-//! the old one, or none, for half a minute. But the member calls the others at once, and proves who it is. Where it
-//! calls from is only a hint where to dial: every connection still demands the member's own certificate.
+//! A member with a host name may change its IP address, as a pod does at every start. DNS caches then return the old
+//! address, or none, for half a minute. But the member connects to its peers and authenticates immediately, which
+//! reveals the new address. This is only a hint: every connection still requires the member's certificate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -11,15 +11,15 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rookery_proto::rookery::cluster::v1::MemberOrigin;
 
-/// Members that are remembered; further ones are dialled by their names alone.
+/// The maximum number of tracked members. Any others are dialled only by name.
 const ORIGINS_MAX: usize = 256;
 
-/// The IP address from which each member has called last; clones share them.
+/// The latest source IP address of each member. Clones share the map.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Origins(Arc<Mutex<BTreeMap<u64, IpAddr>>>);
 
 impl Origins {
-    /// A node has proved who it is, from this address.
+    /// Records the source address of an authenticated node.
     pub(crate) fn note(&self, node_id: u64, ip: IpAddr) {
         let mut known = self.0.lock();
         if known.len() < ORIGINS_MAX || known.contains_key(&node_id) {
@@ -32,18 +32,19 @@ impl Origins {
         self.0.lock().retain(|node_id, _| !removed.contains(node_id));
     }
 
-    /// Where else to look for a member that advertises `address`.
+    /// The fallback address for a member that advertises `address`.
     pub(crate) fn of(&self, node_id: u64, address: &str) -> Option<SocketAddr> {
         in_place_of_name(address, *self.0.lock().get(&node_id)?)
     }
 
-    /// What a leader passes on. All members call it, while two new ones cannot call each other without this.
+    /// Encodes the addresses for the leader to distribute. All members connect to the leader, but two members that both
+    /// have new addresses could not otherwise find each other.
     pub(crate) fn to_wire(&self) -> Vec<MemberOrigin> {
         let known = self.0.lock();
         known.iter().map(|(node_id, ip)| MemberOrigin { node_id: *node_id, ip: ip.to_string() }).collect()
     }
 
-    /// Takes what the leader has passed on.
+    /// Records the addresses that the leader has sent.
     pub(crate) fn learn(&self, origins: &[MemberOrigin]) {
         for MemberOrigin { node_id, ip } in origins {
             if let Ok(ip) = ip.parse() {
@@ -53,8 +54,8 @@ impl Origins {
     }
 }
 
-/// `host:port` with `ip` for its host. `None` if the host is an IP address: the operator has chosen that way to the
-/// node, and no cache stands in it.
+/// Replaces the host in `host:port` with `ip`. `None` if the host is already an IP address: the operator chose it
+/// explicitly, and DNS is not involved.
 pub(crate) fn in_place_of_name(address: &str, ip: IpAddr) -> Option<SocketAddr> {
     let port = address.rsplit_once(':')?.1.parse().ok()?;
     address.parse::<SocketAddr>().is_err().then(|| SocketAddr::new(ip.to_canonical(), port))

@@ -1,5 +1,5 @@
-//! Refusals that the refused node acts on. A value beside the status names them: the message is for people and may
-//! change.
+//! Rejections that the calling node must act on. A gRPC metadata value identifies each one, because the status message
+//! is meant for people and may change.
 
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
@@ -10,8 +10,8 @@ const KEY: &str = "rookery-refusal";
 /// Why a node refuses another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PeerRefusal {
-    /// The caller was removed from the cluster. The connection has proved that a member says so, and what is committed
-    /// about removals stays.
+    /// The caller was removed from the cluster. The caller can rely on this, because the sender is an authenticated
+    /// member and committed removals are permanent.
     Removed,
     /// The leader's disk is full.
     DiskFull,
@@ -27,8 +27,7 @@ impl PeerRefusal {
         }
     }
 
-    /// Code and message. A release that writes format 1 sends only these and looks at nothing else, so they stay as
-    /// they are.
+    /// The status code and message. Do not change them: releases with data format 1 send and compare only these.
     fn words(self) -> (Code, &'static str) {
         match self {
             PeerRefusal::Removed => (Code::PermissionDenied, "the node was removed from the cluster"),
@@ -36,7 +35,7 @@ impl PeerRefusal {
         }
     }
 
-    /// What a status of another node says; `None` if it is no refusal of this kind.
+    /// Decodes a peer's status. `None` for any other error.
     pub(crate) fn of(status: &Status) -> Option<PeerRefusal> {
         let is_said = |refusal: &PeerRefusal| match status.metadata().get(KEY) {
             Some(value) => value == refusal.value(),
@@ -78,7 +77,7 @@ mod tests {
 
     #[test]
     fn nodes_of_the_first_release_are_understood() {
-        // What 0.1 sends and compares, letter by letter.
+        // The exact statuses that release 0.1 sends and compares.
         let removed = Status::permission_denied("the node was removed from the cluster");
         let disk_full = Status::resource_exhausted("the leader's disk is full");
         for (sent, refusal) in [(removed, PeerRefusal::Removed), (disk_full, PeerRefusal::DiskFull)] {

@@ -29,21 +29,20 @@ use super::{
 use crate::pki::tls::ServerTls;
 use crate::pki::{PeerIdentity, session_binding};
 
-/// A handshake that takes longer times out.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Handshakes under way at the same time; further connections are closed at once.
+/// Limit on concurrent handshakes. Further connections are closed at once.
 const HANDSHAKES_MAX: usize = 256;
-/// Connections of members; further ones are closed at once. A member needs three.
+/// Limit on connections from members, each of which needs three. Further connections are closed at once.
 const MEMBER_CONNECTIONS_MAX: usize = 256;
-/// Connections without a certificate; further ones are closed at once, so they never take the place of a member.
+/// Limit on connections without a certificate. It is separate, so that they cannot crowd out members.
 const UNKNOWN_CONNECTIONS_MAX: usize = 64;
-/// A connection without a certificate ends after this long: an introduction is short.
+/// Maximum lifetime of a connection without a certificate, which is only needed for the short join handshake.
 const UNKNOWN_LIFETIME: Duration = Duration::from_secs(60);
-/// Calls of one connection at the same time.
+/// Limit on concurrent calls per connection.
 const CALLS_MAX: u32 = 256;
-/// Bytes of one read from a socket. TLS alone would make a system call for every 4 KiB.
+/// The socket read buffer. Without it, TLS would make a system call for every 4 KiB.
 const READ_BYTES: usize = 64 * 1024;
-/// After the system refused a connection, out of file descriptors for example.
+/// The delay after `accept` fails, for example for lack of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// A running peer listener. Dropping it ends the listener and its connections.
@@ -58,7 +57,7 @@ impl PeerServer {
     /// Serves `services` on `listener`.
     ///
     /// # Errors
-    /// When the system refuses to hand the listener over.
+    /// If the listener cannot be registered with the runtime.
     pub(crate) fn start(
         listener: std::net::TcpListener,
         tls: ServerTls,
@@ -93,12 +92,11 @@ impl PeerServer {
         Ok(PeerServer { tls, admission, address, tasks: [accepting, serving] })
     }
 
-    /// The certificate to present to connections that come from now on, and the certificates to trust.
+    /// Replaces the TLS configuration for new connections.
     pub(crate) fn set_tls(&self, tls: ServerTls) {
         *self.tls.write() = tls;
     }
 
-    /// Where the listener listens.
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
@@ -141,7 +139,7 @@ async fn accept(listener: TcpListener, acceptor: Arc<Acceptor>) {
 async fn greet(acceptor: Arc<Acceptor>, stream: TcpStream, remote: SocketAddr, slot: OwnedSemaphorePermit) {
     let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.handshake(stream, remote)).await;
     match handshake.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into())) {
-        // The receiver is gone when the node ends.
+        // Sending fails only during shutdown.
         Ok(stream) => drop(acceptor.accepted.send(stream).await),
         Err(error) => tracing::debug!(%remote, %error, "a peer was not let in"),
     }
@@ -172,7 +170,7 @@ impl Acceptor {
     }
 }
 
-/// A connection of a peer. It breaks when the peer is removed or the node ends.
+/// A peer's connection. Reads fail once the peer is removed or this node shuts down.
 struct PeerStream {
     stream: TlsStream<BufReader<TcpStream>>,
     refused: Pin<Box<dyn Future<Output = ()> + Send>>,

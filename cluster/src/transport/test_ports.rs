@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Below the ports that the system hands out, so that nobody is given one while its node is down, and above those of
-/// the test harness.
+/// Above the test harness's ports, and below the ephemeral range, so that the kernel does not reassign a port while its
+/// node is down.
 const PORTS: Range<u32> = 30_000..32_768;
 
 /// A listener on a port that this process has not used before.
@@ -20,7 +20,7 @@ pub(crate) fn listener_at(host: IpAddr) -> TcpListener {
     (0..count).find_map(bind).expect("a port is free")
 }
 
-/// The same on 127.0.0.1, with its address.
+/// Like [`listener_at`] on 127.0.0.1. Also returns the address.
 pub(crate) fn listener() -> (TcpListener, String) {
     let listener = listener_at(Ipv4Addr::LOCALHOST.into());
     let address = listener.local_addr().unwrap().to_string();

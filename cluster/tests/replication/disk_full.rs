@@ -1,4 +1,4 @@
-//! A full disk refuses writes, serves reads, loses nothing, and recovers by itself.
+//! A node with a full disk rejects writes, serves reads, loses nothing, and recovers automatically.
 
 use std::path::Path;
 use std::sync::Arc;

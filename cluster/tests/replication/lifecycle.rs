@@ -1,4 +1,4 @@
-//! Starting, proposing, snapshots, restarting, and refusing what is damaged.
+//! Tests of startup, proposals, snapshots, restarts, and the detection of damaged files.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

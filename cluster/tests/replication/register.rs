@@ -11,8 +11,7 @@ use rookery_cluster::{
     ClusterNode, Effects, NoPeers, NodeChange, NodeOptions, NodeStatus, Replica, RestoreError, SnapshotView,
 };
 
-/// A command is 8 bytes, a number, and any filling. The state is how often and at which position of the whole order
-/// each number was applied.
+/// A command is an 8-byte number plus padding. The state records the positions at which each number was applied.
 #[derive(Default)]
 pub struct Register {
     state: Mutex<State>,
@@ -24,7 +23,7 @@ struct State {
     next_place: u64,
 }
 
-/// A command with `number` of `bytes` bytes.
+/// A command for `number`, padded to `bytes` bytes.
 pub fn command(number: u64, bytes: usize) -> Bytes {
     let mut command = number.to_le_bytes().to_vec();
     command.resize(bytes.max(8), b'x');
@@ -51,7 +50,7 @@ impl Register {
 impl Replica for Register {
     fn node_changed(&self, _index: u64, _change: NodeChange) {}
 
-    /// The position of the command in the order of all.
+    /// The command's position in the apply order.
     type Response = u64;
 
     fn apply(&self, _index: u64, commands: &[Bytes]) -> Vec<u64> {

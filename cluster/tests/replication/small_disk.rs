@@ -15,7 +15,7 @@ use crate::register::{command, options, start, until};
 
 const MIB: u64 = 1024 * 1024;
 
-/// A small file system that ends with the value.
+/// A small tmpfs that is unmounted on drop.
 struct SmallDisk {
     dir: tempfile::TempDir,
 }

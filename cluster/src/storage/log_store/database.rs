@@ -23,10 +23,10 @@ const CACHE_BYTES: u64 = 2 * 1024 * 1024;
 /// Entries held in memory before they move from the journal into a table.
 const LOG_MEMTABLE_BYTES: u64 = 8 * 1024 * 1024;
 const META_MEMTABLE_BYTES: u64 = 1024 * 1024;
-/// Disk space of journals before the engine forces tables; the engine's minimum.
+/// Total journal size at which fjall forces a flush to tables. This is the lowest value that fjall allows.
 const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// One thread to move entries into tables and one to compact. With a single thread a burst of commits can fill the
-/// engine's work queue with rotation requests while that thread compacts; it then blocks on its own queue for good.
+/// One thread to flush and one to compact. With a single thread, a burst of commits during compaction can fill fjall's
+/// work queue with rotation requests, and the thread then deadlocks on its own queue.
 const WORKER_THREADS: usize = 2;
 const OPEN_FILES_MAX: usize = 64;
 /// Bytes per write when the log is copied.
@@ -46,7 +46,7 @@ pub(crate) struct Database {
     fail_next: Arc<AtomicBool>,
 }
 
-/// What an opened database holds.
+/// The log's state, as read when the database is opened.
 pub(crate) struct OpenedLog {
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<LogId>,
@@ -64,7 +64,6 @@ impl OpenedLog {
     }
 }
 
-/// Why the database could not do its work.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DatabaseError {
     #[error("log is closed")]
@@ -101,8 +100,8 @@ impl From<fjall::Error> for DatabaseError {
 impl DatabaseError {
     /// Whether a failed write may have left the journal with bytes that can be read but are not on disk.
     ///
-    /// After a failed sync the kernel forgets that those pages must be written, so a later sync succeeds without
-    /// them. A disk that is full refuses the bytes at once, and background work does not touch the journal.
+    /// After a failed fsync the kernel marks the pages as clean, so a later fsync succeeds without writing them. Two
+    /// failures are harmless: a full disk rejects the write at once, and background work does not touch the journal.
     pub(crate) fn leaves_journal_in_doubt(&self) -> bool {
         match self {
             DatabaseError::Io(error) => error.kind() != std::io::ErrorKind::StorageFull,
@@ -118,7 +117,7 @@ pub(crate) struct WriteGroup<'a> {
     batch: fjall::OwnedWriteBatch,
 }
 
-/// What an item of the engine's journal does to the log, as far as [`super::journal`] must know.
+/// The effect of one journal item on the log. [`super::journal`] uses it to find the end of the log.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum JournalChange {
     /// The entry with this index was written.
@@ -127,7 +126,7 @@ pub(super) enum JournalChange {
     Purged(u64),
 }
 
-/// Reads what was written under `key`.
+/// Decodes a journal item. `None` if it neither writes an entry nor moves the purge position.
 pub(super) fn change(key: &[u8], value: &[u8]) -> Option<JournalChange> {
     if let Ok(index) = key.try_into() {
         return Some(JournalChange::Entry(u64::from_be_bytes(index)));
@@ -155,12 +154,12 @@ impl Database {
             .max_journaling_size(JOURNAL_BYTES_MAX)
             .worker_threads(WORKER_THREADS)
             .max_cached_files(Some(OPEN_FILES_MAX))
-            // The engine compresses each value again to check it when it opens a journal, so one that another release
-            // of the compressor wrote might be refused. Journals that have compressed values are still read.
+            // When fjall opens a journal, it recompresses each value to verify it, so it might reject values from
+            // another version of the compressor. Existing journals with compressed values remain readable.
             .journal_compression(CompressionType::None)
             .open()?;
-        // By default only deep levels are compressed, which entries seldom reach before they are purged. Compressing
-        // costs less than the kernel takes for the pages that it saves.
+        // By default only deep levels are compressed, and entries are usually purged before they get there. Compression
+        // costs less CPU than the kernel would spend on the extra pages.
         let options = |bytes| {
             move || {
                 KeyspaceCreateOptions::default()
@@ -275,7 +274,7 @@ impl WriteGroup<'_> {
         self.batch.insert(&self.database.meta, VOTE, record::encode(&VoteRecord::from(vote)));
     }
 
-    /// The commit position is a hint for the next start, so it is not worth a group of its own.
+    /// The commit position is only a hint for the next start, so it is normally written along with other changes.
     pub(crate) fn put_committed(&mut self, committed: &LogId) {
         self.batch.insert(&self.database.meta, COMMITTED, record::encode(&LogIdRecord::from(committed)));
     }
@@ -289,8 +288,8 @@ impl WriteGroup<'_> {
         self.batch.is_empty()
     }
 
-    /// Writes the group and syncs, whatever it holds: [`super::journal`] relies on no record following one that is not
-    /// on disk.
+    /// Writes and fsyncs the group. Every group is fsynced, because [`super::journal`] assumes that a record is written
+    /// only after the previous one is durable.
     pub(crate) fn commit(self) -> Result<(), DatabaseError> {
         #[cfg(test)]
         if self.database.fail_next.swap(false, Ordering::SeqCst) {

@@ -1,8 +1,8 @@
-//! Lets the log follow a snapshot.
+//! Reconciles the log with the newest snapshot at startup.
 //!
-//! A snapshot of the leader is on disk before the log knows of it. When the node ends in between, the log may end
-//! before the snapshot, or hold conflicting entries that were never committed. Such a log restarts after the snapshot,
-//! as it would have without the interruption.
+//! A snapshot from the leader is saved before the log is updated. After a crash between the two steps, the log may end
+//! before the snapshot, or hold conflicting entries that were never committed. Such a log is reset to start after the
+//! snapshot, as it would have been without the crash.
 
 use super::database::{Database, DatabaseError, OpenedLog};
 use super::mark::Mark;
@@ -85,7 +85,7 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let log = dir.path().join("log");
             let mut store = LogStore::open_alone(&log).unwrap();
-            // A leader of term 2 wrote them and no other node got them; what is covered has another term.
+            // Unreplicated entries of term 2. The snapshot's last entry has a different term.
             store.blocking_append(entries(2, 0..10)).await.unwrap();
             store.close();
             assert!(held(&log, covered).await.is_empty(), "{covered}");

@@ -1,22 +1,22 @@
-//! Checks the engine's journals before the engine opens them.
+//! Checks the journals of the storage engine (fjall) before the engine opens them.
 //!
-//! After a power loss the last record may be half on disk, in any of its pages. The engine refuses to open when such a
-//! record looks complete but has a wrong checksum, and silently cuts everything off when its structure is broken, even
-//! if good records follow. Neither is right here, and one fact distinguishes the two cases: a record is written only
-//! after the one before was synced. So a bad record with nothing after it was never confirmed and is cut off; a bad
-//! record with a good one after it is damage, and the log is refused without changing a byte. It is also refused when
-//! `log.mark` knows of entries that would be lost ([`mark`]): then the record was confirmed, or a later engine wrote
-//! it.
+//! After a power loss, any page of the last record may be missing. The engine fails to open if such a record looks
+//! complete but has a wrong checksum. If a record's structure is broken, the engine silently truncates the journal
+//! there, even if valid records follow. Neither behaviour suits a Raft log.
 //!
-//! The bad record holds what clients have sent, and that may look like a good record. So the search begins after the
-//! end that the bad record's own lengths give, as far as they can be read, and a record counts only if it has items and
-//! its sequence follows. Clients cannot know that number.
+//! A record is written only after the previous one is fsynced. An invalid record at the very end was therefore never
+//! acknowledged, and is truncated. An invalid record followed by a valid one is damage, so opening fails and no file is
+//! changed. Opening also fails if `log.mark` ([`mark`]) shows that truncation would lose entries: then the record was
+//! acknowledged, or a newer engine version wrote it.
 //!
-//! What is read (all numbers little-endian): a record is a start (`01`, 32-bit count of items, 64-bit sequence), that
-//! many items, and an end (`03`, 64-bit XXH3 of the items' bytes, `FJL` `03`). An item is `02`, kind, compression,
-//! 64-bit keyspace, 16-bit key length, 32-bit value length, 32-bit stored length, key, stored value; or `04` and the
-//! 64-bit keyspace that is cleared. Zeros up to the end of the file are unused space. A test compares this with what
-//! the engine writes.
+//! The invalid record contains client payloads, which can imitate a valid record. The search for a following record
+//! therefore skips the length that the invalid record declares, as far as that is readable. A candidate counts only if
+//! it has items and a plausible sequence number, which clients cannot know.
+//!
+//! Journal format (all numbers little-endian): a record is a start marker (`01`, 32-bit item count, 64-bit sequence
+//! number), the items, and an end marker (`03`, 64-bit XXH3 of the items' bytes, `FJL` `03`). An item is `02`, kind,
+//! compression, 64-bit keyspace, 16-bit key length, 32-bit value length, 32-bit stored length, key, stored value; or
+//! `04` and the 64-bit keyspace to clear. Trailing zeros are unused space. A test checks this against the engine.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
@@ -41,12 +41,12 @@ const ITEM_BYTES: usize = 21;
 const CLEAR_BYTES: usize = 9;
 /// Length of the shortest record with one item.
 const RECORD_BYTES_MIN: usize = START_BYTES + CLEAR_BYTES + END_BYTES;
-/// The engine also takes sequences for things that leave no record here, such as a new keyspace.
+/// The engine also uses up sequence numbers without writing a record, for example when it creates a keyspace.
 const SEQUENCES_SKIPPED_MAX: u64 = 64;
 /// Longer values are of no interest here; they are only hashed.
 const VALUE_BYTES_MAX: u32 = 64;
 const CHUNK: usize = 64 * 1024;
-/// At most this many of the bytes that are cut off are kept.
+/// Maximum number of truncated bytes to save in `log.cut`.
 const CUT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Checks all journals of the log in `log` and cuts a torn record off the newest one.
@@ -80,12 +80,12 @@ struct End {
     sequence: Option<u64>,
     /// The entry that was written last.
     entry: Option<u64>,
-    /// The entry up to which the beginning of the log was removed last.
+    /// The latest purge position.
     purged: Option<u64>,
 }
 
-/// Refuses to cut off what was on disk according to the mark. Without an entry in the journals nothing can be said
-/// here; the mark is compared again when the log is open.
+/// Fails if truncation would remove entries that were durable according to `log.mark`. If the journals hold no entry,
+/// the check is skipped; the mark is checked again once the log is open.
 fn refuse_loss(log: &Path, end: &End) -> Result<(), ClusterStartError> {
     let (Some(entry), Some(next)) = (end.entry, mark::stated(log)) else { return Ok(()) };
     let found = entry.max(end.purged.unwrap_or(0));
@@ -104,12 +104,12 @@ fn keep(log: &Path, rest: &[u8]) {
     }
 }
 
-/// What a journal holds.
+/// The result of inspecting one journal.
 #[derive(Debug, PartialEq, Eq)]
 enum JournalFinding {
     /// Good records and nothing else.
     Whole { records: u64 },
-    /// Good records up to `offset`, then something else, the `rest`; `followed` by at least one good record or not.
+    /// Valid records up to `offset`, then the invalid bytes `rest`. `followed` is set if a valid record comes later.
     Broken { offset: u64, followed: bool, rest: Vec<u8> },
 }
 
@@ -183,7 +183,7 @@ fn start(bytes: &[u8]) -> Option<(u32, u64)> {
     Some((u32::from_le_bytes(items.try_into().ok()?), u64::from_le_bytes(sequence.try_into().ok()?)))
 }
 
-/// How long the record at the beginning of `rest` says that it is, as far as it can be followed.
+/// The declared length of the record at the start of `rest`, as far as its item headers are readable.
 fn stated_bytes(rest: &[u8]) -> usize {
     let items = start(rest).map_or(0, |(items, _)| items);
     let mut bytes = START_BYTES;
@@ -206,7 +206,7 @@ struct JournalRecord {
     changes: Vec<JournalChange>,
 }
 
-/// Reads one record; `None` when there is no good one. Errors are those of the disk.
+/// Reads one record, or returns `None` if it is invalid or incomplete. Fails only on I/O errors.
 fn read_record(source: &mut impl Read) -> io::Result<Option<JournalRecord>> {
     match try_read_record(source) {
         Ok(record) => Ok(record),

@@ -1,12 +1,12 @@
-//! The last log index that was on disk, kept apart from the log.
+//! The *mark*: the last durable log index, stored in a separate file.
 //!
-//! The storage engine drops a torn record at the end of its journal, as it must after a crash. It cannot know whether
-//! that record had been confirmed. This file does: it is written after each sync and compared when the log is opened,
-//! so that a log whose confirmed end was damaged is refused instead of being continued as if nothing had happened.
+//! After a crash, the storage engine must drop a torn record at the end of its journal, but it cannot tell whether that
+//! record was acknowledged. The mark is written after each fsync and compared with the log at startup, so a log that
+//! has lost acknowledged entries is rejected.
 //!
-//! Layout, 24 bytes: magic `RKMARK1\0`, next index as 64-bit little-endian (all smaller ones were on disk), the first 8
-//! bytes of the SHA-256 of both. The file is not synced when the index grows: after a power loss it may be older than
-//! the log, never newer, and then it only detects less. It is synced before the log is truncated.
+//! Layout (24 bytes): magic `RKMARK1\0`, the index after the last durable entry (64-bit little-endian), and the first 8
+//! bytes of the SHA-256 of both. The file is not fsynced when the index grows. After a power loss it may lag behind the
+//! log, which only weakens the check. It is fsynced before the log is truncated, so it is never ahead.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -55,8 +55,8 @@ impl Mark {
         Ok(mark)
     }
 
-    /// Notes that all entries before `next` are on disk and none from it on is. A failing write is only logged: the
-    /// mark is an extra check, not a guarantee.
+    /// Records that the durable log ends just before `next`. A failed write is only logged, because the mark is an
+    /// extra check, not a guarantee.
     pub(crate) fn set(&mut self, next: u64) {
         if next == self.next {
             return;
@@ -65,7 +65,7 @@ impl Mark {
         self.next = next;
         let mut written = self.file.write_all_at(&encode(next), 0);
         if back {
-            // Otherwise a power loss could bring back the old mark beside the shortened log, which is refused then.
+            // Otherwise a power loss could restore the old mark, and the truncated log would be rejected.
             written = written.and_then(|()| self.file.sync_data());
         }
         if let Err(error) = written {
@@ -74,7 +74,7 @@ impl Mark {
     }
 }
 
-/// What the mark beside the log says: all entries before this index were on disk. `None` without a valid mark.
+/// Reads the mark: all entries before the returned index were durable. `None` if the mark is missing or invalid.
 pub(super) fn stated(log_path: &Path) -> Option<u64> {
     read(&File::open(log_path.with_extension("mark")).ok()?)
 }

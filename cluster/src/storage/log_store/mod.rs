@@ -1,16 +1,17 @@
 //! The Raft log, vote and purge position on disk.
 //!
-//! One writer thread ([`writer`]) performs every write in the order of the calls and syncs once per group. Entries are
-//! readable as soon as `append` returns, from [`tail`] until the writer has them on disk and from [`database`]
-//! afterwards. [`mark`] remembers the last index that was on disk, so that a log that comes back shorter is noticed.
-//! [`journal`] distinguishes a torn record from damage before the engine opens its files, and [`rebuild`] copies a log
-//! whose journal is in doubt after a failed sync. The beginning of the log is removed only up to a snapshot on disk; a
-//! log that ends before the snapshot is moved up to it when it is opened ([`follow`]). [`keyspaces`] verifies the
-//! engine's other files.
+//! One thread ([`writer`]) performs all writes in call order, with one fsync per group of writes. Entries are readable
+//! as soon as `append` returns: from [`tail`] until they are durable, and from [`database`] afterwards. The log is
+//! purged only up to a snapshot on disk.
+//!
+//! Several checks run at startup. [`mark`] stores the last durable index, to detect a log that has lost entries.
+//! [`journal`] tells a torn record from damage before the storage engine opens its files, and [`keyspaces`] verifies
+//! the engine's other files. [`rebuild`] copies the log after a failed fsync. [`follow`] resets a log that ends before
+//! the newest snapshot.
 //!
 //! After [`LogStore::close`] the database files are closed even if handles still exist; those return errors.
 //!
-//! [`raft_storage`] presents the log to the Raft library; [`offline`] opens that of a stopped node, for recovery.
+//! [`raft_storage`] implements openraft's storage traits. [`offline`] opens the log of a stopped node, for recovery.
 
 mod database;
 mod follow;
@@ -65,7 +66,7 @@ struct Inner {
 /// Tells whether a snapshot on disk reaches an index.
 pub(crate) type Covers = Arc<dyn Fn(u64) -> bool + Send + Sync>;
 
-/// What is asked often enough to be kept in memory. It runs ahead of the disk by what the writer has not finished.
+/// Frequently read log metadata, cached in memory. It includes writes that are not on disk yet.
 #[derive(Default)]
 struct State {
     vote: Option<Vote>,
@@ -78,8 +79,8 @@ struct State {
 }
 
 impl LogStore {
-    /// Opens or creates the log in `path`, which continues after what the newest snapshot has `covered`; `covers`
-    /// follows the snapshots from now on, `syncs` is called for each write that waited for the disk. Blocks on disk.
+    /// Opens or creates the log in `path`. `covered` is the last entry of the newest snapshot, `covers` is checked
+    /// before each purge, and `syncs` is called after each fsync. Blocks on disk.
     ///
     /// # Errors
     /// When the files are damaged, from a newer version, or shorter than they once were.
@@ -107,7 +108,7 @@ impl LogStore {
         Ok(LogStore { inner: Arc::new(inner) })
     }
 
-    /// Opens a log beside which there are no snapshots.
+    /// Opens a log that has no snapshots.
     #[cfg(test)]
     pub(crate) fn open_alone(path: &Path) -> Result<LogStore, ClusterStartError> {
         LogStore::open(path, None, Arc::new(|_| true), Arc::new(|_| {}))
@@ -128,7 +129,7 @@ impl LogStore {
         self.inner.state.lock().vote
     }
 
-    /// Last entry that is known to be committed, as far as the Raft core has said so.
+    /// The last entry that the Raft core has reported as committed.
     pub(crate) fn committed(&self) -> Option<LogId> {
         self.inner.state.lock().committed
     }
@@ -167,8 +168,8 @@ impl LogStore {
         }
     }
 
-    /// Entries from exactly `start` to before `end`, up to `bytes_max` but at least one; none if `start` was removed
-    /// from the beginning of the log, also if that happens meanwhile.
+    /// Reads `start..end`, up to `bytes_max` but at least one entry. The result begins exactly at `start`, or is empty
+    /// if `start` was purged, even concurrently.
     fn read_exactly(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<Entry>, DatabaseError> {
         let is_removed = || self.inner.state.lock().first.is_none_or(|first| start < first);
         match self.read(start, end, bytes_max) {
@@ -208,7 +209,7 @@ impl LogStore {
     }
 }
 
-/// Checks and opens the files of the log in `path`, and lets it follow the snapshot that has `covered` its beginning.
+/// Checks and opens the log files in `path`, and reconciles the log with the snapshot that ends at `covered`.
 fn open_files(
     path: &Path,
     covered: Option<&LogId>,

@@ -1,4 +1,4 @@
-//! The log of a node that does not run: read, and begun or extended once. For recovery.
+//! Reads, creates or extends the log of a stopped node, for recovery.
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,7 @@ pub(crate) struct OfflineLog {
 }
 
 impl OfflineLog {
-    /// Opens the log with the same checks as a node that starts, and lets it follow what a snapshot has `covered`.
+    /// Opens the log with the usual startup checks, and reconciles it with the snapshot that ends at `covered`.
     ///
     /// # Errors
     /// When the files are damaged, from a newer version, or shorter than they once were.
@@ -56,7 +56,7 @@ impl OfflineLog {
         Ok(())
     }
 
-    /// Appends entries and replaces the vote, both or neither. On disk when this returns.
+    /// Appends entries and replaces the vote, atomically and durably.
     pub(crate) fn extend(self, entries: &[Entry], vote: &Vote) -> Result<(), ClusterStartError> {
         let mut group = self.database.group();
         for entry in entries {

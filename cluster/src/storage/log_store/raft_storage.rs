@@ -1,4 +1,4 @@
-//! The log as the Raft library wants to see it.
+//! Implements openraft's log storage traits for [`LogStore`].
 
 use std::fmt::Debug;
 use std::ops::RangeBounds;
@@ -22,8 +22,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
-        // The Raft library replicates what it gets as if it began at `start`, and repeats the question if it gets
-        // nothing.
+        // openraft assumes that the returned entries begin at `start`, and retries if there are none.
         let mut entries =
             self.read_exactly(start, end, READ_BYTES_MAX).map_err(|error| read_error(&error))?;
         let mut bytes = 0;
@@ -119,8 +118,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// The Raft library asks for this without waiting until a snapshot is installed, and goes on as if it was done. So
-    /// what no snapshot covers is an error, which ends the Raft core and leaves everything on disk as it was.
+    /// openraft may purge before a snapshot is installed, and assumes that the purge happened. Purging entries that no
+    /// snapshot covers is therefore an error, which stops the Raft core and leaves the disk unchanged.
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
         if !(self.inner.covers)(log_id.index) {
             return Err(write_error(&DatabaseError::Uncovered { index: log_id.index }));
@@ -129,7 +128,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let mut state = self.inner.state.lock();
             let next = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
             let range = (next(state.purged), next(state.last).min(log_id.index + 1));
-            // A reader must not find a part of it meanwhile.
+            // Hide the range now, so that readers never see it partly purged.
             state.first = state.first.max(Some(log_id.index + 1));
             range
         };
@@ -150,7 +149,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 }
 
 impl LogStore {
-    /// Turns a stored vote that made this node the leader into one that it only gave itself. On disk when this returns.
+    /// If the stored vote makes this node the leader, durably downgrades it to an uncommitted vote for itself.
     pub(crate) async fn relinquish(&self, node_id: u64) -> Result<(), StorageError> {
         match self.vote() {
             Some(vote) if vote.committed && vote.leader_id.node_id == node_id => {

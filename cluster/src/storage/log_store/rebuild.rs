@@ -1,9 +1,9 @@
 //! Copies a log whose journal cannot be trusted any more.
 //!
-//! When a sync fails, the bytes that were to be synced can still be read from the kernel's cache although they are
-//! not on disk and will never be. Going on behind them would put acknowledged entries after a gap that shows only
-//! after a power loss. So the failure leaves a file `log.suspect`, and the next opening first copies everything that
-//! can be read into a new database:
+//! After a failed fsync, the affected bytes are still readable from the page cache, but will never reach the disk.
+//! Appending to that journal would put acknowledged entries after a gap that appears only after a power loss. The
+//! failure therefore creates the file `log.suspect`, and the next open first copies all readable data into a new
+//! database:
 //!
 //! 1. copy `log` to `log.fresh` and sync it
 //! 2. rename `log` to `log.stale`, then `log.fresh` to `log`
@@ -18,8 +18,8 @@ use super::database::Database;
 use crate::interface::error::ClusterStartError;
 use crate::storage::files::{io_error, sync_parent};
 
-/// Notes that the log must be copied before it is used again. A disk that cannot even take this note will not take
-/// the log either.
+/// Creates `log.suspect`, so that the log is copied before its next use. A failure is only logged: a disk that cannot
+/// create this file cannot write the log either.
 pub(super) fn require(log: &Path) {
     let path = suspect(log);
     let noted =
@@ -29,7 +29,7 @@ pub(super) fn require(log: &Path) {
     }
 }
 
-/// Finishes a copy that was interrupted, or makes the one that was required. Does nothing otherwise.
+/// If `log.suspect` exists, copies the log or finishes an interrupted copy. Otherwise only removes leftovers.
 pub(super) fn finish_or_repeat(log: &Path) -> Result<(), ClusterStartError> {
     let (fresh, stale) = (log.with_extension("fresh"), log.with_extension("stale"));
     if !suspect(log).exists() {

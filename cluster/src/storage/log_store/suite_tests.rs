@@ -49,7 +49,7 @@ impl SnapshotView for Empty {
 
 struct Builder;
 
-/// Closes the log before its directory goes.
+/// Closes the log before its directory is deleted.
 struct Guard {
     log: LogStore,
     _dir: TempDir,

@@ -1,13 +1,13 @@
 //! The last entries of the log in memory.
 //!
-//! An entry must be readable before it is on disk, and the entries that are read are nearly always the last ones: to
-//! be applied and to be sent to peers. So the newest entries stay here, up to a number of bytes.
+//! An entry must be readable before it is on disk. Nearly all reads are for the newest entries, to apply them or to
+//! send them to peers, so those stay cached up to a size limit.
 
 use std::collections::VecDeque;
 
 use crate::entries::raft::Entry;
 
-/// Bytes kept for reading once they are on disk. What is not on disk yet is kept in any case.
+/// The cache's size limit. Entries that are not on disk yet are kept even above the limit.
 const TAIL_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Contiguous newest entries with their sizes.

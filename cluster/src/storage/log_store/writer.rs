@@ -1,8 +1,7 @@
 //! The one thread that writes to the log database.
 //!
-//! Requests are carried out in the order they were sent. Whatever waits is written as one group with one sync; the
-//! confirmations follow the sync. After the first failed write every request is answered with an error, because the
-//! engine refuses all writes until it is reopened.
+//! Requests are processed in order. Pending requests are written as one group, and confirmed after a single fsync.
+//! After a failed write, every request fails, because the storage engine rejects all writes until it is reopened.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,7 +23,7 @@ use crate::interface::options::SyncObserver;
 
 /// Maximum number of requests written as one group.
 const GROUP_REQUESTS_MAX: usize = 64;
-/// After this time without a write a commit position is worth a sync of its own. An idle writer checks this often.
+/// Idle time after which a pending commit position gets its own fsync. Also the polling interval of an idle writer.
 const QUIET: Duration = Duration::from_millis(100);
 
 type Flushed = openraft::storage::LogFlushed<TypeConfig>;
@@ -63,7 +62,7 @@ enum WriteRequest {
 /// Handle to the writer thread.
 pub(super) struct LogWriter {
     requests: Sender<WriteRequest>,
-    /// Dropped after `requests`, so that the thread sees at once that they have ended.
+    /// Dropped after `requests`, so that the woken thread finds the channel closed.
     waker: Waker,
     thread: JoinHandle<()>,
     pub(super) sync_timer: Arc<Mutex<SyncTimer>>,
@@ -71,7 +70,7 @@ pub(super) struct LogWriter {
     database: Database,
 }
 
-/// Wakes the writer thread, also when it is dropped.
+/// Wakes the writer thread, on demand and on drop.
 struct Waker(Thread);
 
 impl Drop for Waker {
@@ -130,7 +129,7 @@ impl LogWriter {
         receiver
     }
 
-    /// Does not wake the writer: that would double its wake-ups, for something that waits for the next write anyway.
+    /// Does not wake the writer. That would double its wake-ups, and the commit position waits for the next write.
     pub(super) fn committed(&self, committed: LogId) {
         self.enqueue(WriteRequest::Committed(committed));
     }
@@ -147,7 +146,7 @@ impl LogWriter {
         receiver
     }
 
-    /// Carries out what is queued and ends the thread.
+    /// Finishes the queued writes and stops the thread.
     pub(super) fn stop(self, committed: Option<LogId>) {
         self.send(WriteRequest::Stop { committed });
         if self.thread.join().is_err() {
@@ -182,7 +181,7 @@ struct Worker {
     failure: Arc<watch::Sender<Option<String>>>,
     syncs: SyncObserver,
     sync_timer: Arc<Mutex<SyncTimer>>,
-    /// Newest commit position, written together with the next group, or when there is none for [`QUIET`].
+    /// The newest commit position. It is written with the next group, or alone after [`QUIET`] without writes.
     committed: Option<LogId>,
     written_at: Instant,
     failed: Option<String>,
@@ -211,8 +210,8 @@ impl Worker {
         }
     }
 
-    /// The next request. A commit position that no group has included is written when the writer is idle: it shows
-    /// later that this node knows more than the others.
+    /// Waits for the next request. While idle, writes any pending commit position, which can later show that this node
+    /// has committed entries that other nodes lack.
     fn next(&mut self, requests: &Receiver<WriteRequest>) -> Option<WriteRequest> {
         loop {
             match requests.try_recv() {
@@ -229,8 +228,8 @@ impl Worker {
         }
     }
 
-    /// Writes the requests in order and returns whether to go on. Removals form groups of their own, because one
-    /// group must not change a key twice.
+    /// Writes the requests in order, and returns `false` after a stop request. Each removal forms its own group,
+    /// because a group must not change a key twice.
     fn write(&mut self, requests: Vec<WriteRequest>) -> bool {
         let database = self.database.clone();
         let mut group = database.group();

@@ -1,9 +1,9 @@
-//! A snapshot that another node sends.
+//! Receives a snapshot from another node.
 //!
-//! It is complete, verified and one of this node's own snapshots before the Raft core is notified, because the core
-//! removes the log that it replaces at once, and restores it later. So a node that stops at any point has a snapshot
-//! and a log that continues it; the log follows when it is opened ([`crate::storage::log_store`]). What a snapshot
-//! holds was committed, whichever node sends it, so it may be kept even if the Raft core then refuses it.
+//! The file is verified and added to the snapshot store before the Raft core is notified, because the core purges the
+//! log immediately and restores the snapshot only later. A node that crashes at any point therefore has a snapshot and
+//! a log that is reconciled with it at startup ([`crate::storage::log_store`]). A snapshot holds only committed state,
+//! whichever node sends it, so keeping it is safe even if the Raft core then rejects it.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use super::store::{SnapshotStore, meta};
 use crate::entries::raft::{LogId, Snapshot, SnapshotFile};
 
-/// The file of a snapshot that is not complete yet. It is removed unless it is kept. Everything here blocks on disk.
+/// A partly received snapshot file. It is deleted on drop unless `keep` succeeds. All methods block on disk.
 pub(crate) struct Arriving {
     snapshots: Arc<SnapshotStore>,
     file: File,
@@ -32,19 +32,19 @@ pub(crate) enum KeepError {
 }
 
 impl Arriving {
-    /// Begins an empty file.
+    /// Creates an empty temporary file.
     pub(crate) fn begin(snapshots: Arc<SnapshotStore>) -> io::Result<Arriving> {
         let (file, path) = snapshots.create_temporary()?;
         Ok(Arriving { snapshots, file, path })
     }
 
-    /// Appends what has come.
+    /// Appends a received chunk.
     pub(crate) fn write(&mut self, data: &[u8]) -> io::Result<()> {
         let _open = self.snapshots.writing()?;
         self.file.write_all(data)
     }
 
-    /// Checks the complete file and makes it one of this node's snapshots. It must be the one that was announced.
+    /// Verifies the complete file against the announced IDs, and adds it to the snapshot store.
     pub(crate) fn keep(self, last_log_id: Option<LogId>, snapshot_id: &str) -> Result<Snapshot, KeepError> {
         #[cfg(test)]
         self.snapshots.steps.reach(super::steps::SnapshotStep::Arrived);
@@ -62,7 +62,8 @@ impl Arriving {
 
 impl Drop for Arriving {
     fn drop(&mut self) {
-        // Kept means renamed. When the store is closed the directory may be another process's, which removes it.
+        // A kept file has been renamed, so this does not remove it. Once the store is closed, another process may own
+        // the directory, and that process cleans up.
         if let Ok(_open) = self.snapshots.writing() {
             let _absent = std::fs::remove_file(&self.path);
         }

@@ -28,7 +28,7 @@ const MAGIC: &[u8; 8] = b"RKSNAP\r\n";
 const FORMAT: u32 = 1;
 const PREFIX_BYTES: u64 = 16;
 const TRAILER_BYTES: u64 = 40;
-/// A header lists nodes; this allows tens of thousands and bounds what a damaged length can make us allocate.
+/// Large enough to list tens of thousands of nodes. Limits the allocation that a damaged length can cause.
 const HEADER_BYTES_MAX: u32 = 4 * 1024 * 1024;
 const COPY_BYTES: usize = 64 * 1024;
 /// Free space is checked each time this many bytes were written.
@@ -70,7 +70,7 @@ impl Verified {
         Verified::within(file, found)
     }
 
-    /// The same for a snapshot that is the first `found` bytes of a file.
+    /// Like [`Self::open`], for a snapshot that occupies the first `found` bytes of a file.
     pub(crate) fn within(file: File, found: u64) -> Result<Verified, FormatError> {
         if found < PREFIX_BYTES + TRAILER_BYTES {
             return Err(FormatError::Length { expected: PREFIX_BYTES + TRAILER_BYTES, found });
@@ -119,22 +119,21 @@ fn read_prefix(source: &mut impl Read) -> Result<u32, FormatError> {
     Ok(header_bytes)
 }
 
-/// What ends writing early.
+/// The conditions that abort writing a snapshot.
 #[derive(Clone, Copy)]
 pub(crate) struct WriteLimits<'a> {
     /// Keeps the reserve of disk space.
     pub(crate) guard: &'a DiskGuard,
-    /// Set when the file is not wanted any more.
+    /// Set to cancel the write.
     pub(crate) stop: &'a AtomicBool,
 }
 
-/// Writing was stopped from outside.
+/// The write was cancelled.
 #[derive(Debug, thiserror::Error)]
 #[error("the node ends")]
 pub(crate) struct Stopped;
 
-/// Writes a snapshot to `path` and syncs it. Stops with an error before free space falls below the reserve, and when it
-/// is asked to.
+/// Writes a snapshot to `path` and fsyncs it. Fails if it would use the disk reserve, or is cancelled.
 pub(crate) fn write(
     path: &Path,
     header: &SnapshotHeader,
@@ -159,7 +158,7 @@ pub(crate) fn write(
     file.sync_all()
 }
 
-/// Hashes what passes through.
+/// A reader or writer that hashes its bytes.
 struct Hashing<T> {
     inner: T,
     sha: Sha256,
@@ -185,7 +184,7 @@ impl<T: Write> Write for Hashing<T> {
     }
 }
 
-/// Counts what passes through.
+/// A writer that counts its bytes.
 struct Counting<T> {
     inner: T,
     bytes: u64,
@@ -203,7 +202,7 @@ impl<T: Write> Write for Counting<T> {
     }
 }
 
-/// Refuses to write into the reserve, and once writing is to stop.
+/// A writer that fails when it reaches the disk reserve or is cancelled.
 struct Limited<'a, T> {
     inner: T,
     limits: WriteLimits<'a>,

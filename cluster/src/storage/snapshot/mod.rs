@@ -1,9 +1,10 @@
 //! Snapshots: the replica's state at one log position, in one file each.
 //!
-//! [`format`] is the layout of a file, [`store`] the directory of them, [`arriving`] how one of another node gets
-//! there. A file is complete or it does not have its final name; the newest one decides where the log may begin, and a
-//! damaged newest one is an error for a person to look at, never a reason to start with less.
-//! [`scrub`] verifies the newest snapshot while the node runs.
+//! [`format`] defines the file layout, [`store`] manages the directory, [`arriving`] receives a snapshot from another
+//! node, and [`scrub`] verifies the newest snapshot while the node runs.
+//!
+//! A file gets its final name only once it is complete. The newest snapshot determines how far the log may be purged.
+//! If it is damaged, startup fails so that an operator can investigate; the node never falls back to older state.
 
 pub(crate) mod arriving;
 pub(crate) mod format;

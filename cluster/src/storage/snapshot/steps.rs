@@ -1,4 +1,4 @@
-//! Where a test can hold the installation of a snapshot.
+//! Test hooks that pause the installation of a snapshot.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ pub(crate) enum SnapshotStep {
     Arrived,
     /// The file is one of the node's snapshots.
     Kept,
-    /// The Raft core has taken it over and removes the log behind it.
+    /// The Raft core has accepted the snapshot, and purges the log entries that it covers.
     Handed,
     /// The replica is about to be replaced.
     Checked,
@@ -25,7 +25,7 @@ pub(crate) struct Steps {
 }
 
 impl Steps {
-    /// Holds the next one that reaches `step`.
+    /// Pauses the next thread that reaches `step`.
     pub(crate) fn hold(&self, step: SnapshotStep) {
         *self.state.lock() = (Some(step), false);
     }
@@ -35,18 +35,18 @@ impl Steps {
         self.state.lock().1
     }
 
-    /// Releases the thread that is held, and holds none any more.
+    /// Resumes the paused thread and clears the hook.
     pub(crate) fn release(&self) {
         *self.state.lock() = (None, false);
         self.changed.notify_all();
     }
 
-    /// Blocks while the test wants it.
+    /// Blocks while the test holds `step`.
     pub(crate) fn reach(&self, step: SnapshotStep) {
         let mut state = self.state.lock();
         while state.0 == Some(step) {
             state.1 = true;
-            // A test that has failed releases nothing.
+            // Time out, because a failed test never calls `release`.
             if self.changed.wait_for(&mut state, Duration::from_secs(120)).timed_out() {
                 return;
             }

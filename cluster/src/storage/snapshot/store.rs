@@ -33,7 +33,7 @@ pub(crate) struct SnapshotStore {
     attempts: watch::Sender<Attempts>,
     /// Asks the writers to stop.
     closing: AtomicBool,
-    /// Shared by the writers; true when none may write any more.
+    /// Writers hold the read lock. True once the store is closed.
     closed: RwLock<bool>,
     #[cfg(test)]
     pub(crate) steps: super::steps::Steps,
@@ -45,20 +45,20 @@ struct State {
     last_serial: u64,
 }
 
-/// How making snapshots went so far.
+/// The outcome of the attempts to build a snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Attempts {
-    /// Attempts that ended.
+    /// The number of finished attempts.
     pub(crate) count: u64,
-    /// How the last one failed, if it did.
+    /// The error of the last attempt, if it failed.
     pub(crate) failure: Option<NodeSnapshotError>,
 }
 
-/// Index, serial: the order of snapshots.
+/// A snapshot's log index and serial number, which order snapshots by age.
 type Name = (u64, u64);
 
 impl SnapshotStore {
-    /// Opens the directory, removes what was never completed, and verifies the newest snapshot. Blocks on disk.
+    /// Opens the directory, removes incomplete files, and verifies the newest snapshot. Blocks on disk.
     ///
     /// # Errors
     /// When the newest snapshot is damaged, of a newer format or of another cluster.
@@ -78,7 +78,7 @@ impl SnapshotStore {
         Ok((store, Some(verified)))
     }
 
-    /// Opens the directory to write a snapshot of another cluster than those that are there.
+    /// Opens the directory without verifying the existing snapshots, which may belong to another cluster.
     pub(crate) fn for_cluster(
         data_dir: &Path,
         cluster_id: &str,
@@ -142,7 +142,7 @@ impl SnapshotStore {
         self.attempts.subscribe()
     }
 
-    /// Writes a snapshot and makes it the newest one. `header` need not name cluster and snapshot. Blocks on disk.
+    /// Writes a snapshot and makes it the newest. Fills in the header's cluster ID and snapshot ID. Blocks on disk.
     pub(crate) fn build(
         &self,
         mut header: SnapshotHeader,
@@ -182,7 +182,7 @@ impl SnapshotStore {
             .and_then(|()| meta(header).map_err(io::Error::other))
             .and_then(|meta| self.publish(&temporary, name, meta));
         if written.is_err() {
-            // What is left of a failed attempt would only take space; the next start removes it otherwise.
+            // Free the partial file's space now. If this fails, the next start removes the file.
             let _absent = std::fs::remove_file(&temporary);
         }
         written
@@ -194,8 +194,8 @@ impl SnapshotStore {
         if *closed { Err(io::Error::other(format::Stopped)) } else { Ok(closed) }
     }
 
-    /// Ends writing for good: running writes are aborted and waited for, and nothing in the directory is touched
-    /// afterwards, so that another process may use it. Blocks on disk.
+    /// Aborts running writes and waits for them. The store never touches the directory afterwards, so another process
+    /// may use it. Blocks on disk.
     pub(crate) fn close(&self) {
         self.closing.store(true, Ordering::Release);
         *self.closed.write() = true;
@@ -233,8 +233,7 @@ impl SnapshotStore {
         Ok((File::create(&path)?, path))
     }
 
-    /// Makes a complete snapshot of another node one of this store's, on disk when this returns. Does nothing if it
-    /// already is one.
+    /// Durably adds a complete snapshot from another node to this store. Does nothing if it was already added.
     pub(crate) fn adopt(&self, meta: SnapshotMeta, file: &SnapshotFile) -> io::Result<Snapshot> {
         let _open = self.writing()?;
         let is_here = file.path.parent() == Some(&self.directory);
@@ -252,7 +251,7 @@ impl SnapshotStore {
         self.publish(&temporary, name, meta)
     }
 
-    /// Verifies a file as one of this node's cluster.
+    /// Verifies a snapshot file, and checks that it belongs to this cluster.
     pub(crate) fn verify(&self, path: &Path) -> Result<Verified, String> {
         let verified = Verified::open(path).map_err(|error| error.to_string())?;
         let found = &verified.header.cluster_id;
@@ -281,8 +280,7 @@ fn write_error(error: &io::Error) -> NodeSnapshotError {
     NodeSnapshotError::Write { reason: error.to_string() }
 }
 
-/// The names of the complete snapshots in ascending order. Other files are left alone, except unfinished ones when
-/// `clean`.
+/// The names of the complete snapshots, in ascending order. With `clean`, also deletes temporary files.
 fn list(directory: &Path, clean: bool) -> io::Result<Vec<Name>> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(directory)? {
@@ -301,7 +299,7 @@ fn parse(path: &Path) -> Option<Name> {
     Some((index.parse().ok()?, serial.parse().ok()?))
 }
 
-/// What the Raft library knows about a snapshot.
+/// Converts a snapshot header to openraft's metadata.
 pub(crate) fn meta(header: &SnapshotHeader) -> Result<SnapshotMeta, record::RecordError> {
     Ok(SnapshotMeta {
         last_log_id: header.last_log_id.map(LogId::from),
@@ -318,7 +316,7 @@ mod tests {
     use crate::interface::disk_space::StatvfsProbe;
     use crate::storage::snapshot::arriving::Arriving;
 
-    /// A state without an end.
+    /// A view that never finishes writing.
     struct Endless(mpsc::SyncSender<()>);
 
     impl SnapshotView for Endless {

@@ -1,4 +1,4 @@
-//! Journals as the engine writes them, and as a power loss, a damage or a later engine leaves them.
+//! Tests of the journal check on intact, torn and damaged journals, and on journals from a newer engine version.
 
 use openraft::storage::RaftLogStorageExt;
 use openraft::{CommittedLeaderId, EntryPayload};
@@ -102,7 +102,7 @@ async fn garbage_behind_the_last_record_is_cut_off() {
     assert_eq!(last_index(&log), Some(2));
 }
 
-/// Writes a journal in place; it must be as long as the one before, or that one was cut.
+/// Overwrites a journal in place, without truncating it. `bytes` must be at least as long as the file.
 fn replace(journal: &Path, bytes: &[u8]) {
     OpenOptions::new().write(true).open(journal).unwrap().write_all_at(bytes, 0).unwrap();
 }
@@ -114,7 +114,7 @@ async fn damage_before_good_records_is_refused_and_left_alone() {
     let used = used_bytes(&whole);
     whole.truncate(used);
     std::fs::write(&journal, &whole).unwrap();
-    // With the mark of the end, and without it.
+    // First with `log.mark`, then without it.
     let mut refused = Vec::new();
     for _mark in 0..2 {
         refused.push(0);
@@ -127,8 +127,8 @@ async fn damage_before_good_records_is_refused_and_left_alone() {
                     *refused.last_mut().unwrap() += 1;
                     assert!(std::fs::read(&journal).unwrap() == damaged, "byte {position}");
                 }
-                // The sequence of a record has no checksum; a changed one still grows. Without a mark a length that
-                // leads beyond the end hides what follows.
+                // Some damage is undetectable. The sequence number has no checksum, and may still increase. Without a
+                // mark, a length that points past the end hides the following records.
                 Ok(()) => {}
                 Err(other) => panic!("byte {position}: unexpected {other}"),
             }
@@ -153,13 +153,13 @@ fn record(sequence: u64, items: &[(&[u8], &[u8])]) -> Vec<u8> {
     [start, body, vec![END], hasher.digest().to_le_bytes().to_vec(), MAGIC.to_vec()].concat()
 }
 
-/// A device published a message that held what a record without items looks like. After a power loss the node took the
-/// unfinished record with that message for damage, and did not start.
+/// Regression test: a payload that looked like a journal record made a torn record pass for damage, so the node did not
+/// start after a power loss.
 #[tokio::test]
 async fn a_torn_record_is_cut_off_whatever_clients_have_sent() {
     let item: &[(&[u8], &[u8])] = &[(&8_u64.to_be_bytes(), b"value")];
     assert!(read_record(&mut &record(7, item)[..]).unwrap().is_some(), "it looks like one");
-    // What a journal holds may have been sent as well, and comes again.
+    // A payload may also contain a copy of a real journal.
     let (_dir, _, journal) = written(9, 100).await;
     let sent_before = std::fs::read(&journal).unwrap();
     let mut message = vec![b'x'; 600];
@@ -178,7 +178,7 @@ async fn a_torn_record_is_cut_off_whatever_clients_have_sent() {
     std::fs::write(&journal, &whole).unwrap();
     let begin = last_record(&whole);
     for hole in (begin / 512..used.div_ceil(512)).map(|sector| sector * 512) {
-        // One sector, or all from there on, were not written any more. What was on disk before stays.
+        // Lose either one sector or all sectors from there on. Earlier records stay intact.
         for end in [hole + 512, whole.len()] {
             let mut torn = whole.clone();
             torn[hole.max(begin)..end].fill(0);
@@ -212,7 +212,7 @@ async fn what_a_later_engine_wrote_is_not_cut_off() {
     assert!(std::fs::read(&journal).unwrap() == bytes, "nothing was changed");
 }
 
-/// As the engine does it by itself, and did in the logs of earlier releases.
+/// Compression is the engine's default, and the logs of earlier releases use it.
 #[tokio::test]
 async fn a_journal_with_compressed_values_is_read() {
     let dir = tempfile::tempdir().unwrap();
