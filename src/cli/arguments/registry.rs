@@ -169,10 +169,10 @@ pub struct LogArguments {
     /// Disable the connection log
     #[arg(help_heading = "Logging", long)]
     pub no_logging: bool,
-    /// Write log records to this log group
+    /// Log group ID, stored for Yandex IoT Core compatibility; no records are sent there
     #[arg(help_heading = "Logging", long, value_name = "ID", conflicts_with = "log_folder_id")]
     pub log_group_id: Option<String>,
-    /// Write log records to the default log group of this folder
+    /// Log folder ID, stored for Yandex IoT Core compatibility; no records are sent there
     #[arg(help_heading = "Logging", long, value_name = "ID")]
     pub log_folder_id: Option<String>,
     /// Drop log records below this level
