@@ -6,7 +6,7 @@ use prost_reflect::DynamicMessage;
 use serde_json::{Map, Value as Json, json};
 
 use super::CommandContext;
-use super::presence::STATUS;
+use super::login::LOGIN_SERVICE;
 use crate::arguments::Format;
 use crate::arguments::credential::CredentialArguments;
 use crate::arguments::registry::{
@@ -220,10 +220,10 @@ impl CommandContext {
         Ok(result)
     }
 
-    /// Applies `--id`. A server that would ignore the ID is recognized by a method that came with the same release.
+    /// Applies `--id`. Servers before 0.4.0 would ignore it, and are detected as in [`Self::require_release_0_4`].
     async fn choose_id(&mut self, id: &str) -> Result<(), CliError> {
         self.client.set_resource_id(id)?;
-        match self.client.call(STATUS, "GetBackendStatus", json!({})).await {
+        match self.client.call(LOGIN_SERVICE, "ListProviders", json!({})).await {
             Err(CliError::Refused { code: tonic::Code::Unimplemented, .. }) => Err(CliError::NotDone(
                 "the server runs an older release without --id; set `id` in a fleet file instead".to_owned(),
             )),

@@ -8,6 +8,7 @@ use tonic::Code;
 
 use super::CommandContext;
 use super::list::note_more;
+use super::login::LOGIN_SERVICE;
 use super::presence::STATUS;
 use crate::arguments::presence::FindDevices;
 use crate::arguments::target::OptionalRegistry;
@@ -126,11 +127,11 @@ impl CommandContext {
         }
     }
 
-    /// Fails if the server is older than 0.4.0, and would ignore the fields of `what`. The probe is an invalid
-    /// call of a method that such a server lacks.
+    /// Fails if the server is older than 0.4.0, and would ignore the fields of `what`. The probe calls a method that
+    /// such a server lacks. The method needs no role and always succeeds, so newer servers log no failure.
     pub async fn require_release_0_4(&mut self, what: &str) -> Result<(), CliError> {
-        match self.client.call(STATUS, "ListWarnings", json!({ "limit": -1 })).await {
-            Ok(_) | Err(CliError::Refused { code: Code::InvalidArgument, .. }) => Ok(()),
+        match self.client.call(LOGIN_SERVICE, "ListProviders", json!({})).await {
+            Ok(_) => Ok(()),
             Err(CliError::Refused { code: Code::Unimplemented, .. }) => {
                 Err(CliError::NotDone(format!("the server runs an older release and would ignore {what}")))
             }
