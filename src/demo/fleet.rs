@@ -96,9 +96,9 @@ impl DemoFleet {
 
     /// Says what there is.
     pub fn introduce(&self) -> Result<(), DemoError> {
-        say(&format!("  registry greenhouse  {}  (logs in with a password)", self.registry))?;
-        say(&format!("  device thermometer   {}  (logs in with a certificate)", self.thermometer))?;
-        say(&format!("  device valve         {}  (logs in with a password)", self.valve))?;
+        say(&format!("  registry greenhouse  {}  (authenticates with a password)", self.registry))?;
+        say(&format!("  device thermometer   {}  (authenticates with a certificate)", self.thermometer))?;
+        say(&format!("  device valve         {}  (authenticates with a password)", self.valve))?;
         say(&format!("  device sprinkler     {}  (sleeps most of the time)", self.sprinkler))
     }
 
@@ -117,17 +117,17 @@ impl DemoFleet {
         let (rookery, node) = (rookery.display(), format!("--data-dir {data_dir} --endpoint {api}"));
         format!(
             "\nThe node stays up until Ctrl-C. Try in other terminals:\n\
-             \n  # the backend listens to the telemetry of all devices\n  \
+             \n  # the backend subscribes to the telemetry of all devices\n  \
              mosquitto_sub {server} -u {registry} -P '{registry_password}' -q 1 -v -t '$devices/+/events/#'\n\
              \n  # the thermometer sends telemetry\n  \
              mosquitto_pub {server} --cert {certificate} --key {key} -q 1 -t '$devices/{thermometer}/events/temperature' -m 23.5\n\
              \n  # the valve waits for commands\n  \
              mosquitto_sub {server} -u {valve} -P '{valve_password}' -q 1 -v -t '$me/device/commands/#'\n\
-             \n  # the backend sends it one\n  \
+             \n  # the backend sends the valve a command\n  \
              mosquitto_pub {server} -u {registry} -P '{registry_password}' -q 1 -t '$devices/{valve}/commands/open' -m 40\n\
-             \n  # a command waits until the sprinkler wakes, and shows its reply\n  \
+             \n  # queue a command until the sprinkler wakes, and print the reply\n  \
              {rookery} command send {sprinkler} -m water --reply --wait 60s {node}\n\
-             \n  # the sprinkler is to wake every 5 s; its twin shows when it has taken that\n  \
+             \n  # make the sprinkler wake every 5 s; its twin is in sync once it has applied the config\n  \
              {rookery} twin set {sprinkler} '{{\"interval\": 5}}' {node}\n  \
              {rookery} twin get {sprinkler} {node}\n\
              \n  # the management API\n  \

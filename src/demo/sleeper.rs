@@ -36,11 +36,11 @@ pub async fn tell(
     let connection = login(mqtts, id, &fleet.sprinkler_password);
     let mut memory = DeviceMemory::new(INTERVALS_S[0], 19.5);
 
-    say("\nA sleeping device: operator -> sprinkler, which keeps no session")?;
+    say("\nA sleeping device: operator -> sprinkler, which uses a clean session")?;
     let mut sprinkler = AwakeDevice::wake(client, &connection, &mut memory).await?;
     let (topic, state) = sprinkler.report().await?;
     sprinkler.fall_asleep(Duration::ZERO).await?;
-    say(&format!("  sprinkler    published      {topic}  {state}, and fell asleep"))?;
+    say(&format!("  sprinkler    published      {topic}  {state}, and went to sleep"))?;
 
     let config = json!({ "interval": INTERVALS_S[1] }).to_string();
     let twin = api.call(TWINS, "Update", json!({ "device_id": id, "config": config })).await?;
@@ -55,7 +55,7 @@ pub async fn tell(
     say("  sprinkler    woke up")?;
     let deadline = now() + WAIT_MAX;
     for _ in ["config", "command"] {
-        let late = DemoError::NotDelivered("what waited for the sprinkler", WAIT_MAX.as_secs());
+        let late = DemoError::NotDelivered("the sprinkler's config or command", WAIT_MAX.as_secs());
         let reaction = sprinkler.react(deadline).await?.ok_or(late)?;
         say(&format!("  sprinkler    received       {}", reaction.received))?;
         if let Some((topic, payload)) = reaction.published {
@@ -107,8 +107,8 @@ async fn show_history(api: &mut Client, fleet: &DemoFleet) -> Result<(), DemoErr
         let points = points.as_deref().and_then(Value::as_list).unwrap_or_default();
         let rate = |point: &Value| point.as_message()?.get_field_by_name("messages_per_second")?.as_f64();
         if let Some(rate) = points.iter().filter_map(rate).rfind(|rate| *rate > 0.0) {
-            say("\nCharts: the node keeps an hour, a day and a week of them")?;
-            return say(&format!("  greenhouse   has had        {rate:.1} messages per second"));
+            say("\nCharts: the node keeps history for the last hour, day and week")?;
+            return say(&format!("  greenhouse   message rate   {rate:.1}/s"));
         }
         sleep(LOOK_INTERVAL).await;
     }

@@ -48,11 +48,11 @@ impl Webhook {
 
     /// Shows the first request.
     pub async fn tell(mut self) -> Result<(), DemoError> {
-        say("\nOutput: thermometer -> web service")?;
-        say(&format!("  output       takes          {TOPICS}"))?;
+        say("\nOutput: thermometer -> webhook")?;
+        say(&format!("  output       forwards       {TOPICS}"))?;
         let body = timeout(WAIT_MAX, self.bodies.recv()).await.ok().flatten();
         let body = body.ok_or(DemoError::NotDelivered("the output's request", WAIT_MAX.as_secs()))?;
-        say(&format!("  web service  received       POST {}  {body}", self.url))
+        say(&format!("  webhook      received       POST {}  {body}", self.url))
     }
 }
 

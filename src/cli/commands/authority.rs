@@ -4,7 +4,7 @@ use prost_reflect::DynamicMessage;
 use serde_json::json;
 
 use super::CommandContext;
-use super::certificates::{ENDS, SUBJECT, with_flat_details};
+use super::certificates::{EXPIRY, SUBJECT, with_flat_details};
 use crate::arguments::Format;
 use crate::arguments::authority::{AuthorityCommand, NewAuthority};
 use crate::arguments::target::OwnerArguments;
@@ -21,7 +21,7 @@ const COLUMNS: &[Column] = &[
     NAME,
     Column::new("ADMIT", "admit"),
     SUBJECT,
-    ENDS,
+    EXPIRY,
     Column::new("LABELS", "labels").place(2),
     Column::new("PER MINUTE", "per_minute").place(3),
     Column::new("NAME FROM", "name_from").place(4),

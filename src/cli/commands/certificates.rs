@@ -17,15 +17,15 @@ pub(super) const CREDENTIALS: &str = "rookery.devices.v1.CredentialService";
 const PAGE_MAX: u32 = 1000;
 
 pub(super) const SUBJECT: Column = Column::new("SUBJECT", "subject").place(1);
-pub(super) const ENDS: Column = Column::new("ENDS", "ends_time");
+pub(super) const EXPIRY: Column = Column::new("ENDS", "ends_time").on_terminal("EXPIRES AT");
 const FINGERPRINT: Column = Column::new("FINGERPRINT", "fingerprint").whole();
 const ISSUER: Column = Column::new("ISSUER", "issuer").place(4);
 const LAST_USED: Column = Column::new("LAST USED", "last_used_time").place(2);
 
 const COLUMNS_OF_ALL: &[Column] =
-    &[Column::new("OWNER", "owner"), SUBJECT.place(3), ISSUER, ENDS, LAST_USED, FINGERPRINT.place(5)];
+    &[Column::new("OWNER", "owner"), SUBJECT.place(3), ISSUER, EXPIRY, LAST_USED, FINGERPRINT.place(5)];
 
-const COLUMNS_OF_ONE: &[Column] = &[FINGERPRINT, CREATED_AT.place(5), SUBJECT, ISSUER, ENDS, LAST_USED];
+const COLUMNS_OF_ONE: &[Column] = &[FINGERPRINT, CREATED_AT.place(5), SUBJECT, ISSUER, EXPIRY, LAST_USED];
 
 impl CommandContext {
     /// `rookery certificate list`

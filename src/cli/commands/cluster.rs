@@ -184,7 +184,7 @@ impl CommandContext {
                         served = clock::monotonic();
                     } else if served.elapsed() > LOST_MAX {
                         // The node drops its clients by itself, and cannot report that to the cluster.
-                        let reason = "the node has lost its cluster: there is nobody to drain it for";
+                        let reason = "cannot drain: the node has lost its cluster";
                         return Err(CliError::NotDone(reason.to_owned()));
                     }
                     note(&format!("{} left", counted(left, "session")));
@@ -192,7 +192,7 @@ impl CommandContext {
                 }
                 Some(_) if left > 0 => {
                     return Err(CliError::NotDone(format!(
-                        "{left} sessions are left; the node goes on draining"
+                        "{left} sessions are left; the node is still draining"
                     )));
                 }
                 _ => return Ok(answer),

@@ -37,7 +37,7 @@ impl CommandContext {
         if terminal::is_watched() {
             let status = self.status_of_all().await?;
             let voters = nodes(&status).iter().filter(|node| node.text("role") == "voter").count();
-            remark(&format!("{node} votes now{}", what_voters_survive(voters)));
+            remark(&format!("{node} is now a voter{}", what_voters_survive(voters)));
         }
         Ok(())
     }

@@ -29,7 +29,7 @@ const OUTPUTS: &str = "rookery.outputs.v1.OutputService";
 
 const COLUMNS: &[Column] = &[
     NAME,
-    Column::new("OF", "space_name").place(1),
+    Column::new("OF", "space_name").on_terminal("OWNER").place(1),
     Column::new("STATE", "state"),
     Column::new("WAITING", "waiting"),
     Column::new("OLDEST", "oldest"),

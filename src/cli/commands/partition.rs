@@ -51,7 +51,7 @@ const VERIFIED_COLUMNS: &[Column] = &[
 
 const RECOVERED_COLUMNS: &[Column] = &[
     Column::new("PARTITION", "number"),
-    Column::new("GOES ON FROM", "survivor"),
+    Column::new("RECOVERED FROM", "survivor"),
     Column::new("LOST REPLICAS", "lost"),
     Column::new("SESSIONS", "sessions"),
 ];

@@ -215,16 +215,17 @@ impl Summary<'_> {
             say("incomplete", gap);
         }
         let leader = Some(self.status.text("leader")).filter(|leader| !leader.is_empty()).unwrap_or("none");
-        say("nodes", &format!("{} of {} serve, leader {leader}", self.serving(), nodes(self.status).len()));
+        say("nodes", &format!("{} of {} serving, leader {leader}", self.serving(), nodes(self.status).len()));
         if let Some((fleet, flow)) = &self.fleet {
             for kind in KINDS {
                 let count = |field| fleet.get(kind).and_then(|of_kind| of_kind.number(field)).unwrap_or(0);
                 if kind != "brokers" || count("total") > 0 {
                     let (total, last) = (count("total"), count("last_online"));
+                    let label = if kind == "registries" { "backends" } else { kind };
                     match fleet.text("stale_since") {
-                        "" => say(kind, &format!("{} of {total} online", count("online"))),
+                        "" => say(label, &format!("{} of {total} online", count("online"))),
                         since => say(
-                            kind,
+                            label,
                             &format!(
                                 "{total}, presence unknown since {} UTC; last count: {last}",
                                 seconds(since)
