@@ -1,4 +1,4 @@
-//! Certificates in files, for a request.
+//! Reads certificate files for API requests.
 
 use std::borrow::Cow;
 use std::io;
@@ -9,11 +9,11 @@ use rookery_engine::input::{file, key, pem};
 use super::error::CliError;
 use super::output::note;
 
-/// The certificates of a file; `-` is standard input. Whatever else the file holds, such as the private key, does not
-/// leave this program.
+/// Reads a file's certificates as PEM; `-` is standard input. Other content, such as a private key, is dropped so that
+/// it never reaches the server.
 ///
 /// # Errors
-/// [`CliError`], which names the file and what it is instead.
+/// [`CliError`] if the file is unreadable or has no valid certificate.
 pub fn read(path: &Path) -> Result<String, CliError> {
     let is_stream = path.to_str() == Some("-");
     let text = match is_stream {

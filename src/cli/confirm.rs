@@ -1,5 +1,4 @@
-//! Confirmation of actions that cannot be undone. Only a person at a terminal is asked: scripts go on as if the answer
-//! were yes.
+//! Confirmation prompts for irreversible actions. Without a terminal there is no prompt, and the action proceeds.
 
 use std::io::{Write as _, stderr, stdin};
 

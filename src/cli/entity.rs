@@ -1,4 +1,4 @@
-//! Finds a registry, device or broker without knowing its kind: sessions and routes are requested by its id.
+//! Resolves a name or ID that may belong to a registry, a device or a broker.
 
 use rookery_engine::domain::id::{GENERATED_ID_CHARACTERS, GENERATED_ID_PREFIX, check};
 
@@ -14,8 +14,8 @@ pub const ENTITIES: &[&ResourceKind] = &[&REGISTRY, &DEVICE, &BROKER];
 /// The kinds that have a topic space.
 pub const SPACES: &[&ResourceKind] = &[&REGISTRY, &BROKER];
 
-/// The id of the resource of these kinds that has this id or name. Used when something is wrong, so a stale answer will
-/// do.
+/// Resolves a name or ID among the given kinds. Tries a stale read first, because diagnostic commands must work during
+/// an outage.
 ///
 /// # Errors
 /// [`CliError::NotFound`] if there is none, [`CliError::Ambiguous`] if there are several.
@@ -62,8 +62,7 @@ async fn search(
     Err(CliError::NotFound { kind, name: text.to_owned() })
 }
 
-/// The user name to log in with: the id of the resource that `text` names, if the API can be asked. Otherwise the text
-/// is sent as it is, and the server decides.
+/// Resolves a resource name to its MQTT username (the ID). If the API is unavailable, returns `text` unchanged.
 ///
 /// # Errors
 /// As [`id_of`], when the API knows no resource of that name, or several.

@@ -16,27 +16,22 @@ pub enum CliError {
     /// A file could not be used.
     #[error("cannot {action} {}: {error}", path.display())]
     File {
-        /// `read` or `use`.
+        /// The verb for the message, such as `read` or `use`.
         action: &'static str,
-        /// The file.
         path: PathBuf,
-        /// What the system said.
         error: io::Error,
     },
     /// Standard input, output or the terminal failed.
     #[error("cannot use {stream}: {error}")]
     Stream {
-        /// Which one.
         stream: &'static str,
-        /// What the system said.
         error: io::Error,
     },
-    /// A value on the command line breaks a rule.
+    /// A command-line value is invalid.
     #[error("{flag} {rule} (got {value:?})")]
     Argument {
-        /// The flag.
         flag: &'static str,
-        /// The rule.
+        /// The violated requirement, such as `must be HOST:PORT`.
         rule: String,
         /// The value, if it is not secret.
         value: String,
@@ -50,21 +45,20 @@ pub enum CliError {
     /// No token was given.
     #[error("no access token was provided")]
     NoToken,
-    /// The data directory is that of a node, but has no token.
+    /// The node's data directory has no `admin.token`.
     #[error("no access token was provided, and there is no {}", .0.display())]
     NoTokenFile(PathBuf),
     /// The server does not accept the saved login.
     #[error("your login has expired or was revoked (UNAUTHENTICATED)")]
     LoginEnded,
-    /// No CA is known by which to trust a server.
+    /// There is no CA with which to verify the server.
     #[error("no CA was provided, and the system trust store is empty")]
     NoAuthority,
     /// The API could not be reached.
     #[error("cannot reach the server at {endpoint}: {reason}")]
     Unreachable {
-        /// Where it was looked for.
         endpoint: String,
-        /// What kind of reason that is.
+        /// The category of the failure, which selects the hint.
         obstacle: Obstacle,
         /// The innermost reason.
         reason: String,
@@ -72,13 +66,11 @@ pub enum CliError {
     /// The server refused the call.
     #[error("{message} ({})", code_name(*.code))]
     Refused {
-        /// The status.
         code: Code,
-        /// What the server said.
         message: String,
-        /// The fields of the request that break rules.
+        /// The request fields that failed validation.
         fields: Vec<String>,
-        /// The cause as a code, where the status alone does not tell it; otherwise empty.
+        /// The machine-readable `ErrorInfo` reason; empty if the server sent none.
         reason: String,
     },
     /// No resource of this name.
@@ -86,7 +78,6 @@ pub enum CliError {
     NotFound {
         /// `registry`, `device` or `broker`.
         kind: &'static str,
-        /// What was asked for.
         name: String,
     },
     /// Several resources of this name.
@@ -94,9 +85,7 @@ pub enum CliError {
     Ambiguous {
         /// `device` or `broker`.
         kind: &'static str,
-        /// What was asked for.
         name: String,
-        /// Their ids.
         ids: Vec<String>,
     },
     /// The server answered in an unexpected way.
@@ -105,7 +94,7 @@ pub enum CliError {
     /// The requested action did not happen.
     #[error("{0}")]
     NotDone(String),
-    /// The MQTT side failed.
+    /// The built-in MQTT client failed.
     #[error("{0}")]
     Mqtt(String),
 }
@@ -127,7 +116,7 @@ impl CliError {
         matches!(self, Self::Refused { fields, .. } if fields.iter().any(|violated| violated == field))
     }
 
-    /// What to try next, if anything helps.
+    /// Advice on how to fix the error, if there is any.
     pub fn hint(&self) -> Option<&'static str> {
         match self {
             Self::NoToken => Some(
@@ -209,7 +198,7 @@ impl Obstacle {
                 Some(_) => return Self::Other,
                 None => {}
             }
-            // The error of an operation on a stream hides the one that it wraps.
+            // `io::Error::source` skips the wrapped error, so unwrap it explicitly.
             let wrapped = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
             cause = match wrapped {
                 Some(wrapped) => Some(wrapped),
@@ -230,11 +219,10 @@ impl Obstacle {
     }
 }
 
-/// A failed command as it is printed: what happened, and on a second line what to try next.
+/// Displays an error, followed by its hint on a second line.
 #[derive(Debug, Error)]
 #[error("{error}{}", .error.hint().map(|hint| format!("\nhint: {hint}")).unwrap_or_default())]
 pub struct Failure {
-    /// What happened.
     pub error: CliError,
 }
 
@@ -265,7 +253,7 @@ impl From<Status> for CliError {
     fn from(status: Status) -> Self {
         let message = match status.message() {
             "" => status.code().description().to_owned(),
-            // It may quote what a device has chosen.
+            // Escape control characters: the message may quote text supplied by a device.
             message => plain_text::one_line(message).into_owned(),
         };
         let violations = details::<pb::BadRequest>(&status).flat_map(|request| request.field_violations);
@@ -275,7 +263,7 @@ impl From<Status> for CliError {
     }
 }
 
-/// The details of one type that a status has.
+/// Decodes the details of type `T` from a gRPC status.
 fn details<T: prost::Name + Default>(status: &Status) -> impl Iterator<Item = T> {
     let details = pb::Status::decode(status.details()).map(|status| status.details).unwrap_or_default();
     details.into_iter().filter_map(|detail| detail.to_msg().ok())
@@ -304,7 +292,7 @@ pub fn code_name(code: Code) -> &'static str {
     }
 }
 
-/// The innermost cause of an error, which is the one that helps.
+/// The root cause of an error, which is usually the most informative.
 pub fn innermost(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(source) = cause.source() {
@@ -313,7 +301,7 @@ pub fn innermost(error: &dyn std::error::Error) -> String {
     cause.to_string()
 }
 
-/// Makes the error of a file that could not be used.
+/// For `map_err` on any other file operation.
 pub fn using(path: &Path) -> impl FnOnce(io::Error) -> CliError + use<> {
     let path = path.to_owned();
     move |error| CliError::File { action: "use", path, error }

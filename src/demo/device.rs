@@ -1,5 +1,5 @@
-//! The firmware of the demo's devices: it takes its config, reports its state and replies to commands, with nothing but
-//! MQTT and a clean session.
+//! Simulated device firmware: applies configs, reports state and replies to commands, using only MQTT with a clean
+//! session.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,29 +16,29 @@ use super::story::{Incoming, WAIT_MAX, acknowledge, now, open, publish_packet, s
 
 const CONFIG: &str = "$me/device/config";
 const COMMANDS: &str = "$me/device/commands/";
-/// Ids of commands are so many hexadecimal digits.
+/// Length of a command ID, in hexadecimal digits.
 const COMMAND_ID_DIGITS: usize = 16;
-/// The longest `interval` that a device takes, in seconds.
+/// The largest `interval` that a device accepts, in seconds.
 const INTERVAL_MAX_S: u64 = 24 * 60 * 60;
 
-/// What a device keeps while it sleeps.
+/// Device state that survives sleep.
 #[derive(Clone)]
 pub struct DeviceMemory {
     /// Seconds between two readings.
     pub interval_s: u64,
     /// The last reading.
     pub temperature: f64,
-    /// The last config. Keys that the device has no use for are reported back, so that any of them can be tried.
+    /// The last config. Unknown keys are echoed in the state, so that users can experiment with any key.
     pub config: Map<String, Json>,
 }
 
 impl DeviceMemory {
-    /// Of a device that has had no config.
+    /// The state of a device that has not received a config yet.
     pub fn new(interval_s: u64, temperature: f64) -> Self {
         Self { interval_s, temperature, config: Map::new() }
     }
 
-    /// What it publishes on `state`.
+    /// The payload for the `state` topic.
     pub fn state(&self) -> String {
         let mut state = self.config.clone();
         state.insert("interval".to_owned(), self.interval_s.into());
@@ -46,7 +46,7 @@ impl DeviceMemory {
         Json::Object(state).to_string()
     }
 
-    /// An interval that is no use is ignored, and the twin shows the difference.
+    /// Applies a config. An invalid interval is ignored, which leaves the twin out of sync.
     fn configure(&mut self, config: &str) {
         self.config = serde_json::from_str(config).unwrap_or_default();
         let wanted = self.config.get("interval").and_then(Json::as_u64);
@@ -54,20 +54,18 @@ impl DeviceMemory {
     }
 }
 
-/// What a device has done about a message.
+/// A received message and the device's response to it.
 pub struct Reaction {
-    /// The message.
     pub received: Incoming,
-    /// Topic and payload of its answer.
+    /// Topic and payload of the response, if any.
     pub published: Option<(String, String)>,
 }
 
 /// A device that is connected.
 pub struct AwakeDevice<'memory> {
-    /// What it keeps.
     pub memory: &'memory mut DeviceMemory,
     session: MqttSession,
-    /// What has come while it waited for something else.
+    /// Messages that arrived while the device waited for an acknowledgement.
     inbox: VecDeque<Incoming>,
 }
 
@@ -90,14 +88,14 @@ impl<'memory> AwakeDevice<'memory> {
         self.exchange(&publish_packet(&self.session, topic, payload.as_bytes())?, "PUBACK").await
     }
 
-    /// Publishes its state; returns topic and payload.
+    /// Publishes the device's state, and returns the topic and payload.
     pub async fn report(&mut self) -> Result<(String, String), DemoError> {
         let (topic, state) = ("$me/device/state", self.memory.state());
         self.publish(topic, &state).await?;
         Ok((topic.to_owned(), state))
     }
 
-    /// Acts upon the next message; `None` if there is none by `deadline`.
+    /// Handles the next message; `None` if none arrives by `deadline`.
     pub async fn react(&mut self, deadline: Instant) -> Result<Option<Reaction>, DemoError> {
         let Some(received) = self.next_message(deadline).await? else { return Ok(None) };
         acknowledge(&mut self.session, &received).await?;
@@ -115,7 +113,7 @@ impl<'memory> AwakeDevice<'memory> {
         Ok(Some(Reaction { received, published }))
     }
 
-    /// Acts upon messages until none has come for `quiet`, and disconnects.
+    /// Handles messages until none has arrived for `quiet`, then disconnects.
     pub async fn fall_asleep(mut self, quiet: Duration) -> Result<(), DemoError> {
         while self.react(now() + quiet).await?.is_some() {}
         Ok(self.session.close().await?)
@@ -137,7 +135,7 @@ impl<'memory> AwakeDevice<'memory> {
         Ok(self.inbox.pop_front())
     }
 
-    /// Sends a packet and waits for its answer, which is the next packet that is no message.
+    /// Sends a packet and waits for the response: the next packet that is not a PUBLISH.
     async fn exchange(&mut self, packet: &[u8], answer: &'static str) -> Result<(), DemoError> {
         self.session.send(packet).await?;
         let deadline = now() + WAIT_MAX;

@@ -17,27 +17,22 @@ const DEVICES: &str = "yandex.cloud.iot.devices.v1.DeviceService";
 
 /// Ids and credentials of the demo.
 pub struct DemoFleet {
-    /// The registry's id, its login.
+    /// The registry ID, which is the backend's username.
     pub registry: String,
-    /// Its password.
     pub registry_password: String,
-    /// The device with a certificate.
+    /// ID of the device that authenticates with a certificate.
     pub thermometer: String,
-    /// Its certificate.
     pub thermometer_certificate: PathBuf,
-    /// Its key.
     pub thermometer_key: PathBuf,
-    /// The device with a password.
+    /// ID of the device that authenticates with a password.
     pub valve: String,
-    /// Its password.
     pub valve_password: String,
-    /// The device that sleeps.
+    /// ID of the device that sleeps between connections.
     pub sprinkler: String,
-    /// Its password.
     pub sprinkler_password: String,
 }
 
-/// A field of an answer that is text.
+/// A string field of a response; empty if it is missing.
 pub fn text_of(message: &DynamicMessage, field: &str) -> String {
     let text = message.get_field_by_name(field);
     text.as_deref().and_then(prost_reflect::Value::as_str).unwrap_or_default().to_owned()
@@ -47,7 +42,7 @@ fn id_of(message: &DynamicMessage) -> String {
     text_of(message, "id")
 }
 
-/// Makes a certificate; returns its file, that of its key, and its text.
+/// Generates a self-signed certificate. Returns the certificate path, the key path and the certificate's PEM.
 pub fn self_signed(directory: &Path, name: &str) -> Result<(PathBuf, PathBuf, String), DemoError> {
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()])?;
     let (certificate, key) = (directory.join(format!("{name}.pem")), directory.join(format!("{name}.key")));
@@ -94,7 +89,7 @@ impl DemoFleet {
         Ok(id_of(&client.change(DEVICES, "Create", device, false).await?))
     }
 
-    /// Says what there is.
+    /// Prints the registry and its devices.
     pub fn introduce(&self) -> Result<(), DemoError> {
         say(&format!("  registry greenhouse  {}  (authenticates with a password)", self.registry))?;
         say(&format!("  device thermometer   {}  (authenticates with a certificate)", self.thermometer))?;
@@ -102,7 +97,7 @@ impl DemoFleet {
         say(&format!("  device sprinkler     {}  (sleeps most of the time)", self.sprinkler))
     }
 
-    /// Commands for another terminal.
+    /// Example commands for the user to run in another terminal.
     pub fn commands_to_paste(&self, data_dir: &Path, mqtts: SocketAddr, api: SocketAddr) -> String {
         let Self { registry, registry_password, thermometer, valve, valve_password, sprinkler, .. } = self;
         let server = format!(

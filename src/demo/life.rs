@@ -1,5 +1,5 @@
-//! What goes on in the greenhouse while the user watches it in the console: most devices send telemetry, one
-//! sleeps, a back end comes and goes, and some devices are offline, each for another reason. So every chart moves.
+//! Background activity that fills the console's charts: sensors send telemetry, one device sleeps, a backend connects
+//! periodically, and several devices are offline for different reasons.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -18,7 +18,7 @@ use super::device::{AwakeDevice, DeviceMemory};
 use super::fleet::{DemoFleet, self_signed};
 use super::story::{Incoming, acknowledge, certificate, login, now, open, publish, subscribe};
 
-/// Name, area, what it measures, and around which value.
+/// Each sensor's name, area, measured quantity and mean value.
 const SENSORS: [(&str, &str, &str, f64); 8] = [
     ("soil-1", "north", "moisture", 41.0),
     ("soil-2", "north", "moisture", 38.0),
@@ -30,25 +30,25 @@ const SENSORS: [(&str, &str, &str, f64); 8] = [
     ("tank-1", "south", "level", 73.0),
 ];
 
-/// Seconds between two values of a sensor, until its twin says otherwise.
+/// Seconds between sensor readings, until the twin's config changes the interval.
 const INTERVAL_S: u64 = 3;
 
-/// A sensor reports its state with every so many values: that is stored, and costs more.
+/// Readings per state report. State is stored, so it is more expensive than telemetry.
 const VALUES_PER_STATE: u32 = 4;
 
-/// Time in which its devices are connected one after the other.
+/// Delay between the first connections of consecutive sensors.
 const ARRIVAL: Duration = Duration::from_millis(200);
 
 /// The sprinkler stays awake until it has had no message for this long.
 const AWAKE: Duration = Duration::from_secs(3);
 
-/// For how long the archive is away, and then connected. Its backlog rises and falls.
+/// How long the archive backend stays offline, then online, so that its backlog rises and falls.
 const ARCHIVE_TURNS: [Duration; 2] = [Duration::from_secs(40), Duration::from_secs(5)];
 
-/// Time between two attempts of the device whose certificate nobody has registered.
+/// Reconnect delay for sensors and for the device with an unregistered certificate.
 const RETRY: Duration = Duration::from_secs(25);
 
-/// Adds the devices and runs them until this is dropped.
+/// Creates the devices and runs them until the future is dropped.
 pub async fn go_on(
     client: &ClientArguments,
     mqtts: SocketAddr,
@@ -61,7 +61,7 @@ pub async fn go_on(
         let connection = add(&mut api, fleet, mqtts, name, area).await?;
         sensors.push(async move {
             sleep(ARRIVAL * number).await;
-            // A sensor that the user disables or disconnects comes back when it may.
+            // Keep reconnecting, because the user may disable or disconnect the sensor.
             let mut memory = DeviceMemory::new(INTERVAL_S, 0.0);
             loop {
                 let _ = measure(client, &connection, &mut memory, (measures, value), number).await;
@@ -77,7 +77,7 @@ pub async fn go_on(
     tokio::try_join!(others, offline(client, &mut api, fleet, mqtts)).map(drop)
 }
 
-/// Registers a device with a password; returns how it logs in.
+/// Creates a device with a password, and returns its connection settings.
 async fn add(
     api: &mut Client,
     fleet: &DemoFleet,
@@ -91,7 +91,7 @@ async fn add(
     Ok(login(mqtts, &id, &password))
 }
 
-/// A value that wanders a little around another.
+/// A value that oscillates within 3% of `around`.
 fn wander(around: f64, step: u32) -> f64 {
     around * (1.0 + 0.03 * (f64::from(step) / 9.0 + around).sin())
 }
@@ -118,7 +118,7 @@ async fn measure(
     Ok(())
 }
 
-/// The sprinkler goes on as in the story.
+/// Runs the sprinkler's cycle: sleep, connect, report, handle messages, disconnect.
 async fn wake_and_sleep(client: &ClientArguments, connection: MqttConnection, mut memory: DeviceMemory) {
     let usual_temperature = memory.temperature;
     for step in 0_u32.. {
@@ -131,12 +131,12 @@ async fn wake_and_sleep(client: &ClientArguments, connection: MqttConnection, mu
             sprinkler.report().await?;
             sprinkler.fall_asleep(AWAKE).await
         };
-        // The user may have disabled it. It tries again after its next sleep.
+        // The user may have disabled the device. Retry after the next sleep.
         let _ = awake.await;
     }
 }
 
-/// A back end with a persistent session, which fetches the telemetry now and then.
+/// A backend with a persistent session that periodically fetches queued telemetry.
 async fn archive(client: &ClientArguments, mqtts: SocketAddr, fleet: &DemoFleet) {
     let connection = MqttConnection {
         client_id: Some("archive".into()),
@@ -158,13 +158,13 @@ async fn archive(client: &ClientArguments, mqtts: SocketAddr, fleet: &DemoFleet)
         Ok(session.close().await?)
     };
     for turn in 0_u32.. {
-        // If the user deletes its session, it stays without a backlog.
+        // Subscribe only once: if the user deletes the session, no new backlog builds up.
         let _ = fetch(turn == 0).await;
         sleep(away).await;
     }
 }
 
-/// Devices that need attention. That their clients fail is the point.
+/// Simulates devices that fail on purpose, so that the console has problems to diagnose.
 async fn offline(
     client: &ClientArguments,
     api: &mut Client,
@@ -185,7 +185,7 @@ async fn offline(
     let directory = fleet.thermometer_certificate.parent().unwrap_or_else(|| Path::new("."));
     let (unknown, key, _) = self_signed(directory, "from-the-shelf")?;
     loop {
-        // Once the user has made a device of it, it gets in.
+        // Succeeds once the user has created a device from this certificate.
         if let Ok(session) = open(client, &certificate(mqtts, &unknown, &key)).await {
             let _ = session.close().await;
         }

@@ -1,12 +1,12 @@
 //! `rookery demo`: a node in a temporary directory, a registry with three devices, and real TLS clients that exchange
-//! telemetry, commands and a config. Then more devices come, for the console.
+//! telemetry, commands and a config. More devices then start, to populate the console.
 //!
 //! Everything goes through the public listeners: the API with the administrator's token, and MQTT over TLS with a
 //! certificate and with passwords. Nothing here touches the inside of the node.
 //!
-//! Reading order: [`fleet`] creates the first devices, [`story`] exchanges their messages, of which an output
-//! sends one to the [`webhook`]; the [`sleeper`] gets what has waited for it; [`life`] keeps a larger fleet busy. The
-//! last two run the firmware in [`device`].
+//! Reading order: [`fleet`] creates the first devices, and [`story`] exchanges their messages. An output forwards one
+//! message to the [`webhook`]. [`sleeper`] delivers a config and a command to a sleeping device, and [`life`] runs a
+//! larger fleet. The last two use the firmware in [`device`].
 
 mod device;
 mod fleet;
@@ -33,15 +33,14 @@ use crate::config::{Config, Flags, Problems, Sources, load};
 /// Why the demo failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DemoError {
-    /// The temporary directory or standard output.
+    /// An I/O operation failed, for example on the temporary directory or standard output.
     #[error("{what}: {error}")]
     System {
-        /// What was tried.
+        /// The resource being used.
         what: &'static str,
-        /// Why it failed.
         error: std::io::Error,
     },
-    /// The configuration of the demo's node.
+    /// The node's configuration is invalid.
     #[error(transparent)]
     Configuration(#[from] Problems),
     /// The node did not start.
@@ -56,14 +55,12 @@ pub enum DemoError {
     /// A message did not arrive.
     #[error("{0} did not arrive within {1} s")]
     NotDelivered(&'static str, u64),
-    /// The node says something else than the story needs.
+    /// The node reported a status that the demo did not expect.
     #[error("{what} is {found}, and should be {expected}")]
     Unexpected {
-        /// What it is about.
+        /// The twin or command that was checked.
         what: &'static str,
-        /// What the node says.
         found: String,
-        /// What it should say.
         expected: &'static str,
     },
 }
@@ -74,7 +71,7 @@ impl DemoError {
     }
 }
 
-/// Runs the demo: to the end of the story with `--once`, otherwise until interrupted.
+/// Runs the demo until interrupted, or with `--once` until the scripted steps are complete.
 ///
 /// # Errors
 /// [`DemoError`]. The node is stopped and its directory removed in either case.

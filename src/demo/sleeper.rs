@@ -1,5 +1,5 @@
-//! The story of a device on a battery: it is given a command and a new interval while it sleeps, and takes both when it
-//! wakes. The node's charts show that all this has happened.
+//! The demo step for a battery-powered device: a command and a new interval are sent while it sleeps, and delivered
+//! when it wakes. The step then checks that the traffic appears in the node's charts.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -21,12 +21,12 @@ const COMMANDS: &str = "rookery.devices.v1.CommandService";
 const TWINS: &str = "rookery.devices.v1.TwinService";
 const HISTORY: &str = "rookery.fleet.v1.HistoryService";
 
-/// Seconds for which the sprinkler sleeps at first, and after the story.
+/// The sprinkler's sleep time before and after the config update, in seconds.
 const INTERVALS_S: [u64; 2] = [60, 15];
-/// Time between two looks at the history.
+/// Polling interval for the chart history.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Tells it, and returns what the sprinkler remembers.
+/// Runs and prints the step, and returns the sprinkler's final state.
 pub async fn tell(
     client: &ClientArguments,
     mqtts: SocketAddr,
@@ -98,7 +98,7 @@ fn expect(what: &'static str, found: &str, expected: &'static str) -> Result<(),
     })
 }
 
-/// Waits until a chart of the registry has the story's messages.
+/// Waits until the registry's chart history shows traffic, and prints the rate.
 async fn show_history(api: &mut Client, fleet: &DemoFleet) -> Result<(), DemoError> {
     let deadline = now() + WAIT_MAX;
     while now() < deadline {

@@ -1,4 +1,4 @@
-//! What happens in the demo, over real TLS connections.
+//! The demo's first steps, telemetry and a command, and the MQTT client helpers that all steps use.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ use super::{DemoError, say};
 /// How long a message may take before the demo gives up.
 pub const WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// Telemetry goes up, a command comes down, both with QoS 1.
+/// Sends telemetry to the backend and a command to a device, both with QoS 1, and prints each step.
 pub async fn tell(client: &ClientArguments, mqtts: SocketAddr, fleet: &DemoFleet) -> Result<(), DemoError> {
     let mut back_end = open(client, &login(mqtts, &fleet.registry, &fleet.registry_password)).await?;
     let certificate = certificate(mqtts, &fleet.thermometer_certificate, &fleet.thermometer_key);
@@ -53,12 +53,12 @@ pub async fn tell(client: &ClientArguments, mqtts: SocketAddr, fleet: &DemoFleet
     Ok(())
 }
 
-/// The time from which deadlines are counted.
+/// The current monotonic time, for deadlines.
 pub fn now() -> Instant {
     clock::monotonic().into()
 }
 
-/// A client with a password.
+/// Connection settings for a client with a password.
 pub fn login(mqtts: SocketAddr, id: &str, password: &str) -> MqttConnection {
     MqttConnection {
         server: mqtts.to_string(),
@@ -74,7 +74,7 @@ pub fn login(mqtts: SocketAddr, id: &str, password: &str) -> MqttConnection {
     }
 }
 
-/// A client with a certificate.
+/// Connection settings for a client with a certificate.
 pub fn certificate(mqtts: SocketAddr, certificate: &Path, key: &Path) -> MqttConnection {
     MqttConnection {
         server: mqtts.to_string(),
@@ -97,15 +97,14 @@ pub async fn open(client: &ClientArguments, connection: &MqttConnection) -> Resu
 
 /// A message that a client has received.
 pub struct Incoming {
-    /// As it was delivered.
     pub topic: String,
-    /// As text.
+    /// Decoded lossily as UTF-8.
     pub payload: String,
     packet_identifier: Option<PacketIdentifier>,
 }
 
 impl Incoming {
-    /// `None` if the packet is no PUBLISH.
+    /// `None` if the packet is not a PUBLISH.
     pub fn of(packet: &ServerPacket<'_>) -> Option<Self> {
         let ServerPacket::Publish(publish, _) = packet else { return None };
         Some(Self {
@@ -145,13 +144,13 @@ pub fn publish_packet(session: &MqttSession, topic: &str, payload: &[u8]) -> Res
     Ok(packet)
 }
 
-/// Subscribes with QoS 1 and waits until that is in effect.
+/// Subscribes with QoS 1 and waits for the SUBACK.
 pub async fn subscribe(session: &mut MqttSession, filter: &str) -> Result<(), DemoError> {
     session.send(&subscribe_packet(session, filter)?).await?;
     wait(session, "SUBACK", |packet| matches!(packet, ServerPacket::Suback(_)).then_some(())).await
 }
 
-/// Publishes with QoS 1 and waits until the node has the message.
+/// Publishes with QoS 1 and waits for the PUBACK.
 pub async fn publish(session: &mut MqttSession, topic: &str, payload: &[u8]) -> Result<(), DemoError> {
     session.send(&publish_packet(session, topic, payload)?).await?;
     wait(session, "PUBACK", |packet| matches!(packet, ServerPacket::Puback(_)).then_some(())).await

@@ -1,4 +1,4 @@
-//! A web service on this machine, and the output that sends it temperatures.
+//! A local HTTP server, and the webhook output that sends temperature readings to it.
 
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
@@ -24,7 +24,7 @@ const OUTPUTS: &str = "rookery.outputs.v1.OutputService";
 const TOPICS: &str = "$devices/+/events/temperature";
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 
-/// The service, which goes on for as long as the demo.
+/// The HTTP server, which runs until the demo exits.
 pub struct Webhook {
     url: String,
     bodies: mpsc::Receiver<String>,
@@ -46,7 +46,7 @@ impl Webhook {
         Ok(Self { url, bodies })
     }
 
-    /// Shows the first request.
+    /// Waits for the first request and prints it.
     pub async fn tell(mut self) -> Result<(), DemoError> {
         say("\nOutput: thermometer -> webhook")?;
         say(&format!("  output       forwards       {TOPICS}"))?;
@@ -63,7 +63,7 @@ async fn serve(listener: TcpListener, bodies: mpsc::Sender<String>) {
             let bodies = bodies.clone();
             async move {
                 if let Ok(body) = Limited::new(request.into_body(), BODY_BYTES_MAX).collect().await {
-                    // Only the first is shown.
+                    // Only the first request is printed, so later ones may be dropped.
                     let _ = bodies.try_send(String::from_utf8_lossy(&body.to_bytes()).into_owned());
                 }
                 Ok::<_, Infallible>(Response::new(String::new()))

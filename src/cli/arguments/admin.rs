@@ -45,7 +45,7 @@ pub enum TokenCommand {
         /// Lifetime, such as 90d. Without this flag there is no expiry
         #[arg(long, value_name = "TIME", value_parser = period::lifetime)]
         expires: Option<u32>,
-        /// What the token may do
+        /// The token's roles
         #[command(flatten)]
         roles: RolesArguments,
     },
@@ -60,7 +60,7 @@ pub enum TokenCommand {
         /// Lifetime, such as 90d. Without this flag there is no expiry
         #[arg(long, value_name = "TIME", value_parser = period::lifetime)]
         expires: Option<u32>,
-        /// What the service account may do
+        /// The service account's roles
         #[command(flatten)]
         roles: RolesArguments,
     },
@@ -74,7 +74,7 @@ pub enum TokenCommand {
     },
 }
 
-/// What a token may do, everywhere and in folders.
+/// A token's global role and its roles in folders.
 #[derive(Args, Clone, Debug)]
 pub struct RolesArguments {
     /// Role in all folders

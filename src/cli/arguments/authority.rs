@@ -10,7 +10,7 @@ use super::target::{ParentRegistry, RegistryOwner};
 /// The values of `admit`, the default first.
 pub const ADMIT: [&str; 2] = ["listed", "any"];
 
-/// Manage CAs for onboarding (just-in-time provisioning)
+/// Manage CAs for just-in-time provisioning (onboarding)
 #[derive(Subcommand, Clone, Debug)]
 pub enum AuthorityCommand {
     /// Add the CA that issues your device certificates. Requires the global admin role
@@ -24,7 +24,7 @@ pub enum AuthorityCommand {
         #[command(flatten)]
         owner: RegistryOwner,
     },
-    /// Remove a CA. Devices that are already onboarded keep working
+    /// Remove a CA. Devices that are already provisioned keep working
     #[command(alias = "delete")]
     Remove {
         /// CA name
@@ -34,7 +34,7 @@ pub enum AuthorityCommand {
     },
 }
 
-/// A new authority.
+/// Arguments of `registry authority add`.
 #[derive(Args, Clone, Debug)]
 pub struct NewAuthority {
     /// Name, unique in the registry
@@ -44,7 +44,7 @@ pub struct NewAuthority {
     /// Certificate of the issuing CA, not of its root (PEM or DER); `-` reads standard input
     #[arg(long, value_name = "PATH")]
     pub certificate_file: PathBuf,
-    /// Which devices to onboard: `listed` accepts existing devices that never had a credential; `any` also creates
+    /// Which devices to provision: `listed` accepts existing devices that never had a credential; `any` also creates
     /// missing devices
     #[arg(long, value_name = "WHOM", default_value = ADMIT[0], value_parser = ADMIT)]
     pub admit: String,
@@ -54,10 +54,10 @@ pub struct NewAuthority {
     /// Regular expression that must match the whole field. Its capture group, if any, is the device name
     #[arg(long, value_name = "REGEX")]
     pub name_pattern: Option<String>,
-    /// Labels for the devices that onboarding creates
+    /// Labels for the devices that provisioning creates
     #[arg(long, value_name = "KEY=VALUE,...", value_delimiter = ',')]
     pub labels: Vec<String>,
-    /// Maximum number of devices to onboard per minute [default: 6000]
+    /// Maximum number of devices to provision per minute [default: 6000]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub per_minute: Option<u32>,
 }

@@ -63,7 +63,7 @@ pub struct KeyArguments {
     pub key_file: Option<PathBuf>,
 }
 
-/// What to restore, and where to.
+/// Arguments of `backup restore`.
 #[derive(Args, Clone, Debug)]
 pub struct RestoreArguments {
     /// Backup file, or a directory written by `create --directory` to use its newest backup

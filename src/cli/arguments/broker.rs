@@ -8,7 +8,7 @@ use super::logs::LogsArguments;
 use super::registry::{ChangeLabels, CreateResource, DeleteResources, UpdateResource};
 use super::target::{BrokerOwner, Target, Targets};
 
-/// Changes of a broker.
+/// Arguments of `broker update`.
 #[derive(Args, Clone, Debug)]
 pub struct UpdateBrokerArguments {
     #[command(flatten)]

@@ -104,7 +104,7 @@ pub struct Confirmed {
     pub yes: bool,
 }
 
-/// Names a node, or means the one that is asked.
+/// A node, which defaults to the one at `--endpoint`.
 #[derive(Args, Clone, Debug)]
 pub struct OptionalNode {
     /// Node name or ID [default: the one that --endpoint reaches]
@@ -214,7 +214,7 @@ pub enum SessionCommand {
         /// List offline persistent sessions and their queue sizes
         #[arg(long, conflicts_with_all = ["node", "by_backlog"])]
         offline: bool,
-        /// How many.
+        /// Maximum number of sessions to list.
         #[command(flatten)]
         limit: LimitArgument,
     },

@@ -102,7 +102,7 @@ pub struct CreateDeviceArguments {
     pub wait: AsyncArgument,
 }
 
-/// Changes of a device.
+/// Arguments of `device update`.
 #[derive(Args, Clone, Debug)]
 pub struct UpdateDeviceArguments {
     #[command(flatten)]
@@ -123,7 +123,7 @@ pub struct UpdateDeviceArguments {
     pub wait: AsyncArgument,
 }
 
-/// A change of some aliases.
+/// The topic aliases to add or remove.
 #[derive(Args, Clone, Debug)]
 pub struct ChangeAliases {
     #[command(flatten)]

@@ -63,7 +63,7 @@ pub struct CommandToSend {
     pub wait: WaitUntilDone,
 }
 
-/// A command that was sent.
+/// Identifies an existing device command.
 #[derive(Args, Clone, Debug)]
 pub struct NamedCommand {
     /// Device name or ID
@@ -72,7 +72,7 @@ pub struct NamedCommand {
     pub id: String,
 }
 
-/// How long to wait for the end of a command.
+/// How long to wait for a command to finish.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct WaitUntilDone {
     /// Wait up to this long, such as 30s, for the command to finish. Exits with 0 only if the final status is sent,

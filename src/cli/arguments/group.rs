@@ -18,7 +18,7 @@ pub enum GroupCommand {
         /// Filter by name prefix
         #[arg(long, value_name = "PREFIX")]
         name: Option<String>,
-        /// How many.
+        /// Maximum number of shared subscriptions to list.
         #[command(flatten)]
         limit: LimitArgument,
     },

@@ -47,7 +47,7 @@ Example:
     Aws(AwsArguments),
 }
 
-/// Where the fleet file goes.
+/// Output options shared by all importers.
 #[derive(Args, Clone, Debug)]
 pub struct Destination {
     /// Output directory for fleet.yaml, the devices, and report.md, which lists what could not be imported
@@ -72,7 +72,7 @@ pub struct RegistryArguments {
     pub registry_id: Option<String>,
 }
 
-/// What to read of Yandex IoT Core.
+/// Arguments of `import yandex`.
 #[derive(Args, Clone, Debug)]
 pub struct YandexArguments {
     /// Exported directory or file
@@ -89,7 +89,7 @@ pub struct YandexArguments {
     pub text: TextArguments,
 }
 
-/// What to read of a table.
+/// Arguments of `import csv`.
 #[derive(Args, Clone, Debug)]
 pub struct CsvArguments {
     /// Table file, delimited by commas, semicolons, tabs or pipes
@@ -105,7 +105,7 @@ pub struct CsvArguments {
     pub text: TextArguments,
 }
 
-/// What to read of Mosquitto.
+/// Arguments of `import mosquitto`.
 #[derive(Args, Clone, Debug)]
 pub struct MosquittoArguments {
     /// Path to mosquitto.conf, from which the other files are found
@@ -131,7 +131,7 @@ pub struct MosquittoArguments {
     pub text: TextArguments,
 }
 
-/// What to read of AWS IoT Core.
+/// Arguments of `import aws`.
 #[derive(Args, Clone, Debug)]
 pub struct AwsArguments {
     /// Directory with the output of the AWS CLI

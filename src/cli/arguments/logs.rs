@@ -4,7 +4,7 @@ use clap::{Args, ValueEnum};
 
 use super::target::Target;
 
-/// Whose log, and which part of it.
+/// Selects a resource's connection log and filters its records.
 #[derive(Args, Clone, Debug)]
 pub struct LogsArguments {
     /// The registry, device or broker
@@ -30,7 +30,7 @@ pub struct LogsArguments {
     pub follow: bool,
 }
 
-/// How serious a record is.
+/// Severity of a connection log record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum RecordLevel {
     /// Normal operation
@@ -42,7 +42,7 @@ pub enum RecordLevel {
 }
 
 impl RecordLevel {
-    /// As the API spells it.
+    /// The level's name in the API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Info => "INFO",

@@ -40,7 +40,7 @@ pub enum MessageCommand {
     Follow(FollowMessages),
 }
 
-/// What to publish, and as whom.
+/// Arguments of `message publish`.
 #[derive(Args, Clone, Debug)]
 pub struct PublishMessages {
     /// The registry, device or broker that publishes
@@ -61,7 +61,7 @@ pub struct PublishMessages {
     pub source: MessageSource,
 }
 
-/// Which stored messages.
+/// Selects stored messages.
 #[derive(Args, Clone, Debug)]
 pub struct StoredMessages {
     /// Registry, broker or device that the messages belong to
@@ -75,7 +75,7 @@ pub struct StoredMessages {
     pub stored_by: Option<String>,
 }
 
-/// What to follow.
+/// Arguments of `message follow`.
 #[derive(Args, Clone, Debug)]
 pub struct FollowMessages {
     /// The registry, broker or device

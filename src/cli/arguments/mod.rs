@@ -1,11 +1,10 @@
-//! The command line as types: what may be written, and the help that explains it.
+//! The clap definitions of all commands and flags. Doc comments in this module are the help text.
 //!
-//! Commands and flags follow `yc iot`, the CLI of Yandex IoT Core. Nothing is done here.
-//! Doc comments of fields are help texts.
+//! Commands and flags follow `yc iot`, the CLI of Yandex IoT Core. This module only parses; it runs no commands.
 //!
-//! Reading order: [`server`] has `serve` and `demo`. [`target`] and [`credential`] are what [`registry`], [`device`]
-//! and [`broker`] share; [`rule`], [`authority`], [`logs`] and [`presence`] add commands to those, and [`text`] says
-//! how files are read. Then one file per group: [`twin`], [`device_command`], [`fleet`], [`import`], [`message`],
+//! Reading order: [`server`] has `serve` and `demo`. [`registry`], [`device`] and [`broker`] share [`target`] and
+//! [`credential`], and get subcommands from [`rule`], [`authority`], [`logs`] and [`presence`]. [`text`] has
+//! `--encoding`. Then one file per command group: [`twin`], [`device_command`], [`fleet`], [`import`], [`message`],
 //! [`mqtt`], [`cluster`], [`group`], [`queue`], [`output`], [`backup`], [`admin`] (operations and tokens), [`audit`].
 //! [`usage`] also has the quotas of folders.
 //! [`identity`] has issuers and authenticators.
@@ -42,7 +41,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use rookery_engine::input::host::hosts;
 
-/// Where the API of the server is, and how to print its answers. Accepted by every command.
+/// API connection and output options, accepted by every command.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Connection and output")]
 pub struct ClientArguments {
@@ -92,7 +91,7 @@ pub struct ClientArguments {
 }
 
 impl ClientArguments {
-    /// Whether the user has said where the token is, which takes precedence over a saved login.
+    /// Whether the user specified a token source, which takes precedence over a saved login.
     pub fn selects_token(&self) -> bool {
         self.token_file.is_some() || self.data_dir.is_some()
     }

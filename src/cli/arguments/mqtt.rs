@@ -9,7 +9,7 @@ use rookery_engine::mqtt::version::Version;
 
 use crate::session_settings::seconds;
 
-/// Heading of what MQTT 3.1.1 does not have.
+/// Help heading for the flags that require MQTT 5.
 const ONLY_IN_5: &str = "MQTT 5";
 
 /// Publish and subscribe with the built-in MQTT client
@@ -28,7 +28,7 @@ pub enum MqttCommand {
     Subscribe(Box<SubscribeArguments>),
 }
 
-/// Where to connect and as whom.
+/// Server address, credentials and session options of an MQTT client.
 #[derive(Args, Clone)]
 pub struct MqttConnection {
     /// Address of the MQTT listener
@@ -72,7 +72,7 @@ pub struct MqttConnection {
     pub mqtt_version: Option<MqttVersion>,
 }
 
-/// The versions that can be asked for.
+/// Values of `--mqtt-version`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum MqttVersion {
     #[value(name = "3.1.1")]
@@ -119,7 +119,7 @@ pub struct PublishArguments {
     pub source: MessageSource,
 }
 
-/// What travels with the messages.
+/// MQTT 5 properties of published messages.
 #[derive(Args, Clone, Debug, Default)]
 pub struct PropertyArguments {
     /// Content type, such as application/json
@@ -154,7 +154,7 @@ pub struct MessageSource {
     pub stdin: bool,
 }
 
-/// What to subscribe to.
+/// Arguments of `mqtt subscribe`.
 #[derive(Args, Clone, Debug)]
 pub struct SubscribeArguments {
     #[command(flatten)]
@@ -204,7 +204,7 @@ pub(super) fn parse_user_property(text: &str) -> Result<(String, String), String
     Ok((name.to_owned(), value.to_owned()))
 }
 
-/// Reads a quality of service of MQTT by number or name.
+/// Parses QoS 0, 1 or 2, by number or name.
 fn parse_any_qos(text: &str) -> Result<QoS, String> {
     match text {
         "2" | "exactly-once" => Ok(QoS::ExactlyOnce),
@@ -214,7 +214,7 @@ fn parse_any_qos(text: &str) -> Result<QoS, String> {
     }
 }
 
-/// Reads a quality of service of the API by number or name.
+/// Parses QoS 0 or 1, the levels that the API supports, by number or name.
 pub(super) fn parse_qos(text: &str) -> Result<QoS, String> {
     match text {
         "0" | "at-most-once" => Ok(QoS::AtMostOnce),

@@ -72,7 +72,7 @@ pub enum DeadLetterCommand {
     },
 }
 
-/// A registry, a broker or neither.
+/// The registry or broker that owns an output; optional.
 #[derive(Args, Clone, Debug, Default)]
 #[group(multiple = false)]
 pub struct OutputOwner {
@@ -109,7 +109,7 @@ pub struct SomeDeadLetters {
     pub ids: Vec<String>,
 }
 
-/// A message to try an output with.
+/// Arguments of `output preview`.
 #[derive(Args, Clone, Debug)]
 pub struct PreviewArguments {
     #[command(flatten)]

@@ -27,7 +27,7 @@ pub struct WhyArguments {
     pub language: SentenceLanguage,
 }
 
-/// Languages of sentences about devices.
+/// Languages of the `device why` explanation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum SentenceLanguage {
     /// English
@@ -37,7 +37,7 @@ pub enum SentenceLanguage {
 }
 
 impl SentenceLanguage {
-    /// As the API takes it.
+    /// The language tag for the API.
     pub const fn tag(self) -> &'static str {
         match self {
             Self::En => "en",

@@ -59,7 +59,7 @@ pub enum RegistryCommand {
     Rule(RuleCommand),
     #[command(subcommand, visible_aliases = ["authorities", "ca"])]
     Authority(AuthorityCommand),
-    /// Allow a deleted device's name to be onboarded again with a new certificate
+    /// Allow a deleted device's name to be provisioned again with a new certificate
     Unblock {
         /// Name of the deleted device
         name: String,
@@ -86,7 +86,7 @@ pub struct CreateRegistryArguments {
     pub reject_expired_certificates: Option<bool>,
 }
 
-/// Changes of a registry.
+/// Arguments of `registry update`.
 #[derive(Args, Clone, Debug)]
 pub struct UpdateRegistryArguments {
     #[command(flatten)]
@@ -129,7 +129,7 @@ pub struct CreateResource {
     pub wait: AsyncArgument,
 }
 
-/// Changes of a registry or broker.
+/// Arguments shared by `registry update` and `broker update`.
 #[derive(Args, Clone, Debug)]
 pub struct UpdateResource {
     #[command(flatten)]
@@ -154,7 +154,7 @@ pub struct UpdateResource {
     pub wait: AsyncArgument,
 }
 
-/// What becomes of a refused message.
+/// How to handle a forbidden publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum RefusedPublishArgument {
     /// Close the connection (default)
@@ -163,7 +163,7 @@ pub enum RefusedPublishArgument {
     Drop,
 }
 
-/// Where log records go.
+/// Connection log options.
 #[derive(Args, Clone, Debug)]
 pub struct LogArguments {
     /// Disable the connection log
@@ -191,7 +191,7 @@ pub enum LogLevelArgument {
     Fatal,
 }
 
-/// Some resources and whether to wait.
+/// The resources to change, and `--async`.
 #[derive(Args, Clone, Debug)]
 pub struct TargetsAndWait {
     #[command(flatten)]
@@ -209,7 +209,7 @@ pub struct DeleteResources {
     pub confirmed: Confirmed,
 }
 
-/// A change of some labels.
+/// The labels to add or remove.
 #[derive(Args, Clone, Debug)]
 pub struct ChangeLabels {
     #[command(flatten)]

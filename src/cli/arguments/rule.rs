@@ -74,7 +74,7 @@ pub struct AddRule {
     pub note: Option<String>,
 }
 
-/// A device, and what is asked about it.
+/// Arguments of `device rights`.
 #[derive(Args, Clone, Debug)]
 pub struct RightsArguments {
     #[command(flatten)]

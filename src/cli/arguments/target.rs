@@ -37,7 +37,6 @@ pub struct Target {
 }
 
 impl Target {
-    /// The one resource.
     pub fn reference(&self) -> Reference {
         let by_name = self.name.clone().map(Reference::Name);
         let positional = || Reference::Either(self.name_or_id.clone().unwrap_or_default());
@@ -69,9 +68,8 @@ impl Targets {
     }
 }
 
-/// A resource that owns what the command is about.
+/// Arguments that identify the owner of a certificate, password, rule or other child resource.
 pub trait OwnerArguments: Args + Clone {
-    /// The owner.
     fn reference(&self) -> Reference;
 }
 
@@ -153,7 +151,7 @@ impl OwnerArguments for BrokerOwner {
     }
 }
 
-/// The reference in two flags of which exactly one is given.
+/// Builds a reference from an ID flag and a name flag, exactly one of which is set.
 fn one_of(id: Option<&String>, name: Option<&String>) -> Reference {
     let by_name = || Reference::Name(name.cloned().unwrap_or_default());
     id.cloned().map_or_else(by_name, Reference::Id)
@@ -165,7 +163,7 @@ impl OwnerArguments for ParentRegistry {
     }
 }
 
-/// A registry or none.
+/// An optional registry, given by flag.
 #[derive(Args, Clone, Debug)]
 #[group(multiple = false)]
 pub struct MaybeRegistry {

@@ -30,7 +30,7 @@ pub struct NamedTwin {
     pub part: Option<String>,
 }
 
-/// A change of a config.
+/// Arguments of `twin set`.
 #[derive(Args, Clone, Debug)]
 pub struct SetTwin {
     #[command(flatten)]

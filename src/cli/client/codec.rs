@@ -1,4 +1,4 @@
-//! gRPC messages whose types are known by name only, from the descriptors of the API.
+//! A gRPC codec for dynamic messages, driven by the API's protobuf descriptors.
 
 use bytes::Buf;
 use prost::Message as _;
@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 /// Encodes any message and decodes messages of one type.
 #[derive(Clone, Debug)]
 pub struct DynamicCodec {
-    /// The type of the answer.
+    /// The response type.
     pub answer: MessageDescriptor,
 }
 

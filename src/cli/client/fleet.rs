@@ -1,4 +1,5 @@
-//! Calls with long streams of objects, by the generated client: descriptors would cost more than the rest of the work.
+//! The streaming `FleetService` calls. They use the generated client, because dynamic messages would dominate the cost
+//! of a large fleet.
 
 use futures::Stream;
 use rookery_proto::rookery::fleet::v1 as pb;

@@ -1,8 +1,7 @@
-//! The connection of a command to the API.
+//! The CLI's gRPC client.
 //!
-//! Calls are made by the names of the published definitions: a service, a method, and the request as
-//! JSON. The descriptors compiled into the program check names and types. So one function serves every
-//! command, and answers can be printed whatever their type ([`super::output`]).
+//! A call takes a service name, a method name and a JSON request, which are checked against the embedded protobuf
+//! descriptors. One function therefore serves every command, and [`super::output`] can print any response.
 //!
 //! Reading order: [`trust`] says how the server is verified, [`tls`] connects, [`codec`] encodes messages by their
 //! descriptors, [`operation`] waits for the result of a change, [`fleet`] streams fleets through the generated client.
@@ -52,13 +51,12 @@ const CA_FILE: &str = "pki/ca.pem";
 /// The data directory of the service that the package installs.
 const SERVICE_DATA_DIR: &str = "/var/lib/rookery";
 
-/// Time to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Time for one attempt of a call.
+/// Timeout for each attempt of a call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The pauses between the attempts of a call.
+/// Backoff between the attempts of a call.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
 
 /// Largest answer accepted, in bytes: a page of 1000 devices with long descriptions fits many times.
@@ -73,13 +71,14 @@ pub struct Client {
     /// Whether a CA file for the server's certificate was given or found.
     has_authority: bool,
     token: MetadataValue<Ascii>,
-    /// The token file that a node's data directory lacks. The node is asked all the same: it may wait for its cluster.
+    /// The token file, if it is missing from a node's data directory. Calls are still sent, so that a node that is
+    /// waiting to join a cluster can report that.
     missing_token_file: Option<PathBuf>,
     /// Whether the token is a saved login.
     uses_login: bool,
-    /// Answers may be old.
+    /// Whether to allow stale reads.
     stale: bool,
-    /// Whether it is still to be said if the node's knowledge is old.
+    /// True until the stale-data warning has been printed.
     notes_age: bool,
     folder_id: String,
     folder_id_as_written: String,
@@ -296,7 +295,7 @@ impl Client {
         }
     }
 
-    /// Says once that answers come from a node that does not serve, unless they are about just that.
+    /// Warns once that the node is not serving and its data may be stale, except for cluster and node calls.
     fn note_age(&mut self, method: &MethodDescriptor, since: &str) {
         let is_about_nodes = matches!(method.parent_service().name(), "ClusterService" | "NodeService");
         if !is_about_nodes && std::mem::take(&mut self.notes_age) {
@@ -321,7 +320,7 @@ impl Client {
         Ok(channel)
     }
 
-    /// A status of the server, or a failure of the connection reported as one.
+    /// Converts a gRPC status to an error, distinguishing transport failures from rejections by the server.
     pub fn failed(&self, status: Status) -> CliError {
         match (std::error::Error::source(&status), &self.missing_token_file) {
             (Some(source), _) => self.unreachable(source),
@@ -353,7 +352,7 @@ impl AnswerStream {
     }
 }
 
-/// Whether trying again may help.
+/// Whether the error is transient, so that a retry may succeed.
 pub(crate) fn may_pass(error: &CliError) -> bool {
     match error {
         CliError::Refused { code, .. } => *code == Code::Unavailable,
@@ -365,7 +364,7 @@ pub(crate) fn may_pass(error: &CliError) -> bool {
 
 /// The descriptors of everything in the API.
 pub fn descriptors() -> DescriptorPool {
-    // The global pool has the well-known types; `google.protobuf.Empty` is named by results only.
+    // Start from the global pool for the well-known types: only operation results use `google.protobuf.Empty`.
     let mut pool = DescriptorPool::global();
     pool.decode_file_descriptor_set(rookery_proto::CLIENT_DESCRIPTOR_SET)
         .expect("the descriptors were encoded by our build");
@@ -384,7 +383,7 @@ fn endpoint(
     let argument_error =
         |rule: String| CliError::Argument { flag: "--endpoint", rule, value: address.to_owned() };
     let (scheme, authority) = address.split_once("://").unwrap_or(("https", address));
-    // TLS is our own, below the HTTP that the library speaks; the server still sees the real scheme.
+    // Our connector handles TLS, so tonic gets an `http` URI. The origin still sends the real scheme to the server.
     let endpoint = Endpoint::from_shared(format!("http://{authority}"))
         .map_err(|error| argument_error(format!("must be HOST:PORT: {error}")))?
         .connect_timeout(CONNECT_TIMEOUT)
@@ -399,8 +398,8 @@ fn endpoint(
     Ok((endpoint.origin(origin), Some(tls)))
 }
 
-/// The CA file that is given, the one in the data directory, or that of this machine's service, which may be asked with
-/// a token from elsewhere.
+/// Finds the CA file: `--ca-file`, then the data directory's, then the local service's. The last applies even with
+/// `--token-file`, but not with `--endpoint`.
 pub fn ca_file(arguments: &ClientArguments) -> Option<PathBuf> {
     let in_data_dir = || data_dir(arguments).map(|directory| directory.join(CA_FILE));
     let of_service = || {
@@ -410,8 +409,8 @@ pub fn ca_file(arguments: &ClientArguments) -> Option<PathBuf> {
     arguments.ca_file.clone().or_else(in_data_dir).or_else(of_service)
 }
 
-/// The data directory that is given; or, unless the token comes from elsewhere, the default one of `serve` in the
-/// working directory, or that of this machine's service. The service's token is never sent to another machine.
+/// Finds the data directory: `--data-dir`, or without `--token-file`, the default of `serve` and then the local
+/// service's. The service's is skipped with `--endpoint`, so that its token never goes to another machine.
 fn data_dir(arguments: &ClientArguments) -> Option<PathBuf> {
     let known = || {
         let service = arguments.endpoint.is_none().then_some(SERVICE_DATA_DIR);
@@ -422,7 +421,7 @@ fn data_dir(arguments: &ClientArguments) -> Option<PathBuf> {
     arguments.data_dir.clone().or_else(known)
 }
 
-/// The token file, if it is to come from the data directory of a node that has none.
+/// The path of `admin.token`, if the token should come from a node's data directory but the file is missing.
 fn missing_token_file(arguments: &ClientArguments) -> Option<PathBuf> {
     let directory = arguments.data_dir.as_ref().filter(|_| arguments.token_file.is_none())?;
     let path = directory.join("admin.token");

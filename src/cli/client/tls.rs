@@ -1,4 +1,4 @@
-//! TLS below the HTTP/2 of the API.
+//! The TLS connector for API connections.
 
 use std::io;
 use std::path::Path;
@@ -21,13 +21,13 @@ use crate::error::CliError;
 /// listen.
 pub const PORTS: &[u16] = &[8443, 443];
 
-/// The same for `https://HOST`.
+/// The port to use for `https://HOST`.
 pub const PORTS_OF_URL: &[u16] = &[443];
 
 /// If a port does not answer within this time, the next one is tried.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// How long after a certificate file was written its server may still present the one before.
+/// How long a server may keep presenting its old certificate after the file was replaced.
 const RENEWAL_MAX: Duration = Duration::from_secs(10);
 
 /// How to reach a server over TLS; clones share the configuration.
@@ -36,7 +36,7 @@ pub struct TlsConnection {
     connector: TlsConnector,
     /// The name that the certificate must have, if it is not the host.
     name: Option<ServerName<'static>>,
-    /// Tried in this order if the address has none.
+    /// Ports to try, in order, if the address has none.
     ports: &'static [u16],
     /// When the trusted file was written, if it holds the server's own certificate.
     pinned_since: Option<SystemTime>,
@@ -59,7 +59,7 @@ impl TlsConnection {
         Ok(Self { connector, name: name.transpose()?, ports, pinned_since })
     }
 
-    /// Whether a certificate that is refused may be the one that the server is about to replace by the trusted one.
+    /// Whether the pinned certificate is so new that the server may not have loaded it yet.
     pub fn awaits_renewal(&self) -> bool {
         let age = self.pinned_since.and_then(|since| clock::system_time().duration_since(since).ok());
         age.is_some_and(|age| age < RENEWAL_MAX)

@@ -1,7 +1,7 @@
 //! How a command verifies the server: by a CA, or by the exact certificate that the server presents.
 //!
-//! The second way needs no name and no CA. A pod uses it to talk to itself, whatever the issuer and name of its
-//! certificate; and for a server with a self-signed certificate that file is enough.
+//! Pinning the certificate needs neither a host name nor a CA. A pod uses this to reach its own node, whatever the
+//! certificate's issuer and name. It also works for self-signed servers.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -38,17 +38,17 @@ pub fn recognizing(ca_file: Option<&Path>) -> Result<TrustingBuilder, CliError> 
     })
 }
 
-/// The certificates of a file, at least one.
+/// Reads the certificates in a file.
 ///
 /// # Errors
-/// When there is none.
+/// If the file is unreadable or has no certificate.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, CliError> {
     let text = file::chain(path).map_err(CliError::reading(path))?;
     let chain = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
     chain.map_err(|error| CliError::NotDone(format!("{}: {error}", path.display())))
 }
 
-/// When the file was written, if it begins with the certificate of a server and not with that of a CA.
+/// The file's modification time, if its first certificate is a server certificate rather than a CA.
 pub fn pinned_since(path: &Path) -> Option<SystemTime> {
     let is_pinned = !is_authority(certificates(path).ok()?.first()?);
     is_pinned.then(|| file::expand(path).metadata().ok()?.modified().ok())?

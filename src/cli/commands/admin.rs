@@ -33,7 +33,6 @@ const TOKEN_COLUMNS: &[Column] = &[
 ];
 
 impl CommandContext {
-    /// Runs one command.
     pub async fn operation(&mut self, command: &OperationCommand) -> Result<(), CliError> {
         match command {
             OperationCommand::Get { id } => {
@@ -43,7 +42,6 @@ impl CommandContext {
         }
     }
 
-    /// Runs one command.
     pub async fn token(&mut self, command: &TokenCommand) -> Result<(), CliError> {
         match command {
             TokenCommand::Create { name, expires, roles } => {
@@ -98,13 +96,13 @@ impl CommandContext {
                 for id in found {
                     self.client.call(TOKEN_SERVICE, "Revoke", json!({ "token_id": id })).await?;
                 }
-                // As after a deletion: nothing as text, an empty object for a program that reads JSON.
+                // Like a deletion, prints nothing in text format and an empty object in JSON.
                 print_object(self.format, &Value::Object(Vec::new()))
             }
         }
     }
 
-    /// Makes a token or key. A server of an older release would make one that never ends.
+    /// Creates a token or key. With an expiry, fails on older servers, which would create a non-expiring one.
     async fn add_token(
         &mut self,
         method: &str,
@@ -118,7 +116,7 @@ impl CommandContext {
         self.client.call(TOKEN_SERVICE, method, request).await
     }
 
-    /// The id of the token that has this id or name. If there is none, the server gets the text and refuses it.
+    /// Resolves a token name or ID to an ID. Unknown text is returned unchanged, for the server to reject.
     pub(super) async fn token_id(&mut self, text: &str) -> Result<String, CliError> {
         let pages = Pages::of_service(TOKEN_SERVICE, "List", "tokens", json!({}));
         let (tokens, _) = pages.take(&mut self.client, u32::MAX, TOKEN_PAGE_MAX).await?;
@@ -136,7 +134,7 @@ impl CommandContext {
         }
     }
 
-    /// A new token as one object: its fields, then the secret.
+    /// Prints a new token and its secret as one object.
     fn print_token(&self, answer: &Value) -> Result<(), CliError> {
         let mut token = answer.get("token").cloned().unwrap_or(Value::Object(Vec::new()));
         token.push_text("secret", answer.text("secret"));
@@ -144,7 +142,7 @@ impl CommandContext {
     }
 }
 
-/// What is read of a key file. The private half is skipped.
+/// The fields used from a service account key file. The private key is skipped.
 #[derive(Deserialize)]
 struct ServiceAccountKey {
     id: String,
@@ -176,7 +174,7 @@ fn with_roles(mut request: Json, roles: &RolesArguments) -> Json {
     request
 }
 
-/// A token with its person, roles and grants as texts. Grants are written as the command line takes them.
+/// Formats a token's person, roles and grants as table cells. Grants use the syntax of `--grant`.
 fn row(mut token: Value) -> Value {
     if let Some(person) = token.get("person") {
         let name =

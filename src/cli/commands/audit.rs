@@ -28,7 +28,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 impl CommandContext {
-    /// Prints the audit log, the last record first.
+    /// Prints the audit log, newest record first.
     pub async fn audit(&mut self, arguments: &AuditArguments) -> Result<(), CliError> {
         let mut request = json!({ "limit": arguments.limit });
         for (field, flag, text) in
@@ -50,7 +50,7 @@ impl CommandContext {
             && let Ok(id) = self.token_id(subject).await
             && id != *subject
         {
-            // A server of an earlier release knows tokens by their ids only.
+            // Older servers can filter only by token ID, not by name.
             request["subject_id"] = id.into();
             answer = self.client.call(AUDIT_SERVICE, "List", request).await?;
         }
@@ -68,14 +68,14 @@ impl CommandContext {
     }
 }
 
-/// A record with what people want to see at a glance.
+/// Adds the WHO, WHAT and RESULT cells to an audit record.
 fn row(mut record: Value) -> Value {
     let who = match record.text("subject_name") {
         "" => record.text("subject_id"),
         name => name,
     };
     let who = if who.is_empty() { "unknown" } else { who }.to_owned();
-    // The last part is enough: `CreateDevice`, `TokenService.Create`.
+    // Strip the package from the event type: `CreateDevice`, `TokenService.Create`.
     let event_type = record.text("event_type");
     let own = event_type.strip_prefix("rookery.audit.");
     let what = own.or_else(|| event_type.rsplit('.').next()).unwrap_or_default().to_owned();

@@ -29,7 +29,6 @@ const COLUMNS: &[Column] = &[
 ];
 
 impl CommandContext {
-    /// Runs one command.
     pub(super) async fn authority(&mut self, command: &AuthorityCommand) -> Result<(), CliError> {
         match command {
             AuthorityCommand::Add(arguments) => self.add_authority(arguments).await,
@@ -44,7 +43,7 @@ impl CommandContext {
         }
     }
 
-    /// Lets the name of a deleted device be onboarded again.
+    /// Allows a deleted device's name to be provisioned again.
     pub(super) async fn unblock(&mut self, owner: &impl OwnerArguments, name: &str) -> Result<(), CliError> {
         self.change_by_name("Unblock", owner, name).await
     }
@@ -78,7 +77,7 @@ impl CommandContext {
         let answer = self.client.call(AUTHORITIES, "Add", request).await?;
         let mut added = Value::facts(&answer, self.format.spelling())?;
         if let (Value::Object(fields), Format::Text) = (&mut added, self.format) {
-            // Its many lines would bury what it says.
+            // The long PEM text would bury the other fields.
             fields.retain(|(name, _)| name != "certificate");
         }
         print_object(self.format, &added)?;

@@ -1,4 +1,4 @@
-//! `rookery backup`: a file that the API sends, checked here; and the directory of a node made out of one.
+//! `rookery backup`: downloads and verifies backups, and restores one into a node's data directory.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{BufReader, Read as _, Seek as _, SeekFrom, Write as _};
@@ -29,7 +29,7 @@ const SECRET_BYTES_MIN: usize = 32;
 const BACKUP: &str = "rookery.admin.v1.BackupService";
 
 impl CommandContext {
-    /// Writes a backup where the arguments say.
+    /// Writes a backup to the given file, or to a timestamped file in `--directory`.
     pub async fn create_backup(&mut self, arguments: &CreateArguments) -> Result<(), CliError> {
         let CreateArguments { file, directory, keep, .. } = arguments;
         match (file, directory) {
@@ -44,7 +44,7 @@ impl CommandContext {
         }
     }
 
-    /// Writes a backup to a file, which gets its name when it is complete and was checked.
+    /// Downloads a backup to a temporary file, and renames it once it is verified.
     async fn create_backup_file(&mut self, file: &Path, arguments: &CreateArguments) -> Result<(), CliError> {
         if file.exists() {
             let rule = "must name a file that does not exist".to_owned();
@@ -77,7 +77,7 @@ impl CommandContext {
     }
 }
 
-/// Checks a backup and says what is in it. Needs no server.
+/// Verifies a backup and prints a summary of its contents. Needs no server.
 ///
 /// # Errors
 /// [`CliError`], which names the rule that the file breaks.
@@ -87,7 +87,7 @@ pub fn verify(arguments: &VerifyArguments, formats: Formats, format: Format) -> 
     print(format, &checked(plain.path(), formats)?)
 }
 
-/// Makes a node's data directory out of a backup. Needs no server.
+/// Restores a backup into a node's data directory. Needs no server.
 ///
 /// # Errors
 /// [`CliError`]; nothing was changed.
@@ -176,7 +176,7 @@ fn data(chunk: &DynamicMessage) -> Result<Vec<u8>, CliError> {
     bytes.map(|bytes| bytes.to_vec()).ok_or_else(|| CliError::Answer("a chunk without data".to_owned()))
 }
 
-/// A backup that can be read: the file itself, or what was encrypted in it.
+/// An unencrypted backup: the original file, or a temporary decrypted copy.
 enum Plain<'file> {
     Itself(&'file Path),
     Decrypted(Unfinished),
@@ -244,7 +244,7 @@ fn spellings(secret: &[u8]) -> [Zeroizing<Vec<u8>>; 2] {
     [Zeroizing::new(secret.to_vec()), Zeroizing::new(other)]
 }
 
-/// What the key file holds, without white space around it.
+/// Reads the key file and trims surrounding whitespace.
 fn secret(key: &KeyArguments) -> Result<Option<Zeroizing<Vec<u8>>>, CliError> {
     let Some(path) = &key.key_file else { return Ok(None) };
     let content = Zeroizing::new(fs::read(expand(path)).map_err(CliError::reading(path))?);
@@ -256,19 +256,19 @@ fn secret(key: &KeyArguments) -> Result<Option<Zeroizing<Vec<u8>>>, CliError> {
     Ok(Some(secret))
 }
 
-/// A file that is removed unless it was renamed.
+/// A temporary file that is deleted on drop, unless it was renamed.
 struct Unfinished {
     path: PathBuf,
     file: File,
 }
 
 impl Unfinished {
-    /// Beside `file`, with a further suffix.
+    /// Creates `FILE.SUFFIX` with mode 0600.
     fn create(file: &Path, suffix: &str) -> Result<Self, CliError> {
         let mut name = file.file_name().unwrap_or_default().to_owned();
         name.push(format!(".{suffix}"));
         let path = file.with_file_name(name);
-        // Removes a leftover of an interrupted command, or a link that leads elsewhere.
+        // Remove any file left by an interrupted command, or a symlink that would redirect the write.
         let _nothing_there = fs::remove_file(&path);
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
         let file = file.map_err(using(&path))?;
@@ -282,7 +282,7 @@ impl Unfinished {
 
 impl Drop for Unfinished {
     fn drop(&mut self) {
-        // Gone already when all went well.
+        // Fails harmlessly if the file was renamed.
         let _ = fs::remove_file(&self.path);
     }
 }

@@ -10,7 +10,6 @@ use crate::output::table::ID_AND_NAME;
 use crate::resource::BROKER;
 
 impl CommandContext {
-    /// Runs one command.
     pub async fn broker(&mut self, command: &BrokerCommand) -> Result<(), CliError> {
         match command {
             BrokerCommand::Create(arguments) => {

@@ -1,4 +1,4 @@
-//! Lists of certificates with what they say and when they were last used: of all owners, and of one.
+//! Lists client certificates with their subject, expiry and last use, for all owners or for one.
 
 use serde_json::json;
 use tonic::Code;
@@ -56,7 +56,7 @@ impl CommandContext {
         Ok(())
     }
 
-    /// `certificate list` of a registry, device or broker: the published fields, then ours.
+    /// `certificate list` of a registry, device or broker: the Yandex API's fields, plus details and last use.
     pub(super) async fn certificates_of(&mut self, kind: &ResourceKind, id: &str) -> Result<(), CliError> {
         let spelling = self.format.spelling();
         let answer = self.client.call(kind.service, "ListCertificates", kind.by_id(id)).await?;
@@ -64,7 +64,7 @@ impl CommandContext {
             Pages::of_service(CREDENTIALS, "ListCertificates", "certificates", json!({ "entity_id": id }));
         let summaries = match pages.take(&mut self.client, u32::MAX, PAGE_MAX).await {
             Ok((summaries, _)) => summaries,
-            // A server of an older release, a cluster that writes an older format, or a token that may not ask.
+            // Omit the details if the server or the cluster's data format is too old, or the token lacks permission.
             Err(CliError::Refused {
                 code: Code::Unimplemented | Code::FailedPrecondition | Code::PermissionDenied,
                 ..
@@ -88,7 +88,7 @@ impl CommandContext {
     }
 }
 
-/// With the fields of its `details` beside the others, where columns find them.
+/// Copies the fields of `details` to the top level of the row, where table columns can read them.
 pub(super) fn with_flat_details(mut row: Value) -> Value {
     if let Some(Value::Object(details)) = row.get("details").cloned() {
         details.into_iter().for_each(|(name, value)| row.push(&name, value));

@@ -20,7 +20,7 @@ use crate::resource::{ResourceKind, id_in};
 use crate::secret::{self, RequestPassword};
 use crate::{certificate, next, pairs};
 
-/// The fields of an update: whole ones, and entries within others.
+/// The changes in an update request: whole fields to replace, and single entries within fields.
 #[derive(Default)]
 pub(super) struct Changes {
     fields: Map<String, Json>,
@@ -28,13 +28,13 @@ pub(super) struct Changes {
     entries: Vec<Entries>,
 }
 
-/// Some entries of a field.
+/// Changes to individual entries of a map field or of the log options.
 #[derive(Debug, Clone)]
 pub(super) struct Entries {
     field: &'static str,
-    /// The keys of all that change.
+    /// The keys of all entries to set or remove.
     keys: Vec<String>,
-    /// Those that are set; the others are removed.
+    /// The new values. Keys without a value here are removed.
     set: Map<String, Json>,
 }
 
@@ -65,7 +65,6 @@ impl Changes {
         }
     }
 
-    /// Whether nothing changes.
     pub fn is_empty(&self) -> bool {
         self.fields.is_empty() && self.entries.is_empty()
     }
@@ -83,7 +82,7 @@ impl Changes {
         Json::Object(request)
     }
 
-    /// The same changes as whole fields, based on the present resource.
+    /// Converts entry changes to whole-field replacements, based on the current resource.
     fn with_whole_fields(mut self, present: &Json) -> Self {
         for entries in std::mem::take(&mut self.entries) {
             self.set(entries.field, Some(entries.applied_to(&present[entries.field])));
@@ -92,7 +91,7 @@ impl Changes {
     }
 }
 
-/// What the flags of `update` change in a registry or broker.
+/// Collects the changes that the `update` flags request for a registry or broker.
 pub(super) fn folder_changes(arguments: &UpdateResource) -> Result<Changes, CliError> {
     let mut changes = Changes::default();
     changes.set("name", arguments.new_name.as_ref().map(|name| json!(name)));
@@ -129,7 +128,7 @@ impl CommandContext {
         self.change_ids(kind, method, ids, arguments.wait.no_wait).await
     }
 
-    /// All are looked up before any is changed, so a misspelled name changes nothing.
+    /// Resolves all references up front, so that a misspelled name fails before anything is changed.
     pub(super) async fn ids_of(
         &mut self,
         kind: &'static ResourceKind,
@@ -142,7 +141,7 @@ impl CommandContext {
         Ok(ids)
     }
 
-    /// One call per resource.
+    /// Calls `method` once for each ID and prints the results.
     async fn change_ids(
         &mut self,
         kind: &'static ResourceKind,
@@ -276,7 +275,7 @@ impl CommandContext {
         let updated = self.client.change(kind.service, "Update", changes.request(kind, &id), no_wait).await;
         let result = match updated {
             Err(error) if !changes.entries.is_empty() && error.is_about("update_mask") => {
-                // A server of an older release: it replaces fields whole.
+                // Older servers can only replace whole fields.
                 let present = kind.find(&mut self.client, &Reference::Id(id.clone())).await?;
                 let present = json!(Value::from_message(&present, Spelling::Snake)?);
                 let request = changes.with_whole_fields(&present).request(kind, &id);
@@ -351,8 +350,7 @@ pub(super) fn insert(request: &mut Map<String, Json>, field: &str, value: Option
     }
 }
 
-/// The log options that change when these are given. There is one destination, and logging that was switched off is
-/// switched on again when one is given.
+/// Converts the given log options to an update. A new destination replaces the old one and re-enables logging.
 fn changed_log_options(given: Map<String, Json>) -> Entries {
     const DESTINATIONS: [&str; 2] = ["log_group_id", "folder_id"];
     let mut keys: Vec<String> = given.keys().cloned().collect();
@@ -364,7 +362,7 @@ fn changed_log_options(given: Map<String, Json>) -> Entries {
     Entries { field: "log_options", keys, set: given }
 }
 
-/// The log options that are given, or `None` when no flag is.
+/// The log options set by flags, or `None` if there are none.
 fn log_options(arguments: &LogArguments) -> Option<Map<String, Json>> {
     let mut options = Map::new();
     if arguments.no_logging {
@@ -384,8 +382,7 @@ mod tests {
 
     #[test]
     fn log_options_that_are_not_given_stay() {
-        // `registry update r --min-log-level warn` wrote log options with nothing but the level: the log group was
-        // gone.
+        // Regression: `registry update r --min-log-level warn` erased the log group.
         let changed = |present: Json, given: Json| {
             changed_log_options(given.as_object().cloned().unwrap_or_default()).applied_to(&present)
         };

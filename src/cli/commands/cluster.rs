@@ -23,10 +23,10 @@ use crate::resource::entries;
 
 pub(super) const NODE: &str = "rookery.admin.v1.NodeService";
 
-/// How often the progress of a drain is asked for.
+/// Polling interval for drain progress.
 const DRAIN_POLL: Duration = Duration::from_millis(500);
 
-/// How long a draining node may be without its cluster; electing a new leader takes less.
+/// How long a draining node may be out of service before the command fails. Longer than a leader election.
 const LOST_MAX: Duration = Duration::from_secs(15);
 
 /// On a terminal, the columns that show problems come first, and those needed only for diagnosis last.
@@ -58,7 +58,6 @@ const MEMBER_COLUMNS: &[Column] = &[
 ];
 
 impl CommandContext {
-    /// Runs one command.
     pub async fn cluster(&mut self, command: &ClusterCommand) -> Result<(), CliError> {
         match command {
             ClusterCommand::Status => self.cluster_status().await,
@@ -100,7 +99,7 @@ impl CommandContext {
         health::verdict(&status)
     }
 
-    /// A list: a table as text, an array otherwise.
+    /// Prints rows as a table in text format, and as an array in other formats.
     pub(super) fn print_rows(&self, columns: &[Column], rows: Vec<Value>) -> Result<(), CliError> {
         match self.format {
             Format::Text => write(&table::shown(columns, &rows)),
@@ -127,7 +126,6 @@ impl CommandContext {
         Ok(())
     }
 
-    /// Runs one command.
     pub async fn node(&mut self, command: &NodeCommand, data_dir: Option<&Path>) -> Result<(), CliError> {
         match command {
             NodeCommand::Status(node) => self.node_call("GetStatus", node).await,
@@ -229,7 +227,7 @@ fn write_status(status: &Value) -> Result<(), CliError> {
     Ok(())
 }
 
-/// The row of a node, with the start of its hash instead of the hash object.
+/// Shortens the state hash in a node's row to `PREFIX@INDEX`.
 fn short_hash(node: &Value) -> Value {
     let mut node = node.clone();
     if let Value::Object(fields) = &mut node {

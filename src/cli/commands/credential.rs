@@ -15,7 +15,7 @@ use crate::output::{note, print_message, print_object, terminal};
 use crate::resource::{BROKER, ResourceKind};
 use crate::secret;
 
-/// Whoever adds a factory's CA here expects its devices to get in.
+/// Warns users who add a CA as a client certificate and expect the devices that it signed to connect.
 const ONLY_A_LOGIN: &str = "note: this is a CA certificate. Added here, it authenticates only a client with the CA's own key. To \
      onboard the devices that the CA has signed, use: rookery registry authority add";
 
@@ -53,7 +53,7 @@ impl CommandContext {
             }
             CertificateCommand::Delete { owner, fingerprint, wait } => {
                 let id = kind.id_of(&mut self.client, &owner.reference()).await?;
-                // With colons it would be longer than the API permits.
+                // With colons, the fingerprint would exceed the API's length limit.
                 let fingerprint = fingerprint.replace(':', "").to_ascii_lowercase();
                 let request = json!({ kind.id_field: id, "fingerprint": fingerprint });
                 let result =

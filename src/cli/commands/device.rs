@@ -18,7 +18,6 @@ const ALIASES: &str = "topic_aliases";
 const FLAG: &str = "--topic-aliases";
 
 impl CommandContext {
-    /// Runs one command.
     pub async fn device(&mut self, command: &DeviceCommand) -> Result<(), CliError> {
         match command {
             DeviceCommand::Create(arguments) => self.create_device(arguments).await,
@@ -53,7 +52,7 @@ impl CommandContext {
         }
     }
 
-    /// The published fields, and `disabled` if it is.
+    /// Prints devices with the Yandex API's fields, plus `disabled` for disabled devices.
     async fn get_devices(&mut self, targets: &Targets) -> Result<(), CliError> {
         let mut devices = Vec::new();
         for reference in targets.references() {
@@ -76,7 +75,7 @@ impl CommandContext {
         self.print_one_or_all(answers)
     }
 
-    /// Objects that were asked for by name: an array, or the object itself if there is one.
+    /// Prints a single object by itself, and several as an array.
     pub(super) fn print_one_or_all(&self, mut objects: Vec<Value>) -> Result<(), CliError> {
         match objects.len() {
             1 => print_object(self.format, &objects.remove(0)),

@@ -1,4 +1,4 @@
-//! `rookery command`.
+//! `rookery command`: sends commands to devices and reports their status.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -25,7 +25,7 @@ use crate::resource::{DEVICE, entries, typed};
 
 const COMMANDS: &str = "rookery.devices.v1.CommandService";
 
-/// Longest wait of one call; the client's timeout is longer.
+/// Maximum long-poll time of one call. Must be below the client's call timeout.
 const WAIT_MAX_S: u64 = 25;
 
 /// Characters of a payload or reply that a table shows.
@@ -43,7 +43,6 @@ const COLUMNS: &[Column] = &[
 ];
 
 impl CommandContext {
-    /// Runs one command.
     pub async fn device_command(&mut self, command: &MailboxAction) -> Result<(), CliError> {
         match command {
             MailboxAction::Send(arguments) => {
@@ -109,7 +108,7 @@ impl CommandContext {
         self.client.call(COMMANDS, method, request).await
     }
 
-    /// Prints a command, after waiting for it if that is asked for.
+    /// Prints a command. With `wait_s`, first waits for it to finish, and fails unless it succeeded.
     async fn report_command(
         &mut self,
         mut answer: DynamicMessage,
@@ -117,7 +116,7 @@ impl CommandContext {
     ) -> Result<(), CliError> {
         let Some(wait_s) = wait_s else { return self.print_command(&answer) };
         let waited = self.wait_until_done(&mut answer, wait_s).await;
-        // Also if the server is gone: the command is stored, and its id is needed to ask again.
+        // Print even if waiting failed: the command is stored, and the user needs its ID to check it later.
         self.print_command(&answer)?;
         waited?;
         let pb::Command { id, device_id, status, done, failure_reason, .. } = typed(&answer)?;
@@ -165,7 +164,7 @@ fn read_payload(source: impl Read) -> io::Result<Vec<u8>> {
     }
 }
 
-/// The status first, nothing that is unset, and payload and reply as text where they are text.
+/// Formats a command for text output: status first, unset fields omitted, and UTF-8 payloads decoded.
 fn for_people(answer: &DynamicMessage) -> Result<Value, CliError> {
     let command: pb::Command = typed(answer)?;
     let all = Value::from_message(answer, Spelling::Snake)?;
@@ -214,7 +213,7 @@ fn row(answer: &DynamicMessage) -> Result<Value, CliError> {
     Ok(row)
 }
 
-/// The server cuts payloads and replies after some KiB, which may be within a character.
+/// Decodes UTF-8. Tolerates a partial last character, because the server truncates at a multiple of 1 KiB.
 fn as_text(bytes: &[u8]) -> Option<&str> {
     match str::from_utf8(bytes) {
         Err(error) if error.error_len().is_none() && bytes.len().is_multiple_of(1024) => {

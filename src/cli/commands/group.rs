@@ -1,4 +1,4 @@
-//! `rookery group`.
+//! `rookery group`: inspects shared subscriptions.
 
 use prost_reflect::DynamicMessage;
 use rookery_proto::rookery::admin::v1 as pb;
@@ -47,7 +47,6 @@ const MEMBER_COLUMNS: &[Column] = &[
 ];
 
 impl CommandContext {
-    /// Runs one command.
     pub async fn group(&mut self, command: &GroupCommand) -> Result<(), CliError> {
         match command {
             GroupCommand::List { space, entity, name, limit } => {

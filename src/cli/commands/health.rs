@@ -1,4 +1,4 @@
-//! What is wrong with a cluster, derived from the status of its nodes.
+//! Derives cluster health from the response of `ClusterService.GetStatus`.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,6 @@ use crate::error::CliError;
 use crate::output::counted;
 use crate::output::value::Value;
 
-/// The nodes of a status.
 pub(super) fn nodes(status: &Value) -> &[Value] {
     list(status, "nodes")
 }
@@ -43,7 +42,7 @@ pub(super) fn findings(status: &Value) -> Vec<String> {
     lines
 }
 
-/// The nodes whose clocks are wrong.
+/// One message for each node with a clock offset problem.
 pub(super) fn wrong_clocks(status: &Value) -> impl Iterator<Item = String> {
     nodes(status).iter().filter_map(|node| {
         let problem = list(node, "problems").iter().find(|problem| problem.text("kind") == "clock_offset")?;
@@ -67,7 +66,7 @@ fn describe_losses(status: &Value, is_total: bool, what: &str) -> Option<String>
     ))
 }
 
-/// The row of a node in a table. The figures of one that does not answer are unknown, not zero.
+/// Removes the counters from an unreachable node's row, because they are unknown rather than zero.
 pub(super) fn as_far_as_known(mut node: Value) -> Value {
     if node.text("state") == "unreachable"
         && let Value::Object(fields) = &mut node
@@ -77,7 +76,7 @@ pub(super) fn as_far_as_known(mut node: Value) -> Value {
     node
 }
 
-/// What is wrong with a node, if anything is.
+/// Describes a node's problem; `None` if the node is healthy.
 pub(super) fn complaint(node: &Value) -> Option<String> {
     let (name, state, reason) = (node.text("name"), node.text("state"), node.text("reason"));
     match state {
@@ -87,7 +86,7 @@ pub(super) fn complaint(node: &Value) -> Option<String> {
     }
 }
 
-/// Everything that is wrong.
+/// All problems that make the cluster unhealthy.
 pub(super) fn complaints(status: &Value) -> Vec<String> {
     let mut complaints: Vec<_> = nodes(status).iter().filter_map(complaint).collect();
     complaints.extend(contradictions(nodes(status)));
@@ -109,7 +108,7 @@ pub(super) fn complaints(status: &Value) -> Vec<String> {
     complaints
 }
 
-/// How the queues are, in a line; `None` while there are no partitions. The status is spelled as in the definitions.
+/// Summarizes queue health in one line; `None` if there are no partitions. Expects snake_case field names.
 pub(super) fn queues(status: &Value) -> Option<String> {
     let queues = status.get("queues")?;
     let count = |field| queues.number(field).unwrap_or(0);
@@ -138,7 +137,7 @@ pub(super) fn queues(status: &Value) -> Option<String> {
     ))
 }
 
-/// What to do about nodes that do not answer, if there are any.
+/// Advice for the operator if any nodes are unreachable.
 pub(super) fn next_step(status: &Value) -> Option<String> {
     let is_silent = |node: &&Value| node.text("state") == "unreachable";
     let voters: Vec<&Value> = nodes(status).iter().filter(|node| node.text("role") == "voter").collect();
@@ -205,7 +204,7 @@ mod tests {
         Value::Object(vec![("name".to_owned(), text(name)), ("state_hash".to_owned(), Value::Object(state))])
     }
 
-    /// Three nodes served different lists of registries, and `cluster status` ended with 0.
+    /// Regression: `cluster status` exited with 0 although the nodes' catalogs had diverged.
     #[test]
     fn different_states_at_one_index_are_noticed() {
         assert!(contradictions(&[node("n1", 7, "aa"), node("n2", 7, "aa"), node("n3", 8, "bb")]).is_empty());
@@ -229,7 +228,7 @@ mod tests {
         assert!(verdict(&status(r#""full":1"#)).is_err());
     }
 
-    /// A node whose disk was full refused all changes, and `cluster status` ended with 0.
+    /// Regression: `cluster status` exited with 0 although a node with a full disk rejected all changes.
     #[test]
     fn a_node_that_serves_with_a_reason_to_complain_is_not_well() {
         let status = |state: &str, reason: &str| -> Value {

@@ -44,7 +44,6 @@ const AUTHENTICATOR_COLUMNS: &[Column] = &[
 ];
 
 impl CommandContext {
-    /// Runs one command.
     pub async fn issuer(&mut self, command: &IssuerCommand) -> Result<(), CliError> {
         match command {
             IssuerCommand::Create { name, url, jwks_file, audience, devices } => {
@@ -80,7 +79,6 @@ impl CommandContext {
         }
     }
 
-    /// Runs one command.
     pub async fn authenticator(&mut self, command: &AuthenticatorCommand) -> Result<(), CliError> {
         match command {
             AuthenticatorCommand::Create { name, url, authorization_file, username_prefix, devices } => {
@@ -134,7 +132,7 @@ impl CommandContext {
         Ok(json!({ "registry": registry, "admit": devices.admit }))
     }
 
-    /// `Put` alone would replace all settings of an existing resource.
+    /// Creates an issuer or authenticator. Fails if it exists, because `Put` would replace all its settings.
     async fn create_identity(&mut self, service: &'static str, request: Json) -> Result<(), CliError> {
         let name = &request["name"];
         match self.client.call(service, "Get", json!({ "name": name })).await {

@@ -1,4 +1,4 @@
-//! `rookery node leave`: removes a node gracefully and for good.
+//! `rookery node leave`: drains a node and removes it from the cluster permanently.
 
 mod hold;
 mod patience;
@@ -21,19 +21,19 @@ use crate::output::value::Value;
 
 const NODE: &str = "rookery.admin.v1.NodeService";
 
-/// Time between two attempts.
+/// Retry delay.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Longest time in which a hook tries to reach its node, and then Kubernetes. Each gets at most a quarter of the
-/// command's time: the rest is for draining.
+/// How long the preStop hook retries each of the node and the Kubernetes API. Each also gets at most a quarter of the
+/// command's timeout, to leave time for draining.
 const ASKING_MAX: Duration = Duration::from_secs(60);
 
 /// How long a node tries to leave a cluster whose voters may have been stopped with it.
 const DISPENSABLE_MAX: Duration = Duration::from_secs(15);
 
-/// How a node leaves.
+/// The options of `node leave`.
 pub(super) struct Leave<'a> {
-    /// Sessions ended per second.
+    /// Clients to disconnect per second.
     pub(super) rate: u32,
     /// Time limit for the whole command.
     pub(super) limit: Duration,
@@ -44,13 +44,13 @@ pub(super) struct Leave<'a> {
 }
 
 impl CommandContext {
-    /// Drains the node that the endpoint reaches, and removes it from its cluster; with `if_scaled_down` only if
-    /// Kubernetes says that its pod is being scaled away. A node that will come back first waits until the others can
-    /// do without it.
+    /// Drains the node at the endpoint and removes it from its cluster. With `if_scaled_down`, removes it only if
+    /// Kubernetes is scaling its pod away. If the pod will be recreated, waits until the cluster can tolerate its
+    /// absence.
     pub(super) async fn leave(&mut self, leave: &Leave<'_>, if_scaled_down: bool) -> Result<(), CliError> {
         let begun = clock::monotonic();
         let patience = ASKING_MAX.min(leave.limit / 4);
-        // A person sees a failure at once, and can try again.
+        // Only the hook retries. An interactive user should see a failure immediately.
         let node = self.own_name(if if_scaled_down { patience } else { Duration::ZERO }).await?;
         let fate = if if_scaled_down {
             self.ask_kubernetes(&node, leave, patience).await
@@ -112,7 +112,7 @@ impl CommandContext {
         }
     }
 
-    /// Removes the node from its cluster within what is left of the command's time.
+    /// Removes the node from its cluster, retrying until the command's timeout.
     async fn remove_patiently(
         &mut self,
         node: &str,
@@ -122,7 +122,7 @@ impl CommandContext {
         loop {
             match self.client.call(CLUSTER, "RemoveMember", json!({ "node": node })).await {
                 Ok(_) => return Ok(()),
-                // The answer may be lost with the connection to the cluster.
+                // The removal disconnects the node from the cluster, so the response may be lost.
                 Err(_) if self.is_removed().await => return Ok(()),
                 Err(error) if may_pass(&error) && begun.elapsed() < leave.limit => {
                     self.tell(leave, &format!("{error}; trying again")).await;

@@ -1,4 +1,4 @@
-//! Commands that list.
+//! Shared implementation of the `list` commands.
 
 use serde_json::Value as Json;
 
@@ -8,13 +8,13 @@ use crate::output::table::Column;
 use crate::output::{note, print_list};
 use crate::resource::{Pages, ResourceKind, entries};
 
-/// Says that a limit has cut a list.
+/// Notes that `--limit` truncated a list.
 pub(super) fn note_more(limit: u32) {
     note(&format!("note: there are more than {limit}; list them with a higher --limit"));
 }
 
 impl CommandContext {
-    /// Lists the pages of a method, and says so when the limit cut them.
+    /// Prints up to `limit` entries of a paginated method, with a note if there are more.
     pub(super) async fn list_pages(
         &mut self,
         pages: Pages,
@@ -42,7 +42,7 @@ impl CommandContext {
         self.list_pages(pages, limit, kind.page_size_max, columns).await
     }
 
-    /// Lists what a method without pages returns.
+    /// Prints all entries of an unpaginated method.
     pub(super) async fn list_all(
         &mut self,
         kind: &'static ResourceKind,

@@ -1,4 +1,4 @@
-//! `rookery registry|device|broker logs`: the connection log, in the form that the original service shows.
+//! `rookery registry|device|broker logs`: the connection log, in the format of Yandex IoT Core.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::resource::{ResourceKind, entries};
 
 const LOGS: &str = "rookery.admin.v1.ConnectionLogService";
 
-/// How often new records are asked for.
+/// Polling interval for `--follow`.
 const FOLLOW_POLL: Duration = Duration::from_secs(1);
 
 const SECOND_NS: u64 = 1_000_000_000;

@@ -1,4 +1,4 @@
-//! `rookery cluster remove` and `promote`: changes of who belongs to the cluster.
+//! `rookery cluster remove` and `promote`: membership changes.
 
 use serde_json::json;
 
@@ -47,14 +47,14 @@ impl CommandContext {
         print_object(self.format, &Value::Object(Vec::new()))
     }
 
-    /// The condition of every node.
+    /// Fetches the cluster status, which includes every node.
     pub(super) async fn status_of_all(&mut self) -> Result<Value, CliError> {
         let answer = self.client.call(CLUSTER, "GetStatus", json!({})).await?;
         Value::facts(&answer, self.format.spelling())
     }
 }
 
-/// An even number of voters is no better than one less.
+/// Describes how many voters may fail, and points out that an even count tolerates no more than one voter fewer.
 fn what_voters_survive(voters: usize) -> String {
     let lost = voters.saturating_sub(1) / 2;
     match voters % 2 {

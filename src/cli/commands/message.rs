@@ -43,7 +43,6 @@ const COLUMNS: &[Column] = &[
 ];
 
 impl CommandContext {
-    /// Runs one command.
     pub async fn message(&mut self, command: &MessageCommand) -> Result<(), CliError> {
         match command {
             MessageCommand::Publish(arguments) => self.publish_messages(arguments).await,
@@ -88,7 +87,7 @@ impl CommandContext {
     async fn publish_messages(&mut self, arguments: &PublishMessages) -> Result<(), CliError> {
         let id = entity::id_of(&mut self.client, ENTITIES, &arguments.publisher).await?;
         let source = &arguments.source;
-        // What is not done is said once, however many lines there are.
+        // Print each warning only once, even if many lines are published.
         let mut said = Vec::new();
         let mut say = |missed: Option<&'static str>| {
             if let Some(text) = missed.filter(|text| !said.contains(text)) {
@@ -115,7 +114,7 @@ impl CommandContext {
         Ok(())
     }
 
-    /// Returns what the user may have expected, and did not happen.
+    /// Publishes one message. Returns a warning if it had no subscribers or `--retain` had no effect.
     async fn publish_message(
         &mut self,
         id: &str,
@@ -132,7 +131,7 @@ impl CommandContext {
         let message = Value::from_message(&dynamic(&message)?, Spelling::Snake)?;
         let request = json!({ "entity_id": id, "message": message });
         let answer = self.client.call(MESSAGES, "Publish", request).await?;
-        // A server of an earlier release says neither.
+        // Older servers set neither `stored` nor `delivered`.
         let answer = Value::from_message(&answer, Spelling::Snake)?;
         let is_not = |field| answer.get(field) == Some(&Value::Bool(false));
         Ok(match (is_not("stored"), is_not("delivered"), arguments.retain) {
@@ -143,8 +142,7 @@ impl CommandContext {
         })
     }
 
-    /// The id of the registry or broker of this name or id; if there is none, those of such a device's registry and of
-    /// the device.
+    /// Resolves a name or ID to a registry or broker ID, or else to a device's registry ID and device ID.
     async fn space_and_device(&mut self, text: &str) -> Result<(String, Option<String>), CliError> {
         match entity::id_of(&mut self.client, SPACES, text).await {
             Err(CliError::NotFound { .. }) => {}
@@ -176,7 +174,8 @@ impl CommandContext {
             (Some(topic), _) => vec![topic.clone()],
             (None, Some(id)) => vec![format!("$devices/{id}/commands/#"), format!("$devices/{id}/config/#")],
             (None, None) => {
-                // Wrong usage, with its exit code, though only the server could tell.
+                // Exit as for a usage error. Clap cannot detect this one, because only the server knows the resource's
+                // kind.
                 let rule = "a registry or broker needs --topic <FILTER>\n";
                 clap::Error::raw(ErrorKind::MissingRequiredArgument, rule).exit()
             }
@@ -232,7 +231,7 @@ impl CommandContext {
 /// The optional fields of a message.
 fn more(message: &DynamicMessage) -> Result<Vec<(String, Value)>, CliError> {
     let Value::Object(mut fields) = object(message, Spelling::Snake)? else { return Ok(Vec::new()) };
-    // The time of a stored message may be long ago; that of the others is now.
+    // Show the timestamp only for stored messages, which may be old.
     let is_stored = fields.iter().any(|(name, value)| name == "retain" && *value == Value::Bool(true));
     fields.retain(|(name, _)| match name.as_str() {
         "topic" | "payload" | "payload_base64" | "qos" => false,
@@ -242,7 +241,7 @@ fn more(message: &DynamicMessage) -> Result<Vec<(String, Value)>, CliError> {
     Ok(fields)
 }
 
-/// A message for a table: the beginning of its payload, or its size if it is not text.
+/// Formats a message as a table row, with a truncated payload, or only the size of a binary one.
 pub(super) fn row(message: &DynamicMessage) -> Result<Value, CliError> {
     let mut row = Value::from_message(message, Spelling::Snake)?;
     if let Value::Object(fields) = &mut row

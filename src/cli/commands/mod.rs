@@ -1,13 +1,13 @@
-//! What each command does: requests to the API, and its answers printed.
+//! Command implementations: each sends API requests and prints the responses.
 //!
-//! Reading order: [`list`] and [`change`] are the two shapes of most commands. Then, by subject:
-//! * the fleet: [`registry`] and [`broker`], which share [`space`], [`device`], their [`credential`]s, [`rule`],
-//!   [`export`] (data streams), [`message`], [`output`], [`authority`], [`identity`], lists of [`certificates`];
-//! * running it: [`twin`], [`device_command`], [`search`];
-//! * its clients: [`presence`] (who is online, and why not), [`logs`], [`session`], [`group`], [`queue`], [`warnings`];
-//! * the cluster: [`health`] judges it for [`status`], [`top`], [`wait`] and [`cluster`]; [`members`], [`leave`] and
-//!   [`rebalance`] change it; [`usage`] shows and limits what each folder takes of it;
-//! * administration: [`backup`] with its [`series`] of files, [`admin`] (operations and tokens), [`login`], [`audit`].
+//! Reading order: [`list`] and [`change`] have the code that most commands share. Then, by subject:
+//! * resources: [`registry`] and [`broker`], which share [`space`]; [`device`], [`credential`], [`rule`], [`export`]
+//!   (data streams), [`message`], [`output`], [`authority`], [`identity`], [`certificates`];
+//! * device management: [`twin`], [`device_command`], [`search`];
+//! * clients: [`presence`] (connection diagnosis), [`logs`], [`session`], [`group`], [`queue`], [`warnings`];
+//! * cluster state: [`health`], which [`status`], [`top`], [`wait`] and [`cluster`] use; [`usage`] (with quotas);
+//! * cluster changes: [`members`], [`leave`], [`rebalance`], [`partition`];
+//! * administration: [`backup`] and [`series`] (rotation), [`admin`] (operations and tokens), [`login`], [`audit`].
 
 pub mod admin;
 mod audit;
@@ -55,14 +55,13 @@ use super::client::Client;
 
 const CLUSTER: &str = "rookery.admin.v1.ClusterService";
 
-/// What every command works with.
+/// The API client and the options shared by all commands.
 pub struct CommandContext {
-    /// The connection.
     pub client: Client,
-    /// The arguments that the connection was made from.
+    /// Kept for reconnecting and for printing follow-up commands.
     pub arguments: ClientArguments,
-    /// How to print.
+    /// The output format.
     pub format: Format,
-    /// Formats of this release, which backups must have.
+    /// The data formats that this release supports, against which backups are checked.
     pub formats: Formats,
 }

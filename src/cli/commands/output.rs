@@ -52,7 +52,7 @@ const DEAD_COLUMNS: &[Column] = &[
     Column::new("FAILED AT", "since").place(1),
 ];
 
-/// What `rookery status` says of outputs.
+/// The findings about outputs that `rookery status` shows.
 #[derive(Debug, Default)]
 pub(super) struct OutputFindings {
     pub problems: Vec<String>,
@@ -66,7 +66,6 @@ fn warn_of_topics(output: &pb::Output) {
 }
 
 impl CommandContext {
-    /// Runs one command.
     pub async fn output(&mut self, command: &OutputCommand) -> Result<(), CliError> {
         match command {
             OutputCommand::Create { output, topics, http } => self.create_output(output, topics, http).await,
@@ -126,7 +125,7 @@ impl CommandContext {
         Ok(typed::<pb::ListOutputsResponse>(&answer)?.outputs)
     }
 
-    /// The fields by which a request names an output.
+    /// Resolves an output to the `space_id` and `name` fields of a request.
     async fn name_output(&mut self, NamedOutput { name, owner }: &NamedOutput) -> Result<Json, CliError> {
         if let Some(space_id) = self.output_owner(owner).await? {
             return Ok(json!({ "space_id": space_id, "name": name }));
@@ -168,7 +167,7 @@ impl CommandContext {
             Some(id) => id,
             None => self.only_space().await?,
         };
-        // The call would replace it, with all its keys.
+        // `Put` would replace all settings of an existing output.
         if !output.name.is_empty() && !self.outputs_named(&space_id, &output.name).await?.is_empty() {
             let text = format!("output {:?} already exists; use `rookery apply` to change it", output.name);
             return Err(CliError::NotDone(text));
@@ -202,7 +201,7 @@ impl CommandContext {
         Ok(())
     }
 
-    /// Prints what becomes of a message. `request` names the output, or has its keys.
+    /// Prints the records that a message would produce. `request` names an output or contains its settings.
     pub(crate) async fn preview(
         &mut self,
         mut request: Json,
@@ -270,7 +269,7 @@ impl CommandContext {
         request["ids"] = json!(letters.ids);
         let answer = self.client.call(OUTPUTS, method, request).await?;
         print_facts(self.format, &answer)?;
-        // It is not repeated here: letters that fail again would be retried for ever.
+        // Do not loop on `more`: dead letters that fail again would be retried forever.
         match typed(&answer)? {
             pb::MessageCount { more: false, .. } => Ok(()),
             pb::MessageCount { messages, .. } => {
@@ -280,11 +279,12 @@ impl CommandContext {
         }
     }
 
-    /// What needs a look.
+    /// Collects unhealthy outputs, and data stream exports that no output serves.
     pub(super) async fn output_findings(&mut self) -> Result<OutputFindings, CliError> {
         let list: pb::ListOutputsResponse = match self.client.call(OUTPUTS, "List", json!({})).await {
             Ok(answer) => typed(&answer)?,
-            // A node of an earlier release has no outputs, and tells only editors that it lacks a method.
+            // Older releases have no outputs, and return PERMISSION_DENIED for unknown methods unless the caller is an
+            // editor.
             Err(CliError::Refused {
                 code: tonic::Code::Unimplemented | tonic::Code::PermissionDenied,
                 ..
@@ -332,7 +332,7 @@ fn part(message: &DynamicMessage, field: &str) -> Option<DynamicMessage> {
     message.get_field_by_name(field)?.as_message().cloned()
 }
 
-/// The keys that are set, and all figures of the status.
+/// Formats an output with only the settings that are set, but with all status fields, including zeros.
 fn shown(output: &DynamicMessage, spelling: Spelling) -> Result<Value, CliError> {
     let mut value = Value::from_message(output, spelling)?;
     if let Some(status) = part(output, "status") {

@@ -1,4 +1,4 @@
-//! `rookery partition`, and what `rookery node` does with the replicas of a node.
+//! `rookery partition` and `rookery node evacuate`.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::resource::{entries, typed};
 const NODE: &str = "rookery.admin.v1.NodeService";
 const PARTITIONS: &str = "rookery.admin.v1.PartitionService";
 
-/// How often the progress of moves is asked for.
+/// Polling interval while replicas move.
 pub(super) const MOVE_POLL: Duration = Duration::from_millis(500);
 
 const PARTITION_COLUMNS: &[Column] = &[
@@ -57,7 +57,6 @@ const RECOVERED_COLUMNS: &[Column] = &[
 ];
 
 impl CommandContext {
-    /// Runs one command.
     pub async fn partition(&mut self, command: &PartitionCommand) -> Result<(), CliError> {
         match *command {
             PartitionCommand::List { by_node } => {
@@ -137,7 +136,7 @@ impl CommandContext {
         typed(&self.client.call(PARTITIONS, "List", json!({})).await?)
     }
 
-    /// Begins or ends the evacuation of a node, and returns its name. With a duration of 0 it lasts.
+    /// Starts evacuating a node and returns its name. A duration of 0 means indefinitely, and `None` cancels.
     pub(super) async fn set_evacuated(
         &mut self,
         node: &str,
@@ -193,7 +192,7 @@ pub(super) fn replicas_on(list: &pb::ListPartitionsResponse, names: &[String]) -
     list.nodes.iter().filter(|node| names.contains(&node.name)).map(|node| u64::from(node.replicas)).sum()
 }
 
-/// What a recovery loses, in words.
+/// Describes the data loss that a recovery causes.
 fn losses(partitions: &[pb::RecoveredPartition], is_dry: bool) -> Vec<String> {
     let count = |is_kept: bool| {
         let some = partitions.iter().filter(|it| it.survivor.is_empty() != is_kept);

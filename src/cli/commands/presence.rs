@@ -1,4 +1,4 @@
-//! Who is online, and why not: `rookery device why`, `rookery refused` and `rookery session list --by-backlog`.
+//! Connection diagnosis: the `why` commands, `rookery refused` and `rookery session list --by-backlog`.
 
 use rookery_engine::domain::credential::Fingerprint;
 use rookery_engine::domain::plain_text;
@@ -17,7 +17,7 @@ use crate::resource::{DEVICE, ResourceKind, entries};
 
 pub(super) const STATUS: &str = "rookery.fleet.v1.StatusService";
 
-/// Largest page or list of the service.
+/// Maximum number of entries in a `StatusService` response.
 const ENTRIES_MAX: u32 = 1000;
 
 const REFUSED_COLUMNS: &[Column] = &[
@@ -33,7 +33,7 @@ const REFUSED_COLUMNS: &[Column] = &[
     Column::new("COMMON NAME", "common_name").place(1),
 ];
 
-/// Shown only if some CA takes the name from elsewhere than the common name.
+/// Shown only if a CA derives a device name that differs from the certificate's common name.
 const DEVICE_NAME: Column = Column::new("DEVICE NAME", "device_name").place(1);
 
 const REMEDY: Column = Column::new("REMEDY", "remedy");
@@ -92,7 +92,7 @@ impl CommandContext {
             |client: &Value| !["", client.text("common_name")].contains(&client.text("device_name"));
         let device_name: &[Column] = if clients.iter().any(has_other_name) { &[DEVICE_NAME] } else { &[] };
         if self.format == Format::Text && terminal::width().is_some() {
-            // A terminal has no room for one more column of sentences.
+            // A terminal is too narrow for the REMEDY column, so print the remedies below the table.
             self.print_rows(&[REFUSED_COLUMNS, device_name].concat(), clients.clone())?;
             write(&terminal::fitted(&remedies(&clients)))?;
         } else {
@@ -124,7 +124,7 @@ impl CommandContext {
         self.print_rows(BACKLOG_COLUMNS, rows.collect::<Result<Vec<_>, CliError>>()?)
     }
 
-    /// Says which nodes did not answer.
+    /// Prints a note for each node that did not respond.
     pub(super) fn note_silent_nodes(&self, answer: &Value) {
         let Some(Value::List(nodes)) = answer.get("silent_nodes").or_else(|| answer.get("silentNodes"))
         else {
@@ -138,7 +138,7 @@ impl CommandContext {
     }
 }
 
-/// Each remedy once, after its code.
+/// Formats one `code: remedy` line for each distinct remedy.
 fn remedies(clients: &[Value]) -> String {
     let mut lines = Vec::new();
     for client in clients.iter().filter(|client| !client.text("remedy").is_empty()) {
@@ -163,7 +163,7 @@ fn print_certificate(clients: &[Value], text: &str) -> Result<(), CliError> {
     write(client.text("certificate"))
 }
 
-/// The status of a device as people read it: the sentence, what to do, and the evidence.
+/// Formats a diagnosis as text: the explanation, the advice, and the supporting events.
 fn explained(status: &Value) -> String {
     let mut out = String::new();
     let mut say = |text: &str| {
@@ -186,7 +186,7 @@ fn explained(status: &Value) -> String {
     out
 }
 
-/// The command that adds a rule.
+/// Builds the command line that would add the missing topic rule.
 fn rule_command(status: &Value, rule: &Value) -> Option<String> {
     let Some(Value::List(patterns)) = rule.get("publish") else { return None };
     let mut command = format!("rookery registry rule add --registry-id {}", status.text("registry_id"));

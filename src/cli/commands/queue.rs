@@ -64,7 +64,6 @@ const MESSAGE_COLUMNS: &[Column] = &[
 ];
 
 impl CommandContext {
-    /// Runs one command.
     pub async fn queue(&mut self, command: &QueuesCommand) -> Result<(), CliError> {
         match command {
             QueuesCommand::List { space, entity, limit } => {
@@ -103,7 +102,7 @@ impl CommandContext {
         }
     }
 
-    /// Prints sessions and groups in one list, the largest queue first.
+    /// Prints sessions and shared subscriptions in one list, largest queue first.
     fn print_queues(&self, answer: &DynamicMessage) -> Result<(), CliError> {
         let pb::ListQueuesResponse { sessions, groups, silent_partitions } = typed(answer)?;
         note_silent_partitions(silent_partitions);
@@ -114,7 +113,7 @@ impl CommandContext {
         owners.sort_by_key(|(queue, _)| Reverse(queue.as_ref().map(|queue| queue.bytes)));
         let rows = owners.iter().map(|(_, owner)| {
             let mut row = self.flat_row(owner)?;
-            // The column has the id that lasts: that of the persistent session, or else that of the group.
+            // Show a stable ID: the persistent session's, or else the shared subscription's.
             if self.format == Format::Text && row.get(SESSION.field).is_none() {
                 row.push(SESSION.field, Value::Text(row.text("id").to_owned()));
             }
@@ -123,7 +122,7 @@ impl CommandContext {
         self.print_rows(QUEUE_COLUMNS, rows.collect::<Result<_, CliError>>()?)
     }
 
-    /// Prints persistent sessions or groups.
+    /// Prints a list of messages, flattening nested fields for a table.
     pub(super) fn print_flattened(
         &self,
         columns: &[Column],
@@ -132,7 +131,7 @@ impl CommandContext {
         self.print_rows(columns, owners.iter().map(|owner| self.flat_row(owner)).collect::<Result<_, _>>()?)
     }
 
-    /// In a table, one row has the fields of a session or group and those of its parts, such as its queue.
+    /// Converts a message to a row. For a table, nested objects such as the queue are flattened.
     fn flat_row(&self, owner: &DynamicMessage) -> Result<Value, CliError> {
         match self.format {
             Format::Text => Value::facts(owner, Spelling::Snake).map(|it| Value::Object(flattened(it))),
@@ -141,7 +140,7 @@ impl CommandContext {
     }
 }
 
-/// The fields of an object, with those of the objects in it in their place.
+/// Recursively replaces nested objects with their fields.
 pub(super) fn flattened(object: Value) -> Vec<(String, Value)> {
     let Value::Object(fields) = object else { return Vec::new() };
     let parts = fields.into_iter().map(|(name, value)| match value {
@@ -151,13 +150,13 @@ pub(super) fn flattened(object: Value) -> Vec<(String, Value)> {
     parts.flatten().collect()
 }
 
-/// Says which of the partitions of these sessions did not answer.
+/// Prints a note if the partition of any of these sessions did not respond.
 pub(super) fn note_unknown_queues(sessions: impl IntoIterator<Item = pb::Session>) {
     let unknown = sessions.into_iter().filter_map(|it| it.persistence).filter(|it| it.queue.is_none());
     note_silent_partitions(unknown.map(|it| it.partition).collect());
 }
 
-/// Says that these partitions did not answer, if there are any.
+/// Prints a note that these partitions did not respond, unless the list is empty.
 pub(super) fn note_silent_partitions(mut numbers: Vec<u32>) {
     numbers.sort_unstable();
     numbers.dedup();

@@ -18,7 +18,6 @@ const ALIAS_COLUMNS: &[Column] = &[
 ];
 
 impl CommandContext {
-    /// Runs one command.
     pub async fn registry(&mut self, command: &RegistryCommand) -> Result<(), CliError> {
         match command {
             RegistryCommand::Create(arguments) => {

@@ -36,7 +36,6 @@ const RIGHT_COLUMNS: &[Column] = &[
 ];
 
 impl CommandContext {
-    /// Runs one command.
     pub async fn rule(&mut self, command: &RuleCommand) -> Result<(), CliError> {
         match command {
             RuleCommand::Add(arguments) => self.add_rule(arguments).await,
@@ -101,7 +100,7 @@ impl CommandContext {
         write(&table::shown(RULE_COLUMNS, &rows))
     }
 
-    /// Says what a device may do. Fails if it may not do what was asked for.
+    /// Prints a device's permissions. With `--publish` or `--subscribe`, checks that topic and fails if it is denied.
     pub async fn rights(&mut self, arguments: &RightsArguments) -> Result<(), CliError> {
         let reference = arguments.target.reference();
         let id = DEVICE.id_of(&mut self.client, &reference).await?;
@@ -138,13 +137,13 @@ impl CommandContext {
     }
 }
 
-/// The rules in an answer, to be changed.
+/// The mutable rule list in a `GetRules` response.
 fn list_in(rules: &mut Json) -> Result<&mut Vec<Json>, CliError> {
     let list = rules.get_mut("rules").and_then(Json::as_array_mut);
     list.ok_or_else(|| CliError::Answer("the list of rules is missing".to_owned()))
 }
 
-/// An answer as a request.
+/// Converts a response to JSON, so that it can be edited and sent back as a request.
 fn to_json(message: &DynamicMessage) -> Result<Json, CliError> {
     let value = Value::facts(message, Format::Json.spelling())?;
     serde_json::to_value(value).map_err(|error| CliError::Answer(error.to_string()))
@@ -193,7 +192,7 @@ fn right_rows(rights: &Value) -> Vec<Value> {
     rows
 }
 
-/// The answer to a question, in one line.
+/// Formats the result of a permission check as one line.
 fn said(verdict: &Value, is_allowed: bool) -> String {
     let yes_or_no = if is_allowed { "yes" } else { "no" };
     let because = match verdict.get("right") {

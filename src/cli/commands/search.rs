@@ -1,4 +1,4 @@
-//! `rookery device find`, and what other commands learn of one device from the same list.
+//! `rookery device find`, device status lookups for other commands, and probes for older servers.
 
 use prost_reflect::DynamicMessage;
 use rookery_engine::domain::plain_text;
@@ -111,14 +111,14 @@ impl CommandContext {
         note_left_out(&answer)
     }
 
-    /// Fails if the server is of a release before search, onboarding and mailboxes: it would ignore their fields, and
-    /// answer as if all were well. Such a server gives itself away by accepting an expression that is none.
+    /// Fails if the server predates search, provisioning and mailboxes, and would silently ignore their fields. The
+    /// probe is an invalid search expression, which only such a server accepts.
     pub async fn refuse_older_server(&mut self, what: &str) -> Result<(), CliError> {
         match self.client.call(STATUS, "ListDevices", json!({ "where": "(", "page_size": 1 })).await {
             Ok(_) | Err(CliError::Refused { code: Code::Unimplemented, .. }) => {
                 Err(CliError::NotDone(format!("the server runs an older release and would ignore {what}")))
             }
-            // What a token may not do, or a cluster not yet, is better said by the call that follows.
+            // Leave permission and data format errors to the next call, which reports them more clearly.
             Err(CliError::Refused {
                 code: Code::InvalidArgument | Code::PermissionDenied | Code::FailedPrecondition,
                 ..
@@ -139,12 +139,12 @@ impl CommandContext {
         }
     }
 
-    /// Whether a device is online or disabled. `None` if the server does not say, or not to this token.
+    /// Fetches a device's online and disabled status. `None` if the server does not support or permit the call.
     pub(super) async fn summary_of(&mut self, device: &DynamicMessage) -> Option<pb::DeviceSummary> {
         let device = Value::from_message(device, Spelling::Snake).ok()?;
         let request = json!({ "registry_id": device.text("registry_id"), "search": device.text("id") });
         let mut pages = Pages::of_service(STATUS, "ListDevices", "devices", request);
-        // A short id may also be a part of many names.
+        // The search matches substrings, so a short ID can fill several pages.
         while let Some(page) = pages.next(&mut self.client, PAGE_MAX).await.ok()? {
             let mut summaries = page.iter().filter_map(|summary| typed::<pb::DeviceSummary>(summary).ok());
             if let Some(summary) = summaries.find(|summary| summary.id == device.text("id")) {
@@ -155,7 +155,7 @@ impl CommandContext {
     }
 }
 
-/// Says which devices an answer lacks.
+/// Prints notes about the devices that a search skipped or omitted.
 fn note_left_out(answer: &DynamicMessage) -> Result<(), CliError> {
     let pb::ListDeviceSummariesResponse { errors, error, others, .. } = typed(answer)?;
     if errors > 0 {

@@ -18,7 +18,7 @@ pub fn next_file(directory: &Path, now: Timestamp) -> PathBuf {
     directory.join(format!("{PREFIX}{}{SUFFIX}", stamp(now)))
 }
 
-/// A time as names have it: `20261126T230405Z`.
+/// Formats a timestamp for a file name: `20261126T230405Z`.
 pub fn stamp(now: Timestamp) -> String {
     let time = now.rfc3339();
     let digits: String = time.chars().take(SECONDS).filter(|char| !matches!(char, '-' | ':')).collect();
@@ -47,10 +47,10 @@ fn backups(directory: &Path) -> Result<Vec<String>, CliError> {
     Ok(backups)
 }
 
-/// Removes all backups with such names but the newest `keep`. Other files are not touched.
+/// Deletes all timestamped backups except the newest `keep`. Other files are not touched.
 ///
 /// # Errors
-/// [`CliError::File`]; what could be removed before is gone.
+/// [`CliError::File`]; some backups may already have been deleted.
 pub fn remove_oldest(directory: &Path, keep: usize) -> Result<(), CliError> {
     let backups = backups(directory)?;
     let old = backups.len().saturating_sub(keep);

@@ -19,7 +19,7 @@ use crate::resource::{Pages, ResourceKind, typed};
 const SESSIONS: &str = "rookery.admin.v1.SessionService";
 pub(super) const SPACES: &str = "rookery.admin.v1.SpaceService";
 
-/// Largest page of sessions, groups and spaces.
+/// Maximum page size for sessions, shared subscriptions and topic spaces.
 pub(super) const PAGE_MAX: u32 = 1000;
 
 const SESSION_COLUMNS: &[Column] = &[
@@ -54,7 +54,6 @@ const TARGET_COLUMNS: &[Column] = &[
 ];
 
 impl CommandContext {
-    /// Runs one command.
     pub async fn session(&mut self, command: &SessionCommand) -> Result<(), CliError> {
         match command {
             SessionCommand::List { by_backlog: true, limit, .. } => self.backlogs(limit.limit).await,
@@ -98,7 +97,7 @@ impl CommandContext {
     async fn offline_sessions(&mut self, pages: Pages, limit: u32) -> Result<(), CliError> {
         let (found, more) = pages.take(&mut self.client, limit, PAGE_MAX).await?;
         let sessions = found.iter().map(typed).collect::<Result<Vec<pb::Session>, _>>()?;
-        // A server of an earlier release does not know the condition, and lists connections.
+        // Older servers ignore the `offline` filter and list connected clients.
         if sessions.iter().any(|session| session.persistence.is_none()) {
             return Err(CliError::NotDone(
                 "the server runs an older release without persistent sessions".to_owned(),
@@ -112,7 +111,6 @@ impl CommandContext {
         Ok(())
     }
 
-    /// Runs one command.
     pub async fn space(&mut self, command: &SpaceCommand) -> Result<(), CliError> {
         match command {
             SpaceCommand::List(limit) => {
@@ -152,7 +150,7 @@ impl CommandContext {
         }
     }
 
-    /// Lists the pages of a service of ours.
+    /// Prints up to `limit` entries of a paginated method, including fields with default values.
     pub(super) async fn print_pages(
         &mut self,
         pages: Pages,

@@ -1,4 +1,4 @@
-//! `create`, `get` and `update` of registries and brokers, with the settings that the published API has no field for.
+//! `create`, `get` and `update` of registries and brokers, including the settings that the Yandex API lacks.
 
 use prost_reflect::DynamicMessage;
 use rookery_proto::rookery::fleet::v1 as pb;
@@ -26,7 +26,7 @@ pub(super) struct RegistrySettings {
 }
 
 impl CommandContext {
-    /// `create`. The resource is shown before its settings are made: a generated password is shown only once.
+    /// `create`. Prints the resource before applying its settings, so that a failure cannot lose a generated password.
     pub(super) async fn create_space(
         &mut self,
         kind: &'static ResourceKind,
@@ -70,10 +70,10 @@ impl CommandContext {
             return self.update_in_folder(kind, arguments).await;
         }
         let id = kind.id_of(&mut self.client, &arguments.target.reference()).await?;
-        // Before anything is changed: a mistake in another flag must leave all as it was.
+        // Validate the other flags first, so that an invalid one changes nothing.
         let has_others = !folder_changes(arguments)?.is_empty();
         if let Some(request) = settings {
-            // An id that is given as such may be that of another kind.
+            // A literal `--id` is not checked yet, and could belong to another kind of resource.
             kind.find(&mut self.client, &Reference::Id(id.clone())).await?;
             self.update_settings(&id, request).await?;
         }
@@ -101,7 +101,7 @@ impl CommandContext {
         self.client.call(SETTINGS, "UpdateSettings", request).await.map(drop)
     }
 
-    /// As in a fleet file, settings are there unless they have their defaults.
+    /// Adds the non-default settings to a registry or broker, in fleet file syntax.
     async fn with_settings(
         &mut self,
         kind: &ResourceKind,
@@ -133,7 +133,7 @@ impl CommandContext {
         Ok(space)
     }
 
-    /// `None` from a server of an older release, and for an auditor, who sees the published fields only.
+    /// Fetches settings. `None` on older servers, and for auditors, who may read only the Yandex API's fields.
     async fn setting(
         &mut self,
         service: &str,

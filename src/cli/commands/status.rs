@@ -1,4 +1,4 @@
-//! `rookery status`: who is online, how much flows and what is wrong, on one screen.
+//! `rookery status`: a one-screen summary of online clients, message rates and problems.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Warn when a certificate expires within this time; a node renews its own earlier.
 const CERTIFICATE_SOON_NS: u64 = 30 * 24 * 3600 * 1_000_000_000;
 
-/// More complaints, and longer ones, do not fit on a screen of 24 lines.
+/// Limits on the number and length of messages, so that the summary fits on a 24-line screen.
 const PROBLEMS_SHOWN: usize = 5;
 const WARNINGS_SHOWN: usize = 3;
 const LINES_EACH: usize = 2;
@@ -45,7 +45,7 @@ pub(super) struct MessageRates {
     pub(super) sent: f64,
 }
 
-/// The fields of a [`MessageRates`]; the second pair is that of the REST API.
+/// The output field names of [`MessageRates`], in snake_case and then in the REST API's camelCase.
 pub(super) const FLOW_FIELDS: [&str; 2] = ["messages_received_per_second", "messages_sent_per_second"];
 const FLOW_FIELDS_REST: [&str; 2] = ["messagesReceivedPerSecond", "messagesSentPerSecond"];
 
@@ -69,7 +69,7 @@ impl MessageRates {
         Self { received: rate(received), sent: rate(sent) }
     }
 
-    /// As fields of an object.
+    /// Converts the rates to output fields.
     pub(super) fn fields(self, spelling: Spelling) -> impl Iterator<Item = (String, Value)> {
         let names = match spelling {
             Spelling::Snake => FLOW_FIELDS,
@@ -82,7 +82,7 @@ impl MessageRates {
 }
 
 impl CommandContext {
-    /// Prints the summary; fails if the cluster is not healthy, as `cluster status` does, or an output needs a look.
+    /// Prints the summary. Fails if the cluster or an output is unhealthy.
     pub async fn status(&mut self, arguments: &StatusArguments) -> Result<(), CliError> {
         if arguments.warnings {
             return self.list_warnings(arguments.strict).await;
@@ -97,10 +97,10 @@ impl CommandContext {
         let status = self.status_of_all().await?;
         let flow =
             MessageRates::between(nodes(&before), nodes(&status).iter(), begun.elapsed().as_secs_f64());
-        // Last, so that it is no older than what is said of the nodes.
+        // Fetch the client counts last, so that they are at least as recent as the node status.
         let fleet = match self.client.call(CLUSTER, "GetFleet", json!({})).await {
             Ok(fleet) => Some(Value::facts(&fleet, Spelling::Snake)?),
-            // A node of an earlier release knows neither this nor how many messages there were.
+            // Older releases have neither this method nor message counters.
             Err(CliError::Refused { code: tonic::Code::Unimplemented, .. }) => None,
             Err(error) => return Err(error),
         };
@@ -125,17 +125,17 @@ impl CommandContext {
 
 struct Summary<'a> {
     status: &'a Value,
-    /// Who is there and how much flows, if the server reports it.
+    /// Client counts and message rates, if the server reports them.
     fleet: Option<(Value, MessageRates)>,
     outputs: OutputFindings,
     report: WarningReport,
 }
 
-/// The kinds of clients, as fields of the answer.
+/// The fields of the `GetFleet` response, one for each kind of client.
 const KINDS: [&str; 3] = ["devices", "registries", "brokers"];
 
 impl Summary<'_> {
-    /// What is wrong, each with its reason.
+    /// The cluster's and the outputs' problems, each with its reason.
     fn problems(&self) -> Vec<String> {
         let complaints = health::complaints(self.status).into_iter().map(|complaint| {
             let of_node =
@@ -148,7 +148,7 @@ impl Summary<'_> {
         complaints.chain(self.outputs.problems.iter().cloned()).collect()
     }
 
-    /// What will be wrong soon.
+    /// Warnings about expiring server certificates and clock offsets.
     fn warnings(&self) -> Vec<String> {
         let now = clock::now().nanoseconds;
         let soon = Timestamp::from_nanoseconds(now.saturating_add(CERTIFICATE_SOON_NS)).rfc3339();
@@ -239,7 +239,7 @@ impl Summary<'_> {
         if let Some(queues) = health::queues(self.status) {
             say("queues", &queues);
         }
-        // No warning: before there were outputs, an export that sends nothing was as it should be.
+        // Not a warning: in releases without outputs, it was normal for a data stream export to send nothing.
         if let [first, more @ ..] = &self.outputs.unserved_exports[..] {
             let more = if more.is_empty() { "" } else { "; more: rookery output list" };
             say("exports", &format!("{first}{more}"));
@@ -343,7 +343,7 @@ mod tests {
             node(3, "learner", 90),
             node(4, "follower", 7),
         ];
-        // One went on, one came back, one was started again, and one is gone.
+        // Node 1 kept running, 2 became reachable, 3 restarted, and 4 became unreachable.
         let now = [
             node(1, "leader", 105),
             node(2, "follower", 5000),

@@ -18,16 +18,16 @@ use crate::output::value::{Spelling, Value};
 use crate::output::{counted, note, print_object, repaint, terminal, write_while_read};
 use crate::resource::entries;
 
-/// Spaces that are shown: those with most sessions.
+/// How many topic spaces are shown, ordered by session count.
 const SPACES_SHOWN: usize = 10;
-/// Spaces per page, and most pages; with more spaces the busiest may be missing.
+/// Limits on listing topic spaces. Beyond them, the busiest spaces may be missed.
 const PAGE_SIZE: u64 = 1000;
 const PAGES_MAX: usize = 20;
 
 /// How long messages are counted for the first sample.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Lines of a terminal that are not for registries and brokers: the head, frames of tables, and the line of the cursor.
+/// Terminal lines reserved for the header, the table borders and the cursor.
 const OTHER_LINES: usize = 14;
 
 const NODE_COLUMNS: &[Column] = &[

@@ -31,7 +31,6 @@ const COLUMNS: &[Column] =
     &[Column::new("KEY", "key"), Column::new("CONFIG", "config"), Column::new("STATE", "state")];
 
 impl CommandContext {
-    /// Runs one command.
     pub async fn twin(&mut self, command: &TwinCommand) -> Result<(), CliError> {
         let (twin, method, mut request) = match command {
             TwinCommand::Get(twin) => (twin, "Get", json!({})),
@@ -65,7 +64,7 @@ impl CommandContext {
     }
 }
 
-/// The object that is given, as its text: parsing would round its numbers.
+/// Reads the config as raw JSON text, because parsing would round its numbers.
 fn config(arguments: &SetTwin) -> Result<String, CliError> {
     let encoding = arguments.text.encoding;
     let text = match (arguments.json.as_deref(), arguments.file.as_deref()) {
@@ -109,7 +108,7 @@ fn presence(device: &DeviceSummary) -> Option<String> {
     }
 }
 
-/// One row for each value of either side, in the order of their paths.
+/// One row for each leaf key of the config or state, sorted by path.
 fn rows(twin: &Value) -> Vec<Value> {
     let mut rows = BTreeMap::new();
     for side in ["config", "state"] {
@@ -122,7 +121,7 @@ fn rows(twin: &Value) -> Vec<Value> {
 
 fn add_rows(rows: &mut BTreeMap<String, Value>, side: &str, prefix: &str, fields: &[(String, Value)]) {
     for (key, value) in fields {
-        // The key `a.b` is not the key `b` of `a`.
+        // Quote keys with dots, to distinguish them from nested keys.
         let needs_quotes = key.is_empty() || key.contains(['.', '"']);
         let path = if needs_quotes { format!("{prefix}{}", json!(key)) } else { format!("{prefix}{key}") };
         match value {

@@ -42,7 +42,7 @@ fn note_silent_nodes(usage: &pb::Usage) {
 }
 
 impl CommandContext {
-    /// Prints the limits, and then who uses what.
+    /// Prints the limits, then the usage of each folder, registry and broker.
     pub async fn usage(&mut self, arguments: &UsageArguments) -> Result<(), CliError> {
         let request =
             json!({ "folder_id": arguments.folder.clone().unwrap_or_default(), "limit": arguments.limit });

@@ -30,7 +30,7 @@ impl CommandContext {
         print_object(self.format, &Value::Object(Vec::new()))
     }
 
-    /// Returns how many nodes may be lost. Meanwhile `reason` says what the command is waiting for.
+    /// Polls until the cluster is safe, and returns how many nodes may fail. Keeps the current obstacle in `reason`.
     async fn until_safe(&mut self, allow_no_redundancy: bool, reason: &mut String) -> Result<u32, CliError> {
         // A status rests on heartbeats that can be a second old, so two in a row must agree.
         let mut was_safe = false;
@@ -70,7 +70,7 @@ fn is_transient(error: &CliError) -> bool {
     }
 }
 
-/// How many nodes may be lost, or what is still to be waited for.
+/// Returns how many nodes may fail, or the reason to keep waiting.
 fn judge(status: &pb::ClusterStatus, allow_no_redundancy: bool) -> Result<u32, String> {
     let Some(spare) = status.survives_node_losses else {
         return Err("the answering node is older than 0.4.0 and cannot tell; ask an upgraded node".to_owned());
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_broken_link_is_waited_for() {
-        // The command blamed the number of replicas, and `--allow-no-redundancy` called the cluster healthy.
+        // Regression: the command blamed the replica count, and `--allow-no-redundancy` reported a healthy cluster.
         let mut status = status(&["voter"; 3], 0);
         status.nodes[2]
             .problems

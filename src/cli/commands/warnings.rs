@@ -32,7 +32,7 @@ impl CommandContext {
             Ok(answer) => answer,
             Err(error) => {
                 let gap = match error {
-                    // An older release tells only editors that it lacks a method.
+                    // Older releases return PERMISSION_DENIED for unknown methods unless the caller is an editor.
                     CliError::Refused {
                         code: tonic::Code::Unimplemented | tonic::Code::PermissionDenied,
                         ..
@@ -70,7 +70,7 @@ pub(super) fn strict_verdict(warnings: usize, gap: Option<String>) -> Result<(),
     reason.map_or(Ok(()), |reason| Err(CliError::NotDone(format!("--strict: {reason}"))))
 }
 
-/// The kind and its worst case, in one line.
+/// Summarizes a warning and its worst case in one line.
 pub(super) fn headline(warning: &pb::Warning) -> String {
     let worst = warning.cases.first().map(describe).unwrap_or_default();
     match warning.total {

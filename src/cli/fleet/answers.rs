@@ -1,4 +1,4 @@
-//! What the server answers to the objects of a file.
+//! Streams a fleet file's objects to `FleetService.Apply` and collects the results.
 
 use std::collections::HashMap;
 use std::io::{Write as _, stderr};
@@ -37,10 +37,10 @@ impl ProgressLine {
     }
 }
 
-/// What became of one object, or of a device or output that is not in the file.
+/// The result for an object in the file, or for a pruned resource.
 #[derive(Debug, Clone)]
 pub(super) struct ObjectResult {
-    /// `None` for one that is not in the file.
+    /// Index of the object; `None` for a resource that is not in the file.
     pub(super) object: Option<usize>,
     pub(super) change: Change,
     pub(super) details: Vec<String>,
@@ -51,25 +51,25 @@ pub(super) struct ObjectResult {
     pub(super) kind: String,
 }
 
-/// All answers to a call.
+/// The results of one `Apply` call.
 #[derive(Debug, Default)]
 pub(super) struct ApplyResults {
-    /// What differs, in the order of the file.
+    /// The created, updated and deleted resources, in file order.
     pub(super) changes: Vec<ObjectResult>,
-    /// How many objects are as they should be.
+    /// The number of objects that already match the file.
     pub(super) unchanged: usize,
     /// Why the server ended the call early.
     pub(super) ended: Option<CliError>,
 }
 
-/// Hashes of passwords by object, with the ids of the passwords.
+/// Pairs of password ID and hash, by object index.
 pub(super) type Hashes = HashMap<usize, Vec<(String, String)>>;
 
 /// Data that is sent along with an object.
 #[derive(Debug, Default)]
 pub(super) struct Supplement {
     pub(super) hashes: Hashes,
-    /// Ids of objects that are created, as the dry run has answered.
+    /// The IDs that the dry run assigned to new objects, by object index.
     pub(super) new_ids: HashMap<usize, String>,
 }
 
@@ -79,7 +79,7 @@ impl ApplyResults {
     }
 }
 
-/// Sends the objects with these numbers and collects the answers; refusals become mistakes of the fleet.
+/// Sends the objects at the indexes in `order` and collects the results. Records rejections as errors in `fleet`.
 pub(super) async fn call(
     client: &mut Client,
     fleet: &mut FleetFile,
@@ -193,7 +193,7 @@ fn note_refusals(
     answers: &ApplyResults,
     mut refusals: Vec<RejectedObject>,
 ) {
-    // If a registry is refused, all its devices lack it: one mistake, not thousands.
+    // If a registry is rejected, all its devices fail too. Report only the registry's error.
     let lacks_registry = |field: &str| field == "registry_id";
     if refusals.iter().any(|refusal| !lacks_registry(&refusal.field)) {
         refusals.retain(|refusal| !lacks_registry(&refusal.field));
@@ -209,7 +209,7 @@ fn note_refusals(
         if let Some(other) = created.get(conflicting_id.as_str()) {
             message += &format!(" ({})", fleet.mistakes.show(other.location));
         }
-        // The server names the field as well.
+        // Strip the field name from the server's message, so that it is not printed twice.
         let rule = message.strip_prefix(&format!("{field}: ")).unwrap_or(&message).to_owned();
         let path = Path::Key(&Path::Root, &field);
         let path = if field.is_empty() { &Path::Root } else { &path };

@@ -15,19 +15,19 @@ use crate::commands::CommandContext;
 use crate::error::CliError;
 use crate::output::note;
 
-/// A dry run found something to do.
+/// Exit code of a dry run that found changes.
 const WOULD_CHANGE: u8 = 3;
 
 impl CommandContext {
     /// Makes the server's fleet match a file.
     ///
     /// # Errors
-    /// [`CliError`]; what is wrong with the file was printed before.
+    /// [`CliError`]; errors in the file have already been printed.
     pub async fn apply(&mut self, arguments: &ApplyArguments) -> Result<ExitCode, CliError> {
         let fleet = read::read(&arguments.file, arguments.text.encoding);
         let mut fleet = fleet.map_err(CliError::reading(&arguments.file))?;
         report::notes(&fleet.mistakes);
-        // What could not be read looks as if the source did not have it.
+        // Skip the comparison with earlier imports: unreadable objects would appear to have been removed.
         if fleet.mistakes.count() > 0 {
             fleet.sources.clear();
         }
@@ -53,7 +53,7 @@ impl CommandContext {
         let (mut planned, passwords) = self.plan(&mut fleet, &objects, options.clone()).await?;
         replaced.add_to(&mut planned);
         let ended = planned.ended.take();
-        // A call that ends because too much would be removed has already sent the whole plan.
+        // A call that fails on `--deletions-max` has already returned the whole plan.
         if arguments.dry_run && (ended.is_none() || planned.count(Change::Delete) > 0) {
             report::plan(self.format, &planned, &objects, &fleet.mistakes)?;
         }
@@ -83,8 +83,8 @@ impl CommandContext {
         self.finish(&fleet, &mut made, objects.len())
     }
 
-    /// What would change, and the passwords for it. Also a file with mistakes is compared with the server, so that one
-    /// run names all that there are.
+    /// Performs the dry run, and returns the plan and the new passwords. Runs even if the file has errors, so that
+    /// local and server-side errors are reported together.
     async fn plan(
         &mut self,
         fleet: &mut FleetFile,
@@ -96,7 +96,7 @@ impl CommandContext {
             self.stop_at_mistakes(fleet)?;
         }
         if has_mistakes {
-            // What could not be read looks as if it were to be removed.
+            // Unreadable objects would count as deletions and could exceed the limit.
             options.deletions_max = u32::MAX;
         }
         let all = (0..objects.len()).collect();
@@ -162,8 +162,8 @@ fn prepare(
     Ok(Supplement { hashes: secrets::hash(passwords, &ProgressLine::new())?, new_ids })
 }
 
-/// The objects for the real run: those that differ, and every registry and broker, because devices and outputs belong
-/// to the one before them. To remove what the file does not have, the server must know all that it has.
+/// Selects the objects for the real run: all changed objects, and every registry and broker, because devices and
+/// outputs belong to the preceding one in the stream. Pruning needs all objects.
 fn changed(objects: &[Object], planned: &ApplyResults, is_prune: bool) -> Vec<usize> {
     let differs: std::collections::HashSet<usize> =
         planned.changes.iter().filter_map(|answer| answer.object).collect();

@@ -1,4 +1,4 @@
-//! `rookery export`: the fleet as a fleet file, written as it arrives.
+//! `rookery export`: streams all resources into a fleet file.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{BufWriter, Write as _};
@@ -30,7 +30,7 @@ impl CommandContext {
     /// Writes all registries, devices and brokers.
     ///
     /// # Errors
-    /// [`CliError`]; then there is no file.
+    /// [`CliError`]; the partial file is deleted.
     pub async fn export_fleet(&mut self, arguments: &ExportArguments) -> Result<(), CliError> {
         let mut output = ExportTarget::open(arguments.out.as_deref().map(file::expand))?;
         let written = self.write_fleet(arguments, &mut output).await;
@@ -96,7 +96,7 @@ impl ExportTarget {
         synced.map_err(|error| CliError::File { action: "write", path: path.clone(), error })
     }
 
-    /// Removes a file that is not complete: it would be taken for a whole fleet, and be in the way of the next attempt.
+    /// Deletes a partial file, which could be mistaken for a full export and would block the next attempt.
     fn discard(&self) {
         if let Self::File(path, _) = self {
             // If that fails, the error names the file that is left.
@@ -136,11 +136,11 @@ impl List {
     }
 }
 
-/// A fleet file that grows.
+/// Builds a fleet file incrementally.
 struct Document {
     is_json: bool,
     list: Option<List>,
-    /// The last registry, device or broker, with the outputs that have followed it.
+    /// The last object, held back until all its outputs have arrived.
     held: Option<(List, Value, Vec<Value>)>,
     text: String,
 }
@@ -182,7 +182,7 @@ impl Document {
 
     fn add_yaml(&mut self, list: List, value: Value) {
         let (key_indent, indent) = if list == List::Devices { ("    ", "      ") } else { ("", "  ") };
-        // Registries go on in their list after the devices of one.
+        // After a registry's devices, the next registry continues the `registries` list.
         let goes_on =
             self.list == Some(list) || (self.list == Some(List::Devices) && list == List::Registries);
         if !goes_on {
@@ -209,7 +209,7 @@ impl Document {
         self.text.push_str(&before);
         let line = json::line(value);
         let line = line.trim_end();
-        // A registry stays open for its devices.
+        // Omit a registry's closing brace, because its devices follow.
         self.text.push_str(if list == List::Registries { &line[..line.len() - 1] } else { line });
     }
 
@@ -292,7 +292,7 @@ fn output_value(output: &Output) -> Result<Value, CliError> {
     Ok(value)
 }
 
-/// A secret stays on the server, and a size is a whole number.
+/// Converts to fleet file syntax: secrets become `keep: true`, and numbers become integers.
 fn as_in_a_file(value: &mut Value) {
     match value {
         Value::Object(fields) => match &mut fields[..] {
@@ -321,7 +321,7 @@ fn disabled(disabled: Option<bool>) -> Field {
     (disabled == Some(true)).then(|| ("disabled".to_owned(), Value::Bool(true)))
 }
 
-/// Not written if there are none, so that older releases read the file.
+/// Omits an empty list, so that older releases can read the file.
 fn authorities(list: pb::AuthorityList) -> Field {
     let authorities = list.authorities.into_iter().map(|authority| {
         let per_minute = Some(authority.per_minute).filter(|number| *number > 0);
@@ -345,7 +345,7 @@ fn refused_publish(value: i32) -> Field {
     text("refused_publish", "drop".to_owned()).filter(|_| value == i32::from(pb::RefusedPublish::Drop))
 }
 
-/// What new registries and brokers have is not written, so an expiry of 0 is.
+/// Exports only non-default session settings, such as `session_expiry: 0`.
 fn sessions(
     expiry_s: Option<u32>,
     device_queue: Option<pb::QueueLimits>,

@@ -14,7 +14,7 @@ use crate::output::value::Value;
 use crate::resource::entries;
 
 impl CommandContext {
-    /// Returns when the cluster can go on without `node`, or when the command's time is over.
+    /// Waits until the voters have a majority without `node`, or until the command's timeout.
     pub(super) async fn wait_for_others(&mut self, node: &str, leave: &Leave<'_>, begun: Instant) {
         let mut told = false;
         // A failed call counts as no majority: the unreachable node may be one of the missing voters.
@@ -41,13 +41,13 @@ impl CommandContext {
     }
 }
 
-/// Whether the voters have a majority without `node`, or could not have one however long it waits.
+/// Whether the voters have a majority without `node`. Also true if there are too few voters for waiting to help.
 fn suffice_without(node: &str, nodes: &[Value]) -> bool {
     let voters: Vec<_> = nodes.iter().filter(|it| it.text("role") == "voter").collect();
     let Some(own) = voters.iter().find(|it| it.text("name") == node) else { return true };
     let stays = |other: &Value| match other.text("state") {
         "leader" | "follower" => true,
-        // That node is stopping too. Of two that stop at once, one has to go first.
+        // If two nodes are stopping at once, the one with the lower ID goes first.
         "draining" => other.number("id") > own.number("id"),
         _ => false,
     };

@@ -1,7 +1,7 @@
-//! What `node leave` does while it cannot go on: it tries again, and tells the node why.
+//! Retries and progress reporting for `node leave`.
 //!
-//! As a hook of Kubernetes it runs once and nobody sees its output, while token and certificate may be renewed at any
-//! moment.
+//! As a Kubernetes preStop hook, the command runs only once and its output is not visible, so it also writes to the
+//! node's log. The token and certificate may be rotated at any time, so each retry rereads them.
 
 use std::time::{Duration, Instant};
 
@@ -16,29 +16,29 @@ use crate::error::CliError;
 use crate::output::note;
 use crate::output::value::Value;
 
-/// Longest note that a node takes, in characters.
+/// Maximum length of the `note` in a drain request, in characters.
 const NOTE_MAX: usize = 1000;
 
 impl CommandContext {
-    /// Says something on standard error and, if the node can be reached, in its log. This drains the node.
+    /// Writes a message to standard error and, if reachable, to the node's log. Also starts draining the node.
     pub(super) async fn tell(&mut self, leave: &Leave<'_>, text: &str) {
         note(text);
         let text: String = text.chars().take(NOTE_MAX).collect();
         let request = json!({ "sessions_per_second": leave.rate, "note": text });
-        // What the note is about may be that the node does not answer.
+        // Best effort: the node may be unreachable.
         let _ = self.client.call(NODE, "Drain", request).await;
     }
 
-    /// Pauses, and connects anew with what the files of token and certificate hold then.
+    /// Waits for the retry delay, then rereads the token and CA files and reconnects.
     pub(in crate::commands) async fn pause_and_reconnect(&mut self) {
         tokio::time::sleep(AGAIN).await;
-        // Files that are being replaced are read after the next pause.
+        // If the files are being replaced, keep the old client until the next retry.
         if let Ok(client) = Client::new(&self.arguments) {
             self.client = client;
         }
     }
 
-    /// The name of the node that the endpoint reaches. Failures that may pass are waited out for `patience`.
+    /// Returns the name of the node at the endpoint. Retries transient errors for up to `patience`.
     pub(super) async fn own_name(&mut self, patience: Duration) -> Result<String, CliError> {
         let begun = clock::monotonic();
         let details = loop {
@@ -54,7 +54,7 @@ impl CommandContext {
         name.map(str::to_owned).ok_or_else(|| CliError::Answer("a node without a name".to_owned()))
     }
 
-    /// Drains the node within what is left of the command's time.
+    /// Drains the node, retrying until the command's timeout.
     pub(super) async fn drain_patiently(
         &mut self,
         node: &str,
@@ -76,7 +76,7 @@ impl CommandContext {
 /// Whether a later attempt may succeed: leadership may still be moving, or the node has yet to read a renewed file.
 pub(super) fn may_pass(error: &CliError) -> bool {
     match error {
-        // A node that belongs to no cluster has nothing to leave, and its pod must not be held.
+        // A node without a cluster has nothing to leave, so do not delay its pod's termination.
         CliError::Refused { reason, .. } if reason == "NO_CLUSTER" => false,
         CliError::Refused { code, .. } => {
             matches!(code, Code::FailedPrecondition | Code::Unavailable | Code::Unauthenticated)

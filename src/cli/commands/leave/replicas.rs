@@ -1,5 +1,6 @@
-//! A node that goes waits for the queues: until its replicas have moved or, if it comes back, until the others are
-//! current. If time runs out it goes all the same; partitions may then pause, and lose nothing.
+//! Protects queue partitions during `node leave`. A node that is being removed waits until its replicas have moved. A
+//! node that is restarting waits until the other replicas have caught up. After the timeout the node stops anyway:
+//! partitions may then pause, but lose no data.
 
 use std::time::{Duration, Instant};
 
@@ -10,16 +11,16 @@ use crate::commands::CommandContext;
 use crate::commands::partition::{MOVE_POLL, replicas_on};
 use crate::output::counted;
 
-/// For how long after the command's time the node stays evacuated, in case its removal is still under way.
+/// How long the evacuation outlasts the command's timeout, in case the removal is still in progress.
 const EVACUATED_LONGER: Duration = Duration::from_secs(90);
 
 impl CommandContext {
-    /// Moves the node's replicas away. A quarter of the command's time is kept for the removal, which is refused if the
-    /// partitions still need them.
+    /// Moves the node's replicas to other nodes. Reserves a quarter of the timeout for the removal, which is rejected
+    /// if partitions still need the node's replicas.
     pub(super) async fn hand_over_replicas(&mut self, node: &str, leave: &Leave<'_>, begun: Instant) {
         let (names, mut is_marked) = ([node.to_owned()], false);
         while begun.elapsed() < leave.limit.mul_f32(0.75) {
-            // A release without queues does not know the call.
+            // Releases without queues lack this method.
             let Ok(list) = self.partitions().await else { return };
             let left = replicas_on(&list, &names);
             if left == 0 {
@@ -40,7 +41,7 @@ impl CommandContext {
         }
     }
 
-    /// Returns when no partition would pause without the node, or when the command's time is over.
+    /// Waits until no partition would pause without the node, or until the command's timeout.
     pub(super) async fn wait_for_replicas(&mut self, node: &str, leave: &Leave<'_>, begun: Instant) {
         let mut is_told = false;
         while let Ok(list) = self.partitions().await {
@@ -63,7 +64,7 @@ impl CommandContext {
     }
 }
 
-/// Whether a partition that works would stop without `node`, although waiting could help.
+/// Whether a working partition would lose its majority without `node`, and waiting could prevent that.
 fn needs(partition: &pb::Partition, node: &str) -> bool {
     let pb::Partition { replicas, missing, behind, leader, wanted, .. } = partition;
     let others = || replicas.iter().filter(|other| *other != node);
