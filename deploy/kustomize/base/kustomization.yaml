@@ -1,4 +1,4 @@
-# kubectl apply -k deploy/kustomize/base, after making the files below; see ../README.md.
+# kubectl apply -k deploy/kustomize/base, after making the files below; see docs/operations/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: rookery

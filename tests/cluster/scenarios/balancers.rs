@@ -1,4 +1,4 @@
-//! The settings of `docs/production/load-balancers.md` for HAProxy and nginx, executed as they stand there.
+//! The settings of `docs/operations/load-balancers.md` for HAProxy and nginx, executed as they stand there.
 
 use std::{
     fs,
@@ -22,7 +22,7 @@ use super::{
     site::{Site, connect},
 };
 
-const PAGE: &str = include_str!("../../../docs/production/load-balancers.md");
+const PAGE: &str = include_str!("../../../docs/operations/load-balancers.md");
 
 /// Where Debian has the part of nginx that forwards TCP; other builds have it within.
 const STREAM_MODULE: &str = "/usr/lib/nginx/modules/ngx_stream_module.so";

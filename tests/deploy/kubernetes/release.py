@@ -1,4 +1,4 @@
-"""An operator's shell for one namespace, in which the commands of deploy/README.md are typed."""
+"""An operator's shell for one namespace, in which the commands of docs/operations/kubernetes.md are typed."""
 
 import base64
 import json
@@ -11,7 +11,7 @@ import time
 
 from lab import REPOSITORY, wait
 
-BLOCKS = re.findall(r"^```\w*\n(.*?)^```$", (REPOSITORY / "deploy/README.md").read_text(), re.MULTILINE | re.DOTALL)
+BLOCKS = re.findall(r"^```\w*\n(.*?)^```$", (REPOSITORY / "docs/operations/kubernetes.md").read_text(), re.MULTILINE | re.DOTALL)
 
 BEGUN = time.monotonic()
 

@@ -82,7 +82,7 @@ devices trust. */ -}}
 {{- define "rookery.mayGenerate" -}}
 {{- if not .Values.secrets.generate -}}
 {{- if not (include "rookery.seesCluster" .) -}}
-{{- fail "this rendering cannot see the cluster, so it would make new secrets each time, and devices would no longer trust the nodes. Make the secrets once and name them in secrets.existingSecret and tls.secretName (deploy/README.md has the commands), or set secrets.generate=true to have new ones with each rendering" -}}
+{{- fail "this rendering cannot see the cluster, so it would make new secrets each time, and devices would no longer trust the nodes. Make the secrets once and name them in secrets.existingSecret and tls.secretName (docs/operations/kubernetes.md has the commands), or set secrets.generate=true to have new ones with each rendering" -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
