@@ -124,7 +124,7 @@ impl ReplicaClient {
     /// Sends the current state, which is at least as new as the snapshot openraft asked for. Returns the receiver's
     /// vote.
     async fn send_snapshot(&self, vote: Vote) -> Option<Vote> {
-        // A snapshot that nobody receives would pin table files, and a damaged block in it would stop this node's
+        // A snapshot for an unreachable node would pin table files, and a damaged block in it would stop this node's
         // replicas just when the majority needs them.
         while !self.events.ask(|answer| ReplicaEvent::IsReachable(self.target, answer)).await.ok()? {
             tokio::time::sleep(RETRY_DELAY).await;

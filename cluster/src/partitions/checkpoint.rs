@@ -30,7 +30,7 @@ const BACKPRESSURE_FACTOR: u64 = 2;
 /// The result of a background job.
 pub(super) enum JobDone {
     Written(Written, Duration),
-    /// With the key ranges that may now be deleted.
+    /// The tree was flushed, so these key ranges may now be deleted.
     Flushed(Vec<(Bytes, Bytes)>),
     Collected,
 }
@@ -76,7 +76,7 @@ pub(super) struct Checkpoints {
     pub(super) is_dirty: bool,
     garbage: Option<Vec<(Bytes, Bytes)>>,
     is_collecting: bool,
-    /// What the last compaction has left.
+    /// The number of flushed runs that the last compaction left unmerged.
     uncompacted_runs: usize,
     /// A postponed compaction must be retried even if nothing is written.
     next_collection_at: Instant,

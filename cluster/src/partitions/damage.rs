@@ -55,7 +55,7 @@ impl StorageRepair {
     }
 }
 
-/// What a node knows about damage to its own files.
+/// Tracks damage to this node's files.
 #[derive(Default)]
 pub(super) struct DamageWatch {
     /// Present while the storage is open.

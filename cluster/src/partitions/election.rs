@@ -55,7 +55,7 @@ pub(super) struct ReplicaElection {
     /// Since when candidates have requested this replica's vote, which implies that they won a pre-vote. A replica that
     /// missed a membership change has no other evidence, because the voters that it knows no longer exist.
     asked_since: Option<Instant>,
-    /// When another replica was first heard.
+    /// The time of the first contact with another replica.
     first_contact_at: Option<Instant>,
     campaigned_at: Option<Instant>,
     /// Number of campaigns since a leader was last known.

@@ -74,7 +74,7 @@ pub enum PartitionLoad {
 pub struct PartitionStatus {
     /// For each partition, the leader's node if it is reachable.
     pub leaders: Vec<Option<u64>>,
-    /// The voters that are catching up, as their leaders say.
+    /// The voters that their leaders report as catching up.
     pub behind: Vec<u64>,
     /// The non-empty replicas on reachable nodes. Within a partition, the longest log comes first.
     pub held: Vec<HeldReplica>,
@@ -269,7 +269,7 @@ impl Partitions {
         self.gauges.disk.lock().map(|(latency, at)| (latency, at.elapsed())).unwrap_or_default()
     }
 
-    /// The partitions of which this node hears no leader, one bit each. Cheaper than [`Self::status`].
+    /// A bitmask of the partitions that have no reachable leader. Cheaper than [`Self::status`].
     #[must_use]
     pub fn leaderless(&self) -> u64 {
         let status = self.gauges.status.borrow();
@@ -281,7 +281,7 @@ impl Partitions {
             .sum()
     }
 
-    /// Gives the owner a turn.
+    /// Wakes the event loop, so that it calls [`super::PartitionOwner::turn`].
     pub fn wake(&self) {
         self.call(HostCall::Wake);
     }

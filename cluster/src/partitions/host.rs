@@ -414,7 +414,7 @@ impl Host {
     }
 
     fn open_if_needed(&mut self) {
-        // Replicas that have moved away meanwhile are still to be deleted.
+        // Existing files must be opened too, to delete replicas that have moved to other nodes.
         let is_needed =
             || own_partitions(&self.context).next().is_some() || self.context.peers.environment.has_files();
         if !self.has_served || !is_needed() {

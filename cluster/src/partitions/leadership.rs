@@ -37,13 +37,13 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// Leader state for one term. Created when the term's first entry is applied.
 pub(super) struct Leadership {
     pub(super) vote: Vote,
-    /// Whether the owner and the other nodes have been told of this leader.
+    /// Whether this leader has been announced to the state machine and to the other nodes.
     pub(super) is_announced: bool,
     waiting: VecDeque<CommandRun>,
     waiting_bytes: usize,
     in_flight: u32,
     written_at: Instant,
-    /// An entry is to be written even without commands.
+    /// Whether to write an entry even without commands.
     wants_entry: bool,
     /// The next entry starts a comparison of the replicas.
     wants_digest: bool,

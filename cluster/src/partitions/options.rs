@@ -16,7 +16,7 @@ pub struct PartitionOptions {
     pub segment_bytes: u64,
     /// A checkpoint begins after this many bytes. Default 32 MiB. A small disk lowers this and the segment size.
     pub checkpoint_bytes: u64,
-    /// The rate at which snapshots arrive. Default: no limit.
+    /// The rate limit for incoming snapshots. Default: no limit.
     pub move_bytes_per_second: u64,
     /// See [`crate::NodeOptions::commit_interval`], which a node copies here.
     pub commit_interval: Duration,
@@ -24,7 +24,7 @@ pub struct PartitionOptions {
     pub sync_observer: SyncObserver,
     /// Repairs a state machine whose only replica is damaged. By default, such a recovery fails.
     pub salvage_machine: SalvageMachine,
-    /// Where the storage counts.
+    /// Receives the storage metrics.
     pub metrics: Arc<StorageMetrics>,
     /// When replicas are compared.
     pub verify: VerifyOptions,

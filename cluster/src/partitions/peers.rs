@@ -164,7 +164,7 @@ impl PartitionPeers {
         self.peers.get(&node_id).filter(|_| self.is_heard(node_id))?.heartbeat.room_bytes
     }
 
-    /// The leader of a partition, while its node is heard.
+    /// The leader of a partition, if its node is reachable.
     pub(super) fn leader(&self, partition: u16) -> Option<KnownLeader> {
         self.leaders.get(&partition).copied().filter(|leader| self.is_heard(node_of(leader.replica)))
     }
@@ -215,7 +215,7 @@ impl PartitionPeers {
         self.holdings(node_of(replica)).is_some_and(|it| it.held.iter().any(|held| held.replica == replica))
     }
 
-    /// The last heartbeats of the nodes that are heard.
+    /// The last heartbeats of the reachable nodes.
     pub(super) fn heartbeats(&self) -> impl Iterator<Item = (u64, &NodeHeartbeat)> {
         let heard = self.peers.iter().filter(|(node_id, _)| self.is_heard(**node_id));
         heard.map(|(node_id, peer)| (*node_id, &peer.heartbeat))

@@ -40,7 +40,7 @@ const PIECE_BYTES: usize = 128 * 1024;
 const REMOVED_AT_ONCE: usize = 1024;
 const REMOVED_PER_FLUSH: usize = 256 * REMOVED_AT_ONCE;
 
-/// What the machine of one replica has saved.
+/// The records that one replica's state machine has saved in the tree.
 #[derive(Clone)]
 pub struct MachineRecords {
     tree: Arc<dyn Tree>,

@@ -19,7 +19,7 @@ use super::{raft, survivor};
 /// Makes the records of one state machine consistent, and applies the commands to them. Runs in a background job.
 pub type SalvageMachine = Arc<dyn Fn(MachineRemains<'_>) -> io::Result<()> + Send + Sync>;
 
-/// What is left of one state machine.
+/// The readable remains of one state machine.
 pub struct MachineRemains<'a> {
     /// The number of the partition.
     pub partition: u16,

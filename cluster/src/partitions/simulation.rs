@@ -15,7 +15,7 @@ pub struct MemoryDisk(Arc<Mutex<Content>>);
 
 #[derive(Clone, Default)]
 struct Content {
-    /// Each as it is read, and as it is on disk.
+    /// Each segment's readable content and its fsynced content.
     segments: BTreeMap<u64, (Vec<u8>, Vec<u8>)>,
     mark: Vec<u8>,
     tree: BTreeMap<Vec<u8>, Bytes>,
@@ -57,7 +57,7 @@ fn without_padding(segment: &[u8]) -> &[u8] {
 }
 
 impl MemoryDisk {
-    /// The disk after a loss of power. `chance` decides how much of each unsynced end has reached it.
+    /// The disk after a power loss. `chance` decides how much of each file's unsynced tail survives.
     #[must_use]
     pub fn crash(&self, chance: u64) -> MemoryDisk {
         let mut content = self.0.lock().clone();
@@ -88,7 +88,7 @@ impl MemoryDisk {
         *self.0.lock() = Content::default();
     }
 
-    /// Lets writing fail after so many more operations, or work again.
+    /// Makes writes fail after this many more operations. `None` makes them work again.
     pub fn fail_after(&self, operations: Option<u32>) {
         self.0.lock().fails_after = operations;
     }
@@ -108,7 +108,7 @@ impl MemoryDisk {
         self.0.lock().skips_syncs = true;
     }
 
-    /// Changes the bytes of a segment behind the back of its reader.
+    /// Modifies a segment's bytes directly, to simulate corruption.
     pub fn tamper(&self, segment: u64, change: impl FnOnce(&mut Vec<u8>)) {
         if let Some((read, synced)) = self.0.lock().segments.get_mut(&segment) {
             change(read);

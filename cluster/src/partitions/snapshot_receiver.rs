@@ -1,5 +1,5 @@
 //! Receives a snapshot. The records are written under an unused prefix of the tree, and flushed before the Raft core is
-//! told.
+//! notified.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What a node counts about the files of its partitions.
+//! Metrics of a node's partition files.
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 

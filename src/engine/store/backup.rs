@@ -1,4 +1,4 @@
-//! Backups of the catalog and perhaps the queues, checked down to their records.
+//! Creates, verifies and restores backups of the catalog and, optionally, the queues.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -28,15 +28,15 @@ use crate::domain::catalog::{Catalog, Record};
 const RECONNECT_TIME_S: u64 = 3600;
 
 impl Store {
-    /// Makes a snapshot and opens its file: everything that the cluster remembers, at the returned log index.
+    /// Takes a snapshot of the catalog. Returns its log index and the open file.
     ///
     /// # Errors
-    /// Those of the snapshot.
+    /// If the snapshot cannot be written or opened.
     pub async fn backup(&self) -> Result<(u64, File), NodeSnapshotError> {
         self.node.backup().await
     }
 
-    /// What follows that file in a backup with queues. It must be begun after the file was made.
+    /// Starts exporting the queues, which follow the snapshot in a backup file. Call this after [`Self::backup`].
     pub fn queue_backup(&self) -> QueueBackup {
         let mut partitions: Vec<u32> = self.catalog().read(replicas).into_keys().collect();
         partitions.reverse();
@@ -52,16 +52,16 @@ impl Store {
     }
 }
 
-/// How often partitions may begin again in one backup, because their leaders have changed.
+/// How often, per backup, partition exports may restart because of leader changes.
 const RESTARTS_MAX: u32 = 64;
 
 /// Reads the partitions from their leaders, one after another.
 pub struct QueueBackup {
     queues: Queues,
     epoch: u64,
-    /// Those that are left; the next is the last.
+    /// The remaining partitions, in reverse order.
     partitions: Vec<u32>,
-    /// The name of the copy that is under way, and the number of its next piece.
+    /// The transfer ID of the export in progress, and the number of its next piece.
     copy: Option<(u64, u64)>,
     restarts: u32,
     sum: Option<AttachmentWriter>,
@@ -93,12 +93,12 @@ impl QueueBackup {
     }
 }
 
-/// By founded partition, one of its voters: a restored node holds the partition as that replica.
+/// Maps each bootstrapped partition to one of its voters. A restored node stores the partition under that replica ID.
 fn replicas(catalog: &Catalog) -> BTreeMap<u32, u64> {
     (0..).zip(catalog.placements()).filter_map(|(number, it)| Some((number, *it.voters.first()?))).collect()
 }
 
-/// Checks the queues of a backup. Returns how many messages wait in them.
+/// Validates the queues of a backup, and returns the number of queued messages.
 fn check_queues(catalog: &Catalog, source: &mut dyn BufRead) -> Result<u64, RestoreError> {
     let mut messages = BTreeMap::new();
     let whole = pieces::read(source, |piece| {
@@ -118,10 +118,10 @@ fn check_queues(catalog: &Catalog, source: &mut dyn BufRead) -> Result<u64, Rest
     }
 }
 
-/// What a backup holds.
+/// A summary of a backup's content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupContent {
-    /// What the file says about itself.
+    /// The file's metadata.
     pub facts: BackupFacts,
     /// Number of registries.
     pub registries: usize,
@@ -131,16 +131,16 @@ pub struct BackupContent {
     pub brokers: usize,
     /// Number of stored messages.
     pub stored_messages: u64,
-    /// If it has the queues: its persistent sessions, and the messages that wait.
+    /// The numbers of persistent sessions and queued messages, if the backup includes queues.
     pub queues: Option<(u64, u64)>,
-    /// Of all records but sessions, which end with their cluster: equal for a backup and what was restored from it.
+    /// A hash of all records except sessions. It is equal for a backup and the cluster restored from it.
     pub hash: [u8; 32],
 }
 
-/// Reads a backup as a whole and checks every record, as a release of these formats.
+/// Reads a whole backup and validates every record. `formats` are the data formats that this release supports.
 ///
 /// # Errors
-/// [`BackupError`], which names the rule.
+/// If the backup is unreadable or invalid.
 pub fn verify(path: &Path, formats: Formats) -> Result<BackupContent, BackupError> {
     let (mut content, mut messages) = (Catalog::new(), None);
     let facts = backup::verify(path, |body, queues| {
@@ -164,9 +164,8 @@ pub fn verify(path: &Path, formats: Formats) -> Result<BackupContent, BackupErro
     })
 }
 
-/// Makes the data directory of the first node of a new cluster out of a backup, for a release of these formats. All
-/// files get the owner of the directory. Existing storage is renamed to `aside`, beside its storage; without that name,
-/// a directory in which something is stored is refused.
+/// Restores a backup into the data directory of a new cluster's first node. All files get the directory's owner.
+/// Existing storage is moved to a sibling directory named `aside`. Without `aside`, existing storage is an error.
 ///
 /// # Errors
 /// [`BackupError`]; the directory's content is unchanged.
@@ -183,7 +182,7 @@ pub fn restore(
     let held = RefCell::new(BTreeMap::new());
     let check = |body: &mut dyn Read, queues: Option<&mut dyn BufRead>| {
         let catalog = read_catalog(body, formats)?;
-        // Wills would tell of connections that ended long ago, and sessions are nothing without their queues.
+        // Drop last wills, whose connections ended long ago. Keep sessions only if the backup has their queues.
         let rest = match queues {
             _ if catalog.partition_count() == 0 && !catalog.has_wills() => return Ok(None),
             Some(queues) => {
@@ -198,7 +197,7 @@ pub fn restore(
     let unpack =
         |directory: &Path, queues: &mut dyn BufRead| pieces::restore(directory, queues, &held.borrow());
     let target = RestoreTarget { storage: &storage, owner, aside };
-    // Remove the mark first: it would make the next start empty the restored directory.
+    // Remove any `departed` marker first: it would make the next start wipe the restored directory.
     let mark = departure::lift(data_dir).map_err(using)?;
     let restored = backup::restore(target, path, check, unpack);
     if restored.is_err() {
@@ -207,7 +206,7 @@ pub fn restore(
     restored
 }
 
-/// Making a backup uses a token, which must not make its content differ from that of the one before.
+/// Clears a token's last-use time. Taking a backup uses a token, and that alone must not change the hash.
 fn without_token_use(mut record: Record) -> Record {
     if let Record::Token(token) = &mut record {
         Arc::make_mut(token).last_used_at = None;

@@ -27,31 +27,30 @@ use crate::observe::traces;
 
 const LOG_TARGET: &str = "rookery::store::catalog";
 
-/// Maximum number of devices in one command of monitoring data; longer lists are split. Keeps commands far below their
-/// limit.
+/// Maximum number of devices in one last-seen command, which keeps it far below the size limit. Longer lists are split.
 const LAST_SEEN_PER_COMMAND_MAX: usize = 1_000;
 
-/// The largest command that the log takes in one piece.
+/// The largest command that is proposed without being split.
 const WHOLE_COMMAND_BYTES_MAX: usize = 512 * 1024;
 
-/// The size of the parts of a larger one: that of an ordinary entry.
+/// The part size for larger commands, which matches the size of an ordinary log entry.
 const PART_BYTES: usize = 255 * 1024;
 
-/// How long a change waits for a leader, and for this node to be a part of its cluster, if its caller gives no timeout.
+/// The default time that a change waits for a leader and for this node's lease.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
 
-/// A node that has not served for longer than this is cut off, and not between two leaders: no caller waits for it.
+/// A node that is fenced for longer than this is isolated rather than waiting for an election, so changes fail fast.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(30);
 
 /// Delay before a change is proposed again after there was no leader.
 const PROPOSE_AGAIN: Duration = Duration::from_millis(250);
-/// How long a change that needs a newer format waits for it: a few of the leader's checks.
+/// How long a change waits for the cluster to switch to a newer format. Covers several of the leader's format checks.
 const FORMAT_WAIT: Duration = Duration::from_secs(3);
-/// The first format whose log has changes of single entries.
+/// The first format that can update single entries of a field, such as one label.
 const ENTRIES_FORMAT: u32 = 2;
 /// The first format whose log has topic rules.
 const RULES_FORMAT: u32 = 2;
-/// The first format whose log has retained messages of free topics.
+/// The first format whose log has retained messages on custom topics.
 const RETAINED_FORMAT: u32 = 2;
 /// The first format whose log has keys of service accounts.
 const KEYS_FORMAT: u32 = 2;
@@ -68,7 +67,7 @@ pub fn fresh_id() -> SmolStr {
     id::generate(&rand::random())
 }
 
-/// Who makes a change.
+/// Identifies the caller and the request behind a change.
 #[derive(Debug, Clone)]
 pub struct MutationContext {
     /// Id of the caller; becomes `created_by` of the operation.
@@ -88,7 +87,7 @@ pub struct CatalogHandle {
     memory: Arc<MemoryGuard>,
     /// How long a user's change waits for a leader.
     leader_wait: Duration,
-    /// Held by an update that depends on what is there when it is proposed.
+    /// Serializes read-modify-write updates on this node.
     updates: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -137,22 +136,22 @@ impl CatalogHandle {
         &self.replica.waits
     }
 
-    /// Changes whenever an output may have.
+    /// Notifies the receiver whenever an output may have changed.
     pub fn watch_outputs(&self) -> tokio::sync::watch::Receiver<()> {
         self.waits().outputs.subscribe()
     }
 
-    /// Waits until what is read here afterwards holds everything that was acknowledged before this call, by whichever
-    /// node: at most for `wait_max`, or 5 s.
+    /// A read barrier: waits until the local catalog has every change that any node acknowledged before this call. The
+    /// timeout is `wait_max`, or 5 s by default.
     ///
     /// # Errors
-    /// [`StoreError::NotCurrent`]; then it may be older.
+    /// [`StoreError::NotCurrent`] if the local catalog may still be stale.
     pub async fn catch_up(&self, wait_max: Option<Duration>) -> Result<(), StoreError> {
         Ok(self.reader.catch_up(wait_max).await?)
     }
 
-    /// Reads under the catalog's lock: short, without blocking, and never from within an observer. Long work takes
-    /// [`Self::view`]. What another node has just acknowledged may be missing: see [`Self::catch_up`].
+    /// Runs `read` under the catalog's lock. It must be short and must not block, and observers must not call this. Use
+    /// [`Self::view`] for long work. Recent changes through other nodes may be missing; see [`Self::catch_up`].
     pub fn read<T>(&self, read: impl FnOnce(&Catalog) -> T) -> T {
         self.replica.read(read)
     }
@@ -178,12 +177,12 @@ impl CatalogHandle {
         (view.applied_index(), state_hash(&view))
     }
 
-    /// How long commands took that [`Self::propose`] proposed and that were applied.
+    /// The commit latency of commands submitted through [`Self::propose`].
     pub fn commit_times(&self) -> &Histogram {
         &self.commit_times
     }
 
-    /// The bytes of a command for the log, as all members read it.
+    /// Encodes a command in the cluster's current format, which all members can read.
     pub(super) fn encode(&self, command: &Command) -> Bytes {
         wire::encode_command(command, self.proposer.format())
     }
@@ -191,7 +190,7 @@ impl CatalogHandle {
     /// Proposes a command and waits until it is on disk and applied here.
     ///
     /// # Errors
-    /// [`StoreError`]; the command is as good as never proposed, unless the error says that it may have applied.
+    /// [`StoreError`]. The command had no effect, unless [`StoreError::may_have_applied`] is true.
     pub async fn propose(&self, command: Command) -> Result<Outcome, StoreError> {
         self.propose_encoded(self.encode(&command)).await
     }
@@ -203,7 +202,7 @@ impl CatalogHandle {
         response.map_err(StoreError::of_rejection)
     }
 
-    /// Makes a change on behalf of a caller and returns its operation, which is done (U-P1).
+    /// Makes a change on behalf of a caller, and returns the completed operation (U-P1).
     ///
     /// # Errors
     /// [`StoreError`].
@@ -215,14 +214,14 @@ impl CatalogHandle {
         match &mut change {
             Change::SetRules(_) => self.until_format("topic rules", RULES_FORMAT).await?,
             Change::UpdateBroker(input) if input.retained.is_some() => self.until_retained().await?,
-            // The caller did not ask for it: during an upgrade the broker is created as the previous release would
-            // create it.
+            // These settings are defaults, not the caller's choice. During an upgrade, use the previous release's
+            // defaults instead of failing.
             Change::CreateBroker(input) => {
                 input.retained &= self.until_retained().await.is_ok();
                 input.session_expiry_s = self.new_session_expiry_s();
             }
             Change::CreateRegistry(input) => {
-                // A new cluster goes from the first format to its newest in one step, and any other need not wait.
+                // Wait until a new cluster leaves format 1, which takes it straight to the newest format.
                 let _is_older = self.until_retained().await;
                 input.session_expiry_s = self.new_session_expiry_s();
             }
@@ -230,8 +229,7 @@ impl CatalogHandle {
         }
         let is_update =
             matches!(change, Change::UpdateRegistry(_) | Change::UpdateDevice(_) | Change::UpdateBroker(_));
-        // Updates run one at a time until the log supports single entries: each writes whole fields, based on the
-        // previous result.
+        // Before format 2, an update reads and rewrites whole fields, so updates must run one at a time.
         let writes_whole = is_update && self.proposer.format() < ENTRIES_FORMAT;
         let _alone = if writes_whole { Some(self.updates.lock().await) } else { None };
         let change = match writes_whole {
@@ -251,7 +249,7 @@ impl CatalogHandle {
         }
     }
 
-    /// Makes a token, or lets a service account in by its key.
+    /// Creates an API token, or registers the key of a service account.
     ///
     /// # Errors
     /// [`StoreError`].
@@ -275,8 +273,8 @@ impl CatalogHandle {
         token_of(self.propose_for_people(&Command::RevokeToken { id }).await?)
     }
 
-    /// Makes the first administrator's token unless there is one already; returns the token that exists. For a secret
-    /// that was generated on the first start.
+    /// Creates the first admin token, from the secret generated at first start. If an admin token already exists,
+    /// returns that one instead.
     ///
     /// # Errors
     /// [`StoreError`].
@@ -284,7 +282,7 @@ impl CatalogHandle {
         self.put_token(operator_token(hash, TokenCondition::NoAdministrator)).await
     }
 
-    /// Makes an administrator's token for a secret that the operator gives on every start, unless it is known.
+    /// Creates an admin token for the secret that the operator supplies at every start, unless that token exists.
     ///
     /// # Errors
     /// [`StoreError`].
@@ -295,13 +293,12 @@ impl CatalogHandle {
         self.put_token(operator_token(hash, TokenCondition::NewSecret)).await
     }
 
-    /// Repeats a change that the node must make after its start, such as [`Self::ensure_administrator`], until the
-    /// cluster has stored it. Waits while the node does not serve, for example because it has not joined yet or there
-    /// is no leader; then the state that `attempt` reads is that of the cluster. `what` names the change in the log. On
-    /// a node that ends before it ever served this never resolves, so its owner drops it then.
+    /// Retries a startup change, such as [`Self::ensure_administrator`], until it is committed. Each attempt waits
+    /// until the node is serving, so that `attempt` reads current cluster state. `what` names the change in log
+    /// messages. If the node shuts down before it ever serves, the future never resolves, and the caller must drop it.
     ///
     /// # Errors
-    /// [`StoreError`] that is permanent: the change is against the rules, or the node is shutting down.
+    /// Only permanent errors: the change is invalid, or the node is shutting down.
     pub async fn until_stored<T, Attempt>(
         &self,
         what: &str,
@@ -313,7 +310,7 @@ impl CatalogHandle {
         duty::until_stored(self.lease.clone(), what, attempt).await
     }
 
-    /// Puts the configured limits in force unless they are already.
+    /// Writes the configured limits to the catalog if they differ from the stored ones.
     ///
     /// # Errors
     /// [`StoreError`].
@@ -342,9 +339,9 @@ impl CatalogHandle {
         if writable == limits { Ok(()) } else { Err(StoreError::OldFormat { what, needed, written }) }
     }
 
-    /// Proposes a message that is to be stored for its topic without waiting. `on_done` is called exactly once: on the
-    /// thread that applies commands, after the message is on disk and observers were notified, or at once on the
-    /// caller's thread if it cannot be proposed. It must be short and must not block.
+    /// Proposes a stored message, without waiting. `on_done` is called exactly once: on the apply thread, after the
+    /// message is durable and observers are notified, or immediately on the caller's thread if the message cannot be
+    /// proposed. `on_done` must be short and must not block.
     pub fn set_permanent_async(
         &self,
         message: SetPermanent,
@@ -374,8 +371,8 @@ impl CatalogHandle {
         });
     }
 
-    /// Returns a command that fits into one entry of the log: this one, or its last part. The others are proposed now,
-    /// so that nothing that the caller proposes later comes before them.
+    /// Returns a small command unchanged. Splits a large one, proposes all parts but the last, and returns the last.
+    /// The parts are proposed immediately, so that the caller's later commands cannot overtake them.
     fn submit_all_but_last_part(&self, mut bytes: Bytes) -> Bytes {
         if bytes.len() <= WHOLE_COMMAND_BYTES_MAX {
             return bytes;
@@ -389,14 +386,14 @@ impl CatalogHandle {
             if is_last {
                 return part;
             }
-            // The answer to the last part says if one is missing.
+            // If a part is lost, applying the last part reports the error.
             self.proposer.try_submit(part, drop);
             number += 1;
         }
     }
 
-    /// Notes when devices were last seen, without waiting. Later updates repeat what matters, so what cannot be stored
-    /// now is dropped.
+    /// Records when devices were last seen, without waiting. Failures are ignored, because later updates supersede this
+    /// one.
     pub fn last_seen(&self, batch: Vec<LastSeen>) {
         let mut rest = batch;
         while !rest.is_empty() {
@@ -411,7 +408,7 @@ impl CatalogHandle {
         }
     }
 
-    /// Proposes a change that a caller waits for. While a leader is being replaced it waits for the next one.
+    /// Proposes a change that a caller waits for. Retries while a leader election is in progress.
     pub(super) async fn propose_for_people(&self, command: &Command) -> Result<Outcome, StoreError> {
         self.until_writable(command).await?;
         self.check_memory(command)?;
@@ -434,8 +431,8 @@ impl CatalogHandle {
         }
     }
 
-    /// A node that does not serve accepts no user changes, even if it can still reach a leader: its answer could be
-    /// overtaken by what the others do without it. Usually it serves again shortly.
+    /// Waits for a valid lease, which usually returns quickly. A fenced node accepts no user changes even if it can
+    /// reach a leader: the other nodes proceed without it, so its response could already be outdated.
     async fn until_serves(&self, at_most: Duration) -> Result<(), StoreError> {
         let since_ns = match &*self.lease.state().borrow() {
             LeaseState::Fenced { since_ns, .. } => *since_ns,
@@ -443,7 +440,7 @@ impl CatalogHandle {
         };
         let is_cut_off = Duration::from_nanos(now_ns().saturating_sub(since_ns)) > CUT_OFF_AFTER;
         let at_most = if is_cut_off || self.lease.is_over() { Duration::ZERO } else { at_most };
-        // Polls the lease first, so one that is valid is found whatever the time.
+        // `timeout` polls the future first, so a valid lease succeeds even with a zero timeout.
         let waited = tokio::time::timeout(at_most, self.lease.until_valid()).await;
         waited.map_err(|_elapsed| {
             let reason = "this node has lost its cluster".to_owned();
@@ -451,20 +448,20 @@ impl CatalogHandle {
         })
     }
 
-    /// Whether the log takes what clients of MQTT 5 ask for. Other clients need nothing newer than the first format.
+    /// Whether the cluster's format supports MQTT 5 clients. Clients of older MQTT versions need only format 1.
     pub fn writes_mqtt_5(&self) -> bool {
         self.proposer.format() >= wire::MQTT_5_FORMAT
     }
 
-    /// Waits until it does.
+    /// Waits briefly until the cluster's format supports MQTT 5 clients.
     ///
     /// # Errors
-    /// [`StoreError::OldFormat`] while nodes of the cluster run a release that cannot read it.
+    /// [`StoreError::OldFormat`] while any node runs a release without that format.
     pub async fn until_mqtt_5(&self) -> Result<(), StoreError> {
         self.until_format("clients of MQTT 5", wire::MQTT_5_FORMAT).await
     }
 
-    /// Waits briefly until the log can have sessions that API tokens open.
+    /// Waits briefly until the cluster's format supports sessions opened with API tokens (live views).
     ///
     /// # Errors
     /// [`StoreError::OldFormat`].
@@ -476,8 +473,8 @@ impl CatalogHandle {
         self.until_format("retained messages", RETAINED_FORMAT).await
     }
 
-    /// Refuses what the cluster cannot write yet. A new cluster writes the oldest format briefly, until its leader has
-    /// checked the members; this waits for that.
+    /// Waits briefly until the cluster writes format `needed`; `what` names the feature in the error. The wait is for
+    /// new clusters, which write the oldest format until their leader has checked the members.
     ///
     /// # Errors
     /// [`StoreError::OldFormat`].
@@ -520,8 +517,8 @@ fn operator_token(hash: TokenHash, condition: TokenCondition) -> NewToken {
     NewToken { token, condition }
 }
 
-/// The catalog answers every kind of command with its kind of outcome, so this cannot happen; it is an error rather
-/// than a panic because the change was made.
+/// The error for an outcome that does not match its command, which should be impossible. This does not panic, because
+/// the change has already been applied.
 pub(super) fn unexpected(outcome: &Outcome) -> StoreError {
     StoreError::Unavailable { reason: format!("unexpected outcome {outcome:?}"), may_have_applied: true }
 }

@@ -1,10 +1,10 @@
-//! Stored certificate texts that hold more than certificates: releases that write format 1 kept them whole, with a
-//! private key if there was one in the file. The extra content is removed once, as soon as the cluster writes format 2:
-//! from then on every node accepts only certificates.
+//! A one-time migration that removes everything but certificates from stored PEM texts. Releases with format 1 stored
+//! uploaded files whole, including any private key. The migration runs once the cluster writes format 2, because from
+//! then on every node accepts only certificates.
 //!
-//! The leader scans the texts outside of the log, and the commands carry the new ones. When all is clean the state
-//! records that, and no node scans again; an older backup lacks that record, so what is restored from it is cleaned,
-//! too.
+//! The leader scans the texts, and proposes commands that carry the cleaned versions. The catalog then records that the
+//! migration is complete, so no node scans again. An older backup lacks that record, so a cluster restored from it is
+//! cleaned too.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -29,16 +29,16 @@ use crate::verify::certificate::sha256;
 
 const LOG_TARGET: &str = "rookery::store::certificates";
 
-/// The format that has the command.
+/// The first format with [`Command::CleanCertificates`].
 const FORMAT: u32 = 2;
 
-/// How often a node checks whether it is its turn. Nothing waits for it.
+/// How often a node checks whether it is the leader and can start. The migration is not urgent.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Maximum bytes of text in one command: half of what a command may have. The longest text has a quarter of that.
+/// Maximum bytes of text in one command: half the command size limit, and four times the longest text.
 const TEXT_BYTES_MAX: usize = 256 * 1024;
 
-/// Starts the cleaning of the texts unless they are known to be clean.
+/// Starts the migration, unless it is already complete.
 pub(super) fn start_cleaning(
     catalog: &CatalogHandle,
     status: watch::Receiver<NodeStatus>,
@@ -69,7 +69,7 @@ pub(super) fn start_cleaning(
 async fn clean(catalog: &CatalogHandle) -> Result<(), StoreError> {
     let view = catalog.view();
     let (sender, mut commands) = mpsc::channel(1);
-    // Reading all texts of a large fleet takes seconds. It ends early when the receiver of the commands is gone.
+    // Scanning a large fleet takes seconds. The scan stops early if the receiver is dropped.
     tokio::task::spawn_blocking(move || find(&view, |command| sender.blocking_send(command).is_ok()));
     let mut cleaned = 0;
     while let Some(command) = commands.recv().await {
@@ -87,7 +87,7 @@ async fn clean(catalog: &CatalogHandle) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Hands over the commands that clean this state, as long as they are taken.
+/// Scans the catalog and passes the cleanup commands to the callback, until the callback returns `false`.
 fn find(catalog: &Catalog, mut hand_over: impl FnMut(CleanCertificates) -> bool) {
     let (mut texts, mut bytes) = (Vec::new(), 0);
     for record in catalog.records() {
@@ -117,8 +117,8 @@ fn find(catalog: &Catalog, mut hand_over: impl FnMut(CleanCertificates) -> bool)
     hand_over(CleanCertificates { texts, is_last: true });
 }
 
-/// The text with only its certificates; `None` if it has nothing else. The first certificate stays the one that the
-/// entity logs in with.
+/// Returns the text with only its certificates, or `None` if it is already clean. The certificate that the entity
+/// authenticates with stays first.
 fn cleaned(certificate: &Certificate) -> Option<Arc<str>> {
     let text = &*certificate.certificate_data;
     match pem::certificates(text) {
@@ -126,7 +126,7 @@ fn cleaned(certificate: &Certificate) -> Option<Arc<str>> {
             Cow::Borrowed(_) => None,
             Cow::Owned(text) => Some(text.into()),
         },
-        // The TLS library, by which older releases read the text, accepts a few unusual forms.
+        // Older releases parsed the text with rustls, which accepts a few unusual forms.
         _ => {
             let mut ders = CertificateDer::pem_slice_iter(text.as_bytes()).flatten();
             let own = ders.find(|der| sha256(der) == certificate.digest);

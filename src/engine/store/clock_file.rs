@@ -30,7 +30,7 @@ impl SavedClock {
     /// Replaces the file.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// If the file cannot be written.
     pub fn write(self, data_dir: &Path) -> io::Result<()> {
         // In place and with a fixed length, so that it also works on a full disk.
         let mut file = fs::File::options()

@@ -1,4 +1,4 @@
-//! The cluster that the store belongs to: its members, their health, and changes of both.
+//! Cluster operations of the store: membership, node health and disaster recovery.
 
 use std::fmt::Display;
 use std::fs;
@@ -45,7 +45,7 @@ impl Store {
         self.node.derived_key(purpose)
     }
 
-    /// Asks a node, this one included, a question that its [`rookery_cluster::PeerService`] answers.
+    /// Sends a request to the [`rookery_cluster::PeerService`] of a node, which may be this node.
     ///
     /// # Errors
     /// [`AskError`].
@@ -53,19 +53,20 @@ impl Store {
         self.node.ask(node_id, question).await
     }
 
-    /// Removes a node for good, after its replicas have moved, as far as they can in time.
+    /// Permanently removes a node, after waiting a limited time for its replicas to move.
     ///
     /// # Errors
-    /// [`MembershipError`], which names the rule.
+    /// If the change is not allowed, or cannot be committed.
     pub async fn remove_node(&self, node_id: u64) -> Result<ChangeReport, MembershipError> {
         self.make_dispensable(node_id).await?;
         self.node.remove(node_id).await
     }
 
-    /// Gives up the replicas of the nodes that are down, where partitions have no majority without them.
+    /// Recovers partitions that have lost their majority, by abandoning the replicas on nodes that are down. With
+    /// `is_dry`, only reports the plan.
     ///
     /// # Errors
-    /// [`MembershipError::Unavailable`] if that cannot be found out or stored.
+    /// [`MembershipError::Unavailable`] if the plan cannot be computed or committed.
     pub async fn recover_partitions(&self, is_dry: bool) -> Result<Vec<PartitionRecovery>, MembershipError> {
         let unavailable = |reason: &dyn Display| MembershipError::Unavailable { reason: reason.to_string() };
         self.catalog().catch_up(None).await.map_err(|error| unavailable(&error))?;
@@ -93,7 +94,7 @@ impl Store {
     /// Makes a learner a voter.
     ///
     /// # Errors
-    /// [`MembershipError`], which names the rule.
+    /// If the change is not allowed, or cannot be committed.
     pub async fn promote_node(&self, node_id: u64) -> Result<ChangeReport, MembershipError> {
         self.node.promote(node_id).await
     }
@@ -101,25 +102,25 @@ impl Store {
     /// Makes a voter the leader.
     ///
     /// # Errors
-    /// [`MembershipError`], which names the rule.
+    /// If the transfer is not allowed, or fails.
     pub async fn transfer_leader(&self, node_id: u64) -> Result<ChangeReport, MembershipError> {
         self.node.transfer_leader(node_id).await
     }
 
-    /// Changes how long a node may serve without hearing from a quorum.
+    /// Sets the lease duration: how long a node may serve without contact with a quorum.
     ///
     /// # Errors
-    /// [`MembershipError`], which names the rule.
+    /// If the change is not allowed, or cannot be committed.
     pub async fn set_lease(&self, lease_ms: u32) -> Result<ChangeReport, MembershipError> {
         self.node.set_lease(lease_ms).await
     }
 }
 
-/// Makes a new cluster of one node out of the directory of a store that is not open: a node's data directory, or the
-/// storage in it. All files keep the owner of the directory.
+/// Turns a stopped node into a new single-node cluster. `directory` is the node's data directory, or the storage
+/// directory inside it. All files keep the directory's owner.
 ///
 /// # Errors
-/// [`StartError`]; the work can be repeated.
+/// [`ClusterStartError`]. The call can safely be repeated.
 pub fn recover(directory: &Path) -> Result<Recovered, ClusterStartError> {
     let using = |source| ClusterStartError::Io { action: "use", path: directory.to_owned(), source };
     let directory = fs::canonicalize(directory).map_err(using)?;
@@ -130,7 +131,7 @@ pub fn recover(directory: &Path) -> Result<Recovered, ClusterStartError> {
     };
     let storage = storage.as_ref().unwrap_or(&directory);
     let owner = FileOwner::of_node(data_dir, storage).map_err(using)?;
-    // Remove the mark before any change: a start after an interruption would empty the storage.
+    // Remove any `departed` marker first. Otherwise a start after an interruption would wipe the storage.
     let mark = departure::lift(data_dir).map_err(using)?;
     let recovered = rookery_cluster::recovery::recover::unsafe_new_cluster(storage, owner);
     if recovered.is_err() && !rookery_cluster::recovery::recover::is_unfinished(storage) {

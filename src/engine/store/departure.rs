@@ -1,8 +1,7 @@
-//! The mark of a node that has left its cluster for good, in its data directory.
+//! The `departed` marker file, which records that a node has permanently left its cluster.
 //!
-//! A removed node is never accepted again under its identifier, so what it stored is of no use to it. The mark says
-//! that the directory may be emptied: started again, the node joins as a new one. Without the mark it would wait for
-//! ever.
+//! A removed node's ID is never accepted again, so its data is useless. The marker makes the next start wipe the
+//! storage and join as a new node. Without the marker, the node would wait forever.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -19,10 +18,10 @@ fn path(data_dir: &Path) -> PathBuf {
     data_dir.join(FILE)
 }
 
-/// Marks the directory of a node that was removed from its cluster; `node` is its name, for people.
+/// Creates the marker. The node's name is only used in the file's explanatory text.
 ///
 /// # Errors
-/// Those of the file system.
+/// If the marker cannot be written.
 pub fn mark(data_dir: &Path, node: &str) -> io::Result<()> {
     let text =
         format!("node {node} left its cluster; its next start empties {STORAGE_DIRECTORY}/ and joins anew\n");
@@ -32,7 +31,7 @@ pub fn mark(data_dir: &Path, node: &str) -> io::Result<()> {
 fn write(data_dir: &Path, text: &[u8]) -> io::Result<()> {
     let file = path(data_dir);
     remove(&file)?;
-    // Root must not write where a link of the service's user leads.
+    // `create_new` keeps root from following a symlink that the service's user has planted.
     let mut new = fs::File::create_new(&file)?;
     new.write_all(text)?;
     new.sync_all()?;
@@ -47,14 +46,14 @@ fn remove(file: &Path) -> io::Result<()> {
     }
 }
 
-/// A mark that was removed.
+/// A removed marker, which can be put back.
 #[must_use]
 pub(super) struct Lifted {
     data_dir: PathBuf,
     text: Option<Vec<u8>>,
 }
 
-/// Removes the mark, if there is one: the directory is about to get a state that is not a departed node's.
+/// Removes the marker, if there is one, before a restore or recovery replaces the node's state.
 pub(super) fn lift(data_dir: &Path) -> io::Result<Lifted> {
     let file = path(data_dir);
     let text = match fs::read(&file) {
@@ -69,22 +68,22 @@ pub(super) fn lift(data_dir: &Path) -> io::Result<Lifted> {
 }
 
 impl Lifted {
-    /// Marks the directory again: its state is the old one.
+    /// Restores the marker after a failure that left the old state in place.
     pub(super) fn put_back(self) -> io::Result<()> {
         self.text.map_or(Ok(()), |text| write(&self.data_dir, &text))
     }
 }
 
-/// Empties a directory that has the mark, and removes the mark last. Returns whether there was one.
+/// If the marker exists, wipes the storage and then removes the marker. Returns whether it existed.
 ///
 /// # Errors
-/// Those of the file system; the next start continues the work.
+/// If a file cannot be removed. The next start tries again.
 pub fn clean(data_dir: &Path) -> io::Result<bool> {
     let file = path(data_dir);
     if !file.try_exists()? {
         return Ok(false);
     }
-    // The directory itself stays: it may be a disk of its own, or a link to one.
+    // Keep the directory itself, which may be a mount point or a symlink.
     let storage = data_dir.join(STORAGE_DIRECTORY);
     if storage.try_exists()? {
         for entry in fs::read_dir(&storage)? {

@@ -1,4 +1,4 @@
-//! Commands, twins, onboarding and the use of tokens through the handle.
+//! [`CatalogHandle`] methods for device commands, live views of devices, and the last-use time of tokens.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use crate::domain::device_command::{CommandId, MailboxCommand};
 use crate::domain::id::DeviceId;
 use crate::domain::token::ApiToken;
 
-/// A token's last use is written at most this often, in seconds, so that reading costs next to no entries of the log.
+/// Minimum seconds between updates of a token's last-use time, so that API reads rarely add log entries.
 const TOKEN_USE_S: u64 = 600;
 
 impl CatalogHandle {
-    /// Sends or cancels a command for a caller, and returns it as it is then.
+    /// Sends or cancels a device command, and returns its new state.
     ///
     /// # Errors
     /// [`StoreError`].
@@ -28,8 +28,8 @@ impl CatalogHandle {
         }
     }
 
-    /// Proposes a change of a command without waiting. `on_done` is called as that of [`Self::set_permanent_async`].
-    /// Reports go on while the disk is nearly full, so that commands come to their end.
+    /// Proposes a change to a device command, without waiting. See [`Self::set_permanent_async`] for `on_done`. Status
+    /// reports may use the disk reserve, so that commands can finish on a nearly full disk.
     pub fn change_mailbox_async(
         &self,
         change: MailboxChange,
@@ -41,7 +41,7 @@ impl CatalogHandle {
         }
     }
 
-    /// A command when it is done, or as it is after `at_most`.
+    /// Waits up to `at_most` for a device command to finish, and returns its latest state.
     ///
     /// # Errors
     /// [`StoreError::Rejected`] if there is no such command.
@@ -55,7 +55,8 @@ impl CatalogHandle {
         if at_most.is_zero() {
             return Ok(find()?);
         }
-        // Entered before the look, so that no end is missed. It brings the command, which may be forgotten at once.
+        // Register before the lookup, so that completion is not missed. The notification carries the command, because
+        // the catalog may delete a finished command immediately.
         let ended = self.waits().commands.wait(id);
         let known = find()?;
         if known.is_done() {
@@ -67,7 +68,7 @@ impl CatalogHandle {
         }
     }
 
-    /// Notes that a call was made with a token, unless that was noted lately. What cannot be stored now is dropped.
+    /// Updates a token's last-use time, unless it is recent. Failures are ignored.
     pub fn note_token_use(&self, token: &ApiToken) {
         let at = clock::now();
         if self.writes_sessions()
@@ -77,7 +78,7 @@ impl CatalogHandle {
         }
     }
 
-    /// Waits briefly until the log can have live views that read as a device.
+    /// Waits briefly until the cluster's format supports live views of the messages that a device receives.
     ///
     /// # Errors
     /// [`StoreError::OldFormat`].

@@ -1,4 +1,4 @@
-//! Changes that a node must make after its start, as soon as it can: its limits, its operator's token.
+//! Retries the catalog changes that a node makes at startup, such as storing its limits and the admin token.
 
 use std::future::Future;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const LOG_TARGET: &str = "rookery::store::duty";
 /// The pauses between attempts.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(15));
 
-/// A task that ends with its owner.
+/// A task that is aborted when this handle is dropped.
 pub(super) struct Background(pub(super) JoinHandle<()>);
 
 impl Drop for Background {
@@ -23,11 +23,11 @@ impl Drop for Background {
     }
 }
 
-/// Repeats `attempt` until it succeeds: while the node does not serve it waits, after a transient error it tries again.
-/// `what` names the change in the log.
+/// Runs `attempt` whenever the node is serving, and retries after transient errors. `what` names the change in log
+/// messages.
 ///
 /// # Errors
-/// [`StoreError`] that is permanent: the change is against the rules, or the node is shutting down.
+/// Only permanent errors: the change is invalid, or the node is shutting down.
 pub(super) async fn until_stored<T, Attempt>(
     lease: Lease,
     what: &str,
@@ -40,7 +40,7 @@ where
     let mut backoff = RETRY;
     let mut is_repeated = false;
     loop {
-        // Then the state is not older than the node's registration, so that a comparison with it means something.
+        // A serving node has caught up to its own registration, so `attempt` does not compare against stale state.
         let is_gone = state.wait_for(|state| matches!(state, LeaseState::Serving { .. })).await.is_err();
         if is_gone {
             return Err(StoreError::Closing);

@@ -7,21 +7,21 @@ use crate::domain::catalog::Rejection;
 /// Why a change was not made, or not confirmed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// The catalog's rules forbid it. Nothing changed.
+    /// The change violates the catalog's rules. Nothing changed.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// Too many changes wait for the disk. Nothing changed; trying again later helps.
+    /// Too many changes are waiting for the disk. Nothing changed; retry later.
     #[error("too many changes wait to be stored: {queued_commands} commands of {queued_bytes} bytes")]
     Overloaded {
-        /// Commands that wait.
+        /// The number of queued commands.
         queued_commands: usize,
-        /// Their bytes.
+        /// The total size of the queued commands.
         queued_bytes: usize,
     },
     /// The change is too large to be stored as one. Nothing changed.
     #[error("the change has {bytes} bytes (at most {bytes_max} can be stored at once)")]
     TooLarge {
-        /// Its size.
+        /// The size of the change.
         bytes: usize,
         /// The limit.
         bytes_max: usize,
@@ -32,11 +32,11 @@ pub enum StoreError {
          cluster.hold_format if it is set"
     )]
     OldFormat {
-        /// What the change is about.
+        /// The feature that needs a newer format.
         what: &'static str,
-        /// The first format that has it.
+        /// The first format with that feature.
         needed: u32,
-        /// The one that the cluster writes.
+        /// The cluster's current format.
         written: u32,
     },
     /// The disk is full. Nothing changed; the node accepts changes again when space returns.
@@ -47,7 +47,7 @@ pub enum StoreError {
         /// Bytes that must stay free.
         reserve_bytes: u64,
     },
-    /// No node leads the cluster, or this node cannot reach the one that does. Trying again later helps.
+    /// The cluster has no leader, or this node cannot reach it. Retry later.
     #[error("no leader can be reached")]
     NoLeader {
         /// Whether the change may still take effect.
@@ -56,12 +56,12 @@ pub enum StoreError {
     /// The node cannot store now.
     #[error("cannot store now: {reason}")]
     Unavailable {
-        /// Why, for people.
+        /// A human-readable reason.
         reason: String,
         /// Whether the change may still take effect.
         may_have_applied: bool,
     },
-    /// What is known here may be older than what other nodes have acknowledged. Trying again later helps.
+    /// The local catalog may lack changes that other nodes have acknowledged. Retry later.
     #[error("this node does not know the newest state: {0}")]
     NotCurrent(#[from] ReadError),
     /// The node is shutting down. Nothing changed.
@@ -70,7 +70,7 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// As `from`, but a rejection that does not last is not reported as one.
+    /// Like `from`, but maps transient rejections to [`Self::Unavailable`].
     pub(super) fn of_rejection(rejection: Rejection) -> Self {
         match rejection {
             Rejection::PartMissing | Rejection::SpoolFull => {
@@ -114,7 +114,7 @@ impl From<ProposeError> for StoreError {
 /// Why the store could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The data directory or what is in it.
+    /// The data directory or its files cannot be used.
     #[error(transparent)]
     Start(#[from] ClusterStartError),
 }

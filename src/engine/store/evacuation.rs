@@ -1,4 +1,4 @@
-//! Replicas leave a node: at an operator's word, and before it is removed.
+//! Moves partition replicas off a node, on an operator's request or before the node is removed.
 
 use std::time::Duration;
 
@@ -12,25 +12,25 @@ use crate::domain::catalog::{Catalog, Command};
 use crate::domain::placement::{Placement, node_of};
 use crate::domain::timestamp::Timestamp;
 
-/// How long a removal waits for replicas to move: its caller must get the reason within the 30 s of an API call.
+/// How long a removal waits for replicas to move. Below the 30 s API timeout, so that the caller gets a proper error.
 const EVACUATION_MAX: Duration = Duration::from_secs(25);
 
-/// How long the node stays without replicas if it is not removed after all, in seconds: the removal needs time, too.
+/// The duration of the evacuation before a removal, in seconds. It covers the removal, and expires if that fails.
 const EVACUATED_S: u64 = 90;
 
-/// For how long a node is to hold no replicas.
+/// How long a node must stay free of replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Evacuation {
-    /// Not any more.
+    /// Ends the evacuation.
     Cancelled,
-    /// At least for so many seconds.
+    /// For at least this many seconds.
     For(u64),
     /// Until it is cancelled.
     Lasting,
 }
 
-/// The partitions that have no majority without this node, which has a replica of each. Other nodes that are being
-/// evacuated do not count: they may be removed at the same moment.
+/// Counts the partitions with a replica on `node` that would lose their majority without it. Other nodes under
+/// evacuation count as gone, because they may be removed at the same time.
 fn endangered(catalog: &Catalog, node: u32) -> usize {
     let is_left = |other| {
         other != node && catalog.epoch_of_node(other).is_some() && catalog.evacuated_until(other).is_none()
@@ -49,7 +49,7 @@ impl Store {
     /// Begins or ends the evacuation of a member. While the cluster writes an older format there is nothing to move.
     ///
     /// # Errors
-    /// [`MembershipError`] if no other node could take the replicas, or the catalog does not take it.
+    /// [`MembershipError`] if no other node can take the replicas, or the change cannot be committed.
     pub async fn evacuate(&self, node_id: u64, evacuation: Evacuation) -> Result<(), MembershipError> {
         let (catalog, node) = (self.catalog(), node_id as u32);
         if !catalog.writes_sessions() {
@@ -72,7 +72,7 @@ impl Store {
         Ok(())
     }
 
-    /// Whether a node serves that stores or votes, and is not evacuated itself.
+    /// Whether another serving node could take replicas: a storage node or voter that is not being evacuated.
     fn has_other_host(&self, node: u32) -> bool {
         let members = self.members().borrow().clone();
         let mut others = members.iter().filter(|it| it.node_id != u64::from(node) && it.epoch.is_some());
@@ -85,7 +85,7 @@ impl Store {
         })
     }
 
-    /// Moves the replicas of a node away while it has them, and refuses if partitions cannot do without it.
+    /// Moves replicas off a node before its removal. Fails if any partition would still lose its majority.
     pub(super) async fn make_dispensable(&self, node_id: u64) -> Result<(), MembershipError> {
         let (catalog, Ok(node)) = (self.catalog(), u32::try_from(node_id)) else { return Ok(()) };
         if !catalog.writes_sessions() {
@@ -96,8 +96,8 @@ impl Store {
         }
         let mut placement = catalog.waits().placement.subscribe();
         let count = || catalog.read(|catalog| endangered(catalog, node));
-        // The leader is not removed anyway. Any other node that serves is marked before it is counted on: of two that
-        // are removed at once, each would else rely on the other.
+        // The leader cannot be removed anyway. Any other serving node is marked as evacuated before the final majority
+        // check. Otherwise two concurrent removals could each rely on the other node.
         let leads = self.status().borrow().leader_id == Some(node_id);
         let has_replicas = |it: &Catalog| it.placements().iter().any(|it| it.replica_on(node).is_some());
         let is_busy = || !leads && catalog.read(|it| it.epoch_of_node(node).is_some() && has_replicas(it));
@@ -108,7 +108,7 @@ impl Store {
             self.evacuate(node_id, Evacuation::For(EVACUATED_S)).await?;
             let moved = async { while (is_busy() || count() > 0) && placement.changed().await.is_ok() {} };
             if timeout(EVACUATION_MAX, moved).await.is_err() && count() > 0 && !was_evacuated {
-                // If this fails, the evacuation ends by its time.
+                // If this fails, the evacuation expires on its own.
                 let _ = catalog.propose_essential(&Command::Evacuate { node, until: None }).await;
             }
         }

@@ -1,4 +1,4 @@
-//! Commands of the fleet file.
+//! Proposes the catalog commands that apply a fleet file.
 
 use std::time::Duration;
 
@@ -6,15 +6,15 @@ use super::catalog::CatalogHandle;
 use super::error::StoreError;
 use crate::domain::catalog::{Command, Outcome, PutEntity};
 
-/// The first format whose log has them.
+/// The first format with [`Command::Put`].
 const FLEET_FORMAT: u32 = 2;
 
-/// A new cluster, or one whose last member was just replaced, goes to its newest format within a second or two.
+/// How long to wait for that format. A new or just upgraded cluster switches to its newest format within two seconds.
 const FORMAT_WAIT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl CatalogHandle {
-    /// Waits briefly until the log can have [`Command::Put`].
+    /// Waits briefly until the cluster's format supports [`Command::Put`].
     ///
     /// # Errors
     /// The format that the cluster still writes.
@@ -28,7 +28,7 @@ impl CatalogHandle {
         tokio::time::timeout(FORMAT_WAIT, reached).await.map_err(|_elapsed| format())
     }
 
-    /// Makes a change that a caller waits for, unless it is a [`Command::Put`] that would change nothing.
+    /// Proposes a command and waits for its outcome. Skips a [`Command::Put`] that would change nothing.
     ///
     /// # Errors
     /// [`StoreError`].

@@ -1,4 +1,4 @@
-//! A node that is configured to join other nodes but is in a different cluster: its directory already belonged to one.
+//! Warns when a node's join addresses belong to a different cluster than its data directory does.
 
 use std::fs;
 use std::path::Path;
@@ -9,23 +9,23 @@ use tokio::sync::watch;
 
 use super::open::{STORAGE_DIRECTORY, Store};
 
-/// Digits of a cluster's identifier that distinguish it from others.
+/// The number of digits of a cluster ID to show.
 const ID_DIGITS: usize = 8;
 
 impl Store {
-    /// Which of the addresses to join belong to another cluster, now and whenever that changes.
+    /// Watches the join addresses that belong to another cluster.
     pub fn strangers(&self) -> watch::Receiver<Arc<ForeignClusters>> {
         self.node.foreign_clusters()
     }
 
-    /// What is wrong and how to fix it, if there are such addresses.
+    /// Describes the problem and its fix, if any join address belongs to another cluster.
     pub fn foreign_cluster_warning(&self, data_dir: &Path) -> Option<String> {
         let strangers = Arc::clone(&self.strangers().borrow());
         explain(data_dir, &self.status().borrow().cluster_id, &strangers)
     }
 }
 
-/// The same for a directory, whether or not its node is running. Asks the nodes at the addresses `join`.
+/// Like [`Store::foreign_cluster_warning`], for a directory whose node need not be running. Contacts the `join` nodes.
 ///
 /// # Errors
 /// When the directory cannot be read.

@@ -16,14 +16,14 @@ use crate::domain::queue::WEEK_S;
 use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rule::Rule;
 
-/// The largest payload of older formats. With its topic and properties it is one command of the log.
+/// The largest stored payload before format 3. With its topic and properties, it must fit into one unsplit command.
 const WHOLE_PAYLOAD_BYTES_MAX: usize = 480 * 1024;
 
 impl CatalogHandle {
-    /// Waits briefly until the log can have everything that is in a command.
+    /// Waits briefly until the cluster's format supports every feature that a command uses.
     ///
     /// # Errors
-    /// [`StoreError::OldFormat`], which names what it cannot have.
+    /// [`StoreError::OldFormat`], which names the unsupported feature.
     pub async fn until_writable(&self, command: &Command) -> Result<(), StoreError> {
         match self.unwritable(command) {
             Some((what, needed)) => self.until_format(what, needed).await,
@@ -38,7 +38,7 @@ impl CatalogHandle {
             .map_or(Ok(()), |(what, needed)| Err(StoreError::OldFormat { what, needed, written }))
     }
 
-    /// Whether the log takes persistent sessions and wills.
+    /// Whether the cluster's format supports persistent sessions and replicated last wills.
     pub fn writes_sessions(&self) -> bool {
         self.proposer().format() >= SESSIONS_FORMAT
     }
@@ -48,7 +48,7 @@ impl CatalogHandle {
         self.proposer().format() >= FORMAT_4
     }
 
-    /// The expiry of sessions in a new registry or broker. During an upgrade it is made as the older release would.
+    /// The session expiry of a new registry or broker. During an upgrade it is 0, as in the older release.
     pub(super) fn new_session_expiry_s(&self) -> u32 {
         if self.writes_sessions() { WEEK_S } else { 0 }
     }
@@ -84,7 +84,7 @@ fn of_fourth_format(command: &Command) -> Option<&'static str> {
     }
 }
 
-/// What a command has that only the third format does, as the subject of a sentence.
+/// The feature of a command that needs format 3, as the subject of a sentence.
 fn of_third_format(command: &Command, catalog: &Catalog) -> Option<&'static str> {
     match command {
         Command::Mutate(mutation) => match &mutation.change {
@@ -149,7 +149,7 @@ fn of_choice(refused_publish: Option<RefusedPublish>) -> Option<&'static str> {
         .then_some("registries and brokers with refused_publish: drop")
 }
 
-/// In older formats everything has the default settings, so a change to these is none.
+/// Older formats imply the default session settings, so a patch that keeps the defaults needs no newer format.
 fn of_sessions(patch: &SessionSettingsPatch) -> Option<&'static str> {
     let usual = SessionSettings::default();
     match usual.patched(patch) {
@@ -158,7 +158,7 @@ fn of_sessions(patch: &SessionSettingsPatch) -> Option<&'static str> {
     }
 }
 
-/// Older releases grant nothing by such a pattern, and refuse the next change of a list that has it.
+/// Older releases grant nothing for a pattern below `devices/{id}`, and reject later edits of rules that contain one.
 fn of_rules(rules: &[Rule]) -> Option<&'static str> {
     let mut patterns = rules.iter().flat_map(|rule| rule.publish.iter().chain(&rule.subscribe));
     let is_below = patterns.any(|pattern| pattern.split('/').take(2).eq(["devices", "{id}"]));
@@ -169,7 +169,7 @@ fn of_message(message: &SetPermanent, catalog: &Catalog) -> Option<&'static str>
     if message.payload.len() > WHOLE_PAYLOAD_BYTES_MAX {
         return Some("stored messages above 480 KiB");
     }
-    // Older releases would keep such a message from new subscribers.
+    // Older releases would not deliver a retained message below `devices/ID` to new subscribers.
     let SpaceId::Registry(registry) = &message.space else { return None };
     let below = message.topic.strip_prefix("devices/").filter(|_| !message.payload.is_empty())?;
     let device = below.split('/').next()?;

@@ -1,7 +1,8 @@
 //! Keeps a stopped partition from affecting clients that have no queue in that partition.
 //!
-//! New sessions avoid the partition. The catalog's leader discards the spool items that the partition does not need,
-//! and stored messages that the partition does need may fill only a share of the spool. All of this needs format 4.
+//! A partition is *stopped* while it has no leader. New sessions avoid it. Catalog messages wait in the *spool* until
+//! all partitions have consumed them, so the catalog's leader discards the spool items that a stopped partition does
+//! not need. Stored messages that it does need may fill only a share of the spool. All of this needs format 4.
 
 use std::sync::Arc;
 use std::time::Duration;

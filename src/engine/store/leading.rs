@@ -1,8 +1,8 @@
-//! What the catalog's leader does by itself: it lets time pass, and places the partitions by what each node has
-//! told it.
+//! Background work of the catalog's leader: proposing ticks, which fire the catalog's timers, and placing partitions
+//! according to the storage settings that each node reports.
 //!
-//! Every node works out whether there is something to do, and only then asks whether it leads. So a node without
-//! persistent sessions, outputs, wills and commands is never woken, and a new leader needs no signal.
+//! Every node computes whether work is due, and only then checks whether it is the leader. A node without persistent
+//! sessions, outputs, last wills or device commands is therefore never woken, and a new leader needs no notification.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,19 +24,19 @@ use crate::domain::placement::StorageSettings;
 
 const LOG_TARGET: &str = "rookery::store::leading";
 
-/// How soon a node looks again if there is work that it has not done: it may lead by then.
+/// The polling interval while work is pending. This node may have become the leader by the next check.
 const AGAIN: Duration = Duration::from_millis(250);
 
-/// The least time between two commands: sessions that expire one after the other share entries of the log.
+/// The minimum interval between commands, so that sessions that expire close together share a log entry.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The pauses between a node's attempts to record its settings.
 const DESCRIBE_RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
-/// The longest sleep until something is due, because the cluster time may be corrected meanwhile.
+/// The maximum sleep before a deadline is recomputed, because the cluster time may be corrected meanwhile.
 const SLEEP_MAX: Duration = Duration::from_secs(2);
 
-/// The duties of one node.
+/// The state of the background task, which runs on every node.
 pub(super) struct LeaderDuties {
     pub(super) catalog: CatalogHandle,
     pub(super) queues: Queues,
@@ -131,7 +131,7 @@ impl LeaderDuties {
 }
 
 impl CatalogHandle {
-    /// Proposes what has to go on while the disk is nearly full, and waits until it is applied here.
+    /// Proposes a command that may use the disk reserve, and waits until it is applied on this node.
     pub(super) async fn propose_essential(&self, command: &Command) -> Result<(), StoreError> {
         let (done, result) = oneshot::channel();
         self.submit_essential(command, |result| drop(done.send(result.map(drop))));

@@ -1,4 +1,4 @@
-//! Puts the configured limits of the catalog in force when a node starts.
+//! Writes the configured limits to the catalog when a node starts.
 
 use std::time::Duration;
 
@@ -12,19 +12,19 @@ use crate::domain::quota::CatalogLimits;
 
 const LOG_TARGET: &str = "rookery::store::limits";
 
-/// How long the start of a node waits for a change that can probably be made at once.
+/// How long startup waits for the first attempt, if that can probably be made immediately.
 const AT_ONCE: Duration = Duration::from_secs(5);
 
-/// The task that puts the limits in force.
+/// The background task that writes the limits.
 pub(super) struct ConfiguredLimits {
-    /// Whether it has made its first attempt. A node whose attempt fails serves all the same, as on a full disk.
+    /// Whether the first attempt has finished. The node serves even if it failed, for example on a full disk.
     pub(super) is_tried: watch::Receiver<bool>,
     _task: Background,
 }
 
 impl ConfiguredLimits {
-    /// Starts the task, which makes its first attempt as soon as the node serves. Waits briefly for that if it
-    /// `is_soon`.
+    /// Starts the task, which makes its first attempt as soon as the node serves. With `is_soon`, waits briefly for
+    /// that attempt.
     pub(super) async fn put(
         catalog: &CatalogHandle,
         lease: Lease,
@@ -44,14 +44,14 @@ impl ConfiguredLimits {
             }
         }));
         if is_soon {
-            // The task goes on if it takes longer.
+            // After a timeout, the task continues in the background.
             let _ = tokio::time::timeout(AT_ONCE, is_tried.wait_for(|is_tried| *is_tried)).await;
         }
         Self { is_tried, _task: task }
     }
 }
 
-/// A new cluster writes the oldest format for a moment, which lacks some of the limits.
+/// Writes the limits, waiting for a newer format if needed. A new cluster briefly writes a format that lacks some.
 async fn ensure(catalog: &CatalogHandle, limits: &CatalogLimits) -> Result<(), StoreError> {
     match catalog.ensure_limits(limits.clone()).await {
         Err(StoreError::OldFormat { what, needed, .. }) => {

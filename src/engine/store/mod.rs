@@ -3,19 +3,21 @@
 //! [`open`] starts the replication node over a data directory. From then on the state is read through a
 //! [`CatalogHandle`], and changed by proposing commands through it; a change is visible when the call returns.
 //!
-//! Reading order: [`replica`] is the catalog as a replicated machine, [`catalog`] the handle to it, with [`sessions`],
-//! [`fleet`], [`devices`] and [`cluster`] as further parts, and [`error`]; [`formats`] says what needs a newer format.
-//! [`duty`] makes the changes due after a start, such as [`limits`] and [`certificates`]. [`backup`] reads backups.
-//! [`waits`] tells of what was applied, [`leading`] proposes ticks and what the [`planner`] finds, among it the
-//! [`recovery`] of lost partitions, whose [`losses`] are recorded; [`evacuation`] precedes a removal.
-//! [`departure`] and [`rejoin`] mark a data directory for its next start;
-//! [`foreign_cluster`] notices one of another cluster. [`clock_file`] remembers the cluster time.
-//! [`queues`] is the other replicated state: the messages of persistent sessions.
-//! The [`memory_guard`] keeps the catalog within the memory of the nodes.
-//! [`isolation`] limits the effects of a stopped partition, and [`verification`] compares replicas on request.
+//! Reading order:
+//! * The catalog: [`replica`] is the state machine, and [`catalog`] its handle. [`sessions`], [`fleet`], [`devices`]
+//!   and [`cluster`] add methods, and [`error`] has the errors. [`waits`] notifies callers of applied changes.
+//! * Checks before a proposal: [`formats`] rejects commands that older nodes cannot apply, and the [`memory_guard`]
+//!   rejects growth while memory is low.
+//! * Startup: [`duty`] retries startup changes such as [`limits`], and [`certificates`] is a one-time migration.
+//! * [`queues`] is the other replicated state: the messages of persistent sessions, shared subscriptions and outputs.
+//!   [`isolation`] limits the effects of a stopped partition, and [`verification`] compares replicas on request.
+//! * The leader's work: [`leading`] proposes timer ticks and the [`planner`]'s placement changes. These include the
+//!   [`recovery`] of lost partitions, whose [`losses`] are recorded. [`evacuation`] moves replicas off a node.
+//! * The data directory: [`backup`] creates and restores backups. [`departure`] and [`rejoin`] leave markers for the
+//!   next start, [`foreign_cluster`] detects a directory of another cluster, and [`clock_file`] saves the cluster time.
 //!
-//! Invariants: the storage's wire types stay in [`wire`]; nothing of Raft is visible above this module; it knows
-//! no actor and no socket. Lock order: the catalog's lock before any lock of an [`replica::ApplyObserver`].
+//! Invariants: storage wire types stay in [`wire`]. Raft is not visible above this module, and this module uses no
+//! actors or sockets. Lock order: the catalog's lock comes before any lock of a [`replica::ApplyObserver`].
 
 pub mod backup;
 pub mod catalog;
@@ -62,9 +64,9 @@ pub use rookery_cluster::{
 };
 pub use sessions::{ChangedSubscriptions, OpenedSession};
 
-/// What this source writes to the log, to snapshots and to other nodes, and reads. A release that adds a format raises
-/// the second number and writes the new one only where the cluster's format says so (`Proposer::format`); the release
-/// after it may raise the first one. See docs/operations/upgrade.md.
+/// The oldest and newest data format that this release supports in the log, in snapshots and between nodes. A release
+/// that adds a format raises the second number, but writes the new format only once the cluster has switched to it
+/// (`Proposer::format`). The following release may raise the first number. See docs/operations/upgrade.md.
 pub const FORMATS: Formats = Formats::new(1, 4);
 
 #[cfg(test)]

@@ -26,22 +26,22 @@ use crate::domain::placement::StorageSettings;
 use crate::domain::quota::CatalogLimits;
 use crate::observe::histogram::Histogram;
 
-/// The part of a node's data directory that is the store's own: log, snapshots, identity.
+/// The store's subdirectory of the data directory. It holds the log, the snapshots and the node's identity.
 pub const STORAGE_DIRECTORY: &str = "raft";
 
-/// What the store is opened with.
+/// The options for [`open`].
 pub struct StoreOptions {
     /// Options of the replication node: directory, queue limits, when to make snapshots.
     pub node: NodeOptions,
-    /// Limits of the catalog; put in force when they differ from the stored ones.
+    /// The configured catalog limits. They replace the stored ones if they differ.
     pub limits: CatalogLimits,
-    /// What this node does for the queues.
+    /// This node's settings for hosting queue replicas.
     pub storage: StorageSettings,
-    /// The rate at which replicas arrive at this node.
+    /// The rate limit for replicas that move to this node.
     pub move_bytes_per_second: u64,
     /// The pause between two comparisons of the replicas of a partition; `None` compares only on request.
     pub verify_interval: Option<Duration>,
-    /// How long the log waited for the disk.
+    /// The fsync latency of the catalog's log.
     pub sync_times: Arc<Histogram>,
     /// Whether the lease of a node with peers is held back until the caller has set the cluster time and calls
     /// [`Lease::release`].
@@ -86,13 +86,13 @@ pub struct Store {
     spool_sweeper: OnceLock<Background>,
 }
 
-/// Opens a data directory, or makes one, and reads everything that was ever acknowledged and is known to be committed.
-/// Commands that are read from the log are applied as always, so `observer` sees their events too; it holds them back
-/// in `effects` while they have to have effects on this node. `peers` serves the other nodes of the cluster.
+/// Opens or creates a data directory, and replays all entries that are known to be committed. `observer` also sees the
+/// events of replayed commands, and holds an entry in `effects` until its local side effects are complete. `peers`
+/// handles requests from other nodes.
 ///
-/// Needs no leader. The configured limits are put in force at once if that is possible, else when it is.
+/// Opening needs no leader. The configured limits are written immediately if possible, and otherwise later.
 ///
-/// Must run on the tokio runtime that the store shall live on.
+/// Call this on the tokio runtime that will run the store's tasks.
 ///
 /// # Errors
 /// [`OpenError`]; a damaged file is always an error.
@@ -144,15 +144,15 @@ impl Store {
         self.catalog.clone()
     }
 
-    /// The queues of persistent sessions. What is asked of them waits until [`Self::start_queues`].
+    /// The handle to the queues. Requests wait until [`Self::start_queues`] is called.
     pub fn queues(&self) -> Queues {
         self.queues.clone()
     }
 
-    /// Starts this node's part in the partitions. They cost nothing before the first persistent session or output.
+    /// Starts the partitions on this node. They cost nothing before the first persistent session or output.
     ///
     /// # Errors
-    /// When the system refuses a thread.
+    /// If a thread cannot be spawned.
     pub fn start_queues(
         &self,
         directory: Box<dyn QueueDirectory>,
@@ -174,7 +174,7 @@ impl Store {
         Ok(self.node.start_partitions(owner, options)?)
     }
 
-    /// Whether the configured limits are in force, or the attempt has failed. Shortly after the node begins to serve.
+    /// Becomes true after the first attempt to write the configured limits, shortly after the node starts serving.
     pub fn limits_tried(&self) -> watch::Receiver<bool> {
         self.limits.is_tried.clone()
     }
@@ -184,22 +184,22 @@ impl Store {
         self.node.proposer().format()
     }
 
-    /// Whether this node knows that it was removed from its cluster, which is for good.
+    /// Whether this node knows that it was permanently removed from its cluster.
     pub fn is_removed(&self) -> bool {
         self.node.is_removed()
     }
 
-    /// Whether this node may serve clients.
+    /// This node's lease, which permits it to serve clients.
     pub fn lease(&self) -> Lease {
         self.node.lease()
     }
 
-    /// Waits until an entry of the log is in effect on all nodes.
+    /// A handle for waiting until a log entry is in effect on all nodes.
     pub fn barrier(&self) -> Barrier {
         self.node.barrier()
     }
 
-    /// How long the log has waited for the disk, each time.
+    /// The fsync latency of the catalog's log.
     pub fn sync_times(&self) -> &Arc<Histogram> {
         &self.sync_times
     }
@@ -209,12 +209,12 @@ impl Store {
         self.node.links()
     }
 
-    /// Where the listener for other nodes listens; `None` if the node runs alone.
+    /// The address of the peer listener, or `None` on a standalone node.
     pub fn peer_address(&self) -> Option<SocketAddr> {
         self.node.peer_address()
     }
 
-    /// Which entries are in effect on this node.
+    /// Tracks which log entries are *in effect*: applied, with their local side effects complete.
     pub fn effects(&self) -> &Arc<Effects> {
         &self.effects
     }
@@ -227,12 +227,12 @@ impl Store {
     /// Makes a snapshot of everything applied so far and returns the last log index that it covers.
     ///
     /// # Errors
-    /// Those of the replication node; nothing is lost by them.
+    /// If the snapshot cannot be written. No data is lost.
     pub async fn snapshot_now(&self) -> Result<u64, NodeSnapshotError> {
         self.node.snapshot_now().await
     }
 
-    /// Refuses new changes, stores those that wait, and releases the data directory.
+    /// Rejects new changes, commits the pending ones, and releases the data directory.
     pub async fn shutdown(&self) {
         self.node.shutdown().await;
     }

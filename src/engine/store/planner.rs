@@ -1,4 +1,4 @@
-//! What the placement of partitions needs next, from the catalog, the members and the time.
+//! Decides the next change to the placement of partitions, based on the catalog, the members and the time.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,36 +12,36 @@ use crate::domain::catalog::{Catalog, Command};
 use crate::domain::placement::StorageSettings;
 use crate::domain::placement::plan::{HostPresence, PlanSize, ReplicaHost, plan};
 
-/// How long the first plan waits for the settings of a node that serves.
+/// How long the first placement waits for all serving nodes to report their storage settings.
 const SETTINGS_WAIT: Duration = Duration::from_secs(2);
 
-/// What to do now.
+/// The planner's decision.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum PlanStep {
     Propose(Box<Command>),
-    /// Nothing, but time or heartbeats may change that.
+    /// Nothing to do yet, but poll again: a timeout or a heartbeat may change that.
     LookAgain,
-    /// Nothing until the catalog or the members change.
+    /// Nothing to do until the catalog or the membership changes.
     Rest,
 }
 
-/// Every node keeps one, so a new leader knows for how long the others have been away.
+/// The planner's timers. Every node runs them, so that a new leader knows how long other nodes have been offline.
 #[derive(Default)]
 pub(super) struct Planner {
     away_since: BTreeMap<u32, Instant>,
     unplaced_since: Option<Instant>,
 }
 
-/// The members as placing sees them. A node that has yet to tell its settings counts as away.
+/// Describes the members as potential replica hosts. A node that has not reported its settings counts as offline.
 pub fn replica_hosts(catalog: &Catalog, members: &[ClusterMember]) -> Vec<ReplicaHost> {
     let member = |node: u32| members.iter().find(|member| member.node_id == u64::from(node));
-    // The list of members may lag behind the catalog, and a node that serves is one in any case.
+    // The member list may lag behind the catalog, so include every serving node.
     let unlisted = catalog.epochs().map(|(node, _)| node).filter(|node| member(*node).is_none());
     let nodes: Vec<u32> =
         members.iter().filter_map(|it| u32::try_from(it.node_id).ok()).chain(unlisted).collect();
     let stays = |node: u32| catalog.evacuated_until(node).is_none();
     let stores = |node: u32| catalog.storage_of(node).is_none_or(|settings| settings.stores);
-    // Queues have to be somewhere.
+    // If no storage node is left, the voters store the queues.
     let is_left_to_voters = !nodes.iter().any(|node| stays(*node) && stores(*node));
     let votes = |node| member(node).is_some_and(|member| member.role == MemberRole::Voter);
     let host = |node| {
@@ -72,7 +72,7 @@ impl Planner {
         if let Some(command) = outdated(catalog, &hosts) {
             return PlanStep::Propose(command.into());
         }
-        // Else the partitions would be founded on the quickest node, and move at once.
+        // Wait for all settings. Otherwise the partitions would be created on the fastest node, and move at once.
         let is_untold = catalog.epochs().any(|(node, _)| catalog.storage_of(node).is_none());
         if is_untold
             && catalog.placements().is_empty()
@@ -97,7 +97,7 @@ impl Planner {
         }
     }
 
-    /// Marks the hosts that have been away for too long. Returns whether others are about to be.
+    /// Marks the hosts that have been offline for too long. Returns whether any other host's timeout is still running.
     fn note_absences(&mut self, catalog: &Catalog, hosts: &mut [ReplicaHost], now: Instant) -> bool {
         let is_away = |node: u32| catalog.epoch_of_node(node).is_none();
         self.away_since.retain(|node, _| is_away(*node) && hosts.iter().any(|host| host.node == *node));
@@ -114,7 +114,7 @@ impl Planner {
     }
 }
 
-/// The command that ends an evacuation whose time is over, or forgets a node that has left.
+/// The command that ends an expired evacuation, or deletes the records of a node that has left.
 fn outdated(catalog: &Catalog, hosts: &[ReplicaHost]) -> Option<Command> {
     let has_left = |node: u32| hosts.iter().all(|host| host.node != node);
     let ended = catalog.evacuations().find(|(node, until)| *until <= clock::now() || has_left(*node));

@@ -11,22 +11,22 @@ use crate::domain::placement::{Placement, PlacementChange, PlacementKind, node_o
 
 const LOG_TARGET: &str = "rookery::store::recovery";
 
-/// What the recovery of one partition does.
+/// A summary of the recovery of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionRecovery {
-    /// Its number.
+    /// The partition number.
     pub partition: u16,
-    /// The node whose replica goes on.
+    /// The node with the surviving replica, or `None` if the partition restarts empty.
     pub survivor: Option<u32>,
-    /// The nodes whose replicas are given up.
+    /// The nodes whose replicas are abandoned.
     pub lost: Vec<u32>,
-    /// Its persistent sessions.
+    /// The number of persistent sessions in the partition.
     pub sessions: u64,
     /// Whether the survivor's files are damaged.
     pub is_damaged: bool,
 }
 
-/// Whether every node that serves has told which replicas it has.
+/// Whether every serving node has reported its replicas.
 fn is_searched(catalog: &Catalog, status: &PartitionStatus) -> bool {
     catalog.epochs().all(|(node, _)| status.searched.contains(&node.into()))
 }
@@ -69,8 +69,8 @@ fn change(
     Some(PlacementChange::recovery((partition, placement), node?.node, survivor, rand::random()))
 }
 
-/// The changes for the partitions whose majority has left the cluster, and whether some have to wait: for heartbeats,
-/// or for a member that is away and may have the longest replica.
+/// The recoveries of partitions whose majority has left the cluster. Also returns whether any recovery must wait,
+/// either for heartbeats or for an offline member that may have the longest replica.
 pub(super) fn of_lost(
     catalog: &Catalog,
     hosts: &[ReplicaHost],
@@ -103,7 +103,7 @@ pub(super) fn of_stuck(
     is_known.then(|| stuck.filter_map(|it| change(it, hosts, status)).collect())
 }
 
-/// What a change loses, if it is a recovery. `catalog` is the one before it.
+/// Summarizes a placement change if it is a recovery. `catalog` is the state before the change.
 pub(super) fn describe(catalog: &Catalog, change: &PlacementChange) -> Option<PartitionRecovery> {
     let kept = match change.kind {
         PlacementKind::Continue(replica) => Some(replica),
@@ -120,7 +120,7 @@ pub(super) fn describe(catalog: &Catalog, change: &PlacementChange) -> Option<Pa
     })
 }
 
-/// Says what a command has lost. `catalog` is the one before it.
+/// Logs the data loss that a command has caused. `catalog` is the state before the command.
 pub(super) fn log(catalog: &Catalog, command: &Command) {
     let Command::Place(changes) = command else { return };
     let recoveries = changes.iter().filter_map(|change| describe(catalog, change));

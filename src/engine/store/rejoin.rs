@@ -1,6 +1,6 @@
-//! The mark of a node that is to join its cluster again as a new node, because what it stored contradicts the cluster.
+//! The `rejoin` marker file, which makes a node whose data conflicts with its cluster join again as a new node.
 //!
-//! Its storage is kept aside, not removed: it holds changes that no other node has.
+//! The old storage is moved aside rather than deleted, because it holds changes that no other node has.
 
 use std::fs;
 use std::io;
@@ -14,7 +14,7 @@ const FILE: &str = "rejoin";
 /// Marks the directory of a node, which may be running.
 ///
 /// # Errors
-/// Those of the file system; `NotFound` if this is not the data directory of a node.
+/// If the marker cannot be written. `NotFound` if this is not the data directory of a node.
 pub fn mark(data_dir: &Path) -> io::Result<()> {
     if !data_dir.join(STORAGE_DIRECTORY).is_dir() {
         let reason = format!("it holds no {STORAGE_DIRECTORY}/, so it is not the data directory of a node");
@@ -29,19 +29,19 @@ pub fn mark(data_dir: &Path) -> io::Result<()> {
     fs::File::open(data_dir)?.sync_all()
 }
 
-/// Whether the directory has the mark.
+/// Whether the marker exists.
 ///
 /// # Errors
-/// Those of the file system.
+/// If the directory cannot be read.
 pub fn is_marked(data_dir: &Path) -> io::Result<bool> {
     data_dir.join(FILE).try_exists()
 }
 
-/// Moves the storage of a marked directory aside, and removes the mark last. Returns where the storage is now; `None`
-/// if an interrupted attempt has moved it already.
+/// Moves the storage aside, then removes the marker. Returns the storage's new path, or `None` if an interrupted
+/// attempt has already moved it.
 ///
 /// # Errors
-/// Those of the file system; the next start continues the work.
+/// If disk I/O fails. The next start tries again.
 pub fn set_aside(data_dir: &Path) -> io::Result<Option<PathBuf>> {
     let storage = data_dir.join(STORAGE_DIRECTORY);
     let mut moved = None;

@@ -1,4 +1,4 @@
-//! The catalog as the machine that is replicated.
+//! The catalog as a Raft state machine.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +12,7 @@ use super::waits::Waits;
 use super::wire::{self, SnapshotError};
 use crate::domain::catalog::{Catalog, Event, LogPosition, Outcome, Record, Rejection};
 
-/// Notified of everything that an applied command means for the rest of the server.
+/// Receives the events that applied commands produce.
 ///
 /// All methods are called under the catalog's write lock and in the order of the log, on the thread that applies
 /// commands: they must be short, must not block, and must not read the catalog through its handle.
@@ -20,8 +20,8 @@ pub trait ApplyObserver: Send + Sync + 'static {
     /// One event of the command at `index`. `catalog` is the state after the whole command.
     fn applied(&self, catalog: &Catalog, index: u64, event: &Event);
 
-    /// The whole state was replaced by a snapshot. Happens before any client is let in and, on a node that lagged
-    /// behind its peers, at any time.
+    /// The whole state was replaced by a snapshot. This happens at startup before any client connects, and at any time
+    /// on a node that has fallen behind its peers.
     fn restored(&self, _catalog: &Catalog) {}
 }
 
@@ -32,7 +32,7 @@ pub struct CatalogReplica {
     applying: Mutex<()>,
     observer: Arc<dyn ApplyObserver>,
     formats: Formats,
-    /// Of the entry that is being applied.
+    /// The Raft term of the entry that is being applied.
     term: AtomicU64,
     pub(super) waits: Waits,
 }
@@ -53,13 +53,13 @@ impl CatalogReplica {
         read(&self.catalog.read())
     }
 
-    /// Reads the catalog with all commands of its last entry, where [`Self::read`] may see only the first ones.
+    /// Reads the catalog between two log entries. [`Self::read`] may see an entry's commands only partly applied.
     pub(super) fn between_entries<T>(&self, read: impl FnOnce(&Catalog) -> T) -> T {
         let _none = self.applying.lock();
         self.read(read)
     }
 
-    /// Tells of what was just applied: the observer under the lock, and those who wait without it.
+    /// Notifies the observer under the catalog's lock, then releases the lock and runs the waiters' callbacks.
     fn announce(&self, catalog: RwLockWriteGuard<'_, Catalog>, events: &[Event]) {
         for event in events {
             self.observer.applied(&catalog, catalog.applied_index(), event);
@@ -73,7 +73,7 @@ impl CatalogReplica {
         let index = position.index;
         let (command, format) = match wire::decode_with_format(bytes.clone(), self.formats.newest()) {
             Ok(decoded) => decoded,
-            // Peers may have understood it. Continuing would let the states diverge unnoticed.
+            // Peers may have applied this command. Skipping it would let the replicas diverge silently.
             Err(error) => {
                 panic!("the command at log index {index} cannot be applied by this version: {error}")
             }
@@ -169,8 +169,8 @@ impl SnapshotView for View {
     }
 }
 
-/// SHA-256 over the records of a state: equal on all nodes that applied the same commands. Takes time in the order of
-/// the state, so it is computed on a clone.
+/// SHA-256 over the catalog's records, equal on all nodes that have applied the same commands. Takes linear time, so
+/// call it on a clone rather than under the lock.
 pub fn state_hash(catalog: &Catalog) -> [u8; 32] {
     hash_of(catalog.records())
 }

@@ -1,7 +1,7 @@
-//! Sessions through the handle: how the connections of this node enter them into the catalog, and queries about them.
+//! [`CatalogHandle`] methods that open, change, close and query sessions.
 //!
-//! Commands about sessions are essential: they may use half of the disk's reserve, so that a node's clients can connect
-//! and disconnect while changes of the catalog are refused.
+//! Session commands are *essential*: they may use half of the disk reserve, so clients can still connect and disconnect
+//! while other catalog changes are rejected.
 
 use std::sync::Arc;
 
@@ -22,10 +22,10 @@ use crate::mqtt::packet::subscribe::SubackCode;
 /// A session that was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenedSession {
-    /// Index of the command in the log. If a session was replaced, the new one may be used when this is in effect on
-    /// all nodes.
+    /// The command's log index. After a takeover, the new session may be used only once this entry is in effect on all
+    /// nodes.
     pub index: u64,
-    /// An older session of the same login and client identifier, which ended.
+    /// The session with the same username and client ID that this one took over.
     pub replaced: Option<SessionId>,
 }
 
@@ -34,23 +34,23 @@ pub struct OpenedSession {
 pub struct ChangedSubscriptions {
     /// The position of the command. The change may be confirmed when its entry is in effect on all nodes.
     pub position: LogPosition,
-    /// For each filter that was to be added, in their order.
+    /// The SUBACK code for each requested filter, in order.
     pub codes: Vec<SubackCode>,
-    /// The item of the spool that brings stored messages to a persistent session.
+    /// The spool item that queues the matching stored messages for a persistent session.
     pub spooled: Option<Stamp>,
 }
 
 impl CatalogHandle {
-    /// Whether a login may be sent a queued message that it had the right to when it was published. Only the rights to
-    /// the free topics of a registry ever change.
+    /// Rechecks a subscriber's permission for a message that was permitted when it was queued. Only permissions on a
+    /// registry's custom topics can change.
     pub fn may_still_read(&self, principal: &Principal, topic: &str) -> bool {
         topic.starts_with('$')
             || matches!(principal, Principal::Broker(_))
             || self.read(|catalog| free_rights(principal, catalog).allow(Action::Subscribe, topic))
     }
 
-    /// Proposes to open a session without waiting. `on_done` is called as that of [`Self::set_permanent_async`]; errors
-    /// that say that the session may have been opened oblige the caller to close it.
+    /// Proposes to open a session, without waiting. See [`Self::set_permanent_async`] for `on_done`. After an error
+    /// that may have been applied, the caller must close the session.
     pub fn open_session_async(
         &self,
         session: OpenSession,
@@ -68,8 +68,7 @@ impl CatalogHandle {
         });
     }
 
-    /// Proposes to change the subscriptions of a session without waiting. `on_done` is called as that of
-    /// [`Self::set_permanent_async`].
+    /// Proposes to change a session's subscriptions, without waiting. See [`Self::set_permanent_async`] for `on_done`.
     pub fn change_subscriptions_async(
         &self,
         change: ChangeSubscriptions,
@@ -89,8 +88,8 @@ impl CatalogHandle {
         });
     }
 
-    /// Proposes to end a session without waiting. `on_done` is called as that of [`Self::set_permanent_async`]; after
-    /// an error the caller tries again, unless the epoch of its node has ended.
+    /// Proposes to close a session, without waiting. See [`Self::set_permanent_async`] for `on_done`. After an error,
+    /// the caller must retry unless this node's epoch has ended.
     pub fn close_session_async(
         &self,
         session: CloseSession,
@@ -107,8 +106,7 @@ impl CatalogHandle {
         self.propose_for_people(&Command::DeleteSession { id }).await.map(drop)
     }
 
-    /// Reports up to where partitions have taken the spool. `on_done` is called as that of
-    /// [`Self::set_permanent_async`].
+    /// Reports how far partitions have consumed the spool. See [`Self::set_permanent_async`] for `on_done`.
     pub fn spool_taken_async(
         &self,
         reports: Vec<(u16, Stamp)>,
@@ -117,8 +115,8 @@ impl CatalogHandle {
         self.submit_essential(&Command::SpoolTaken(reports), |result| on_done(result.map(drop)));
     }
 
-    /// Reports that partitions are as these versions of their placements want them; one that has another version by
-    /// then is left alone. `on_done` is called as that of [`Self::set_permanent_async`].
+    /// Reports that partitions have reached these placement versions. A report is ignored if the placement has changed
+    /// since. See [`Self::set_permanent_async`] for `on_done`.
     pub fn settle_partitions_async(
         &self,
         reports: Vec<(u16, Stamp)>,
@@ -141,7 +139,7 @@ impl CatalogHandle {
         });
     }
 
-    /// The session with this identifier, while it lasts.
+    /// Looks up a session by its ID.
     pub fn session(&self, id: SessionId) -> Option<Arc<Session>> {
         self.read(|catalog| catalog.session(id).cloned())
     }
@@ -185,7 +183,7 @@ impl CatalogHandle {
         }
     }
 
-    /// Waits until a will is published or withdrawn.
+    /// Waits until a last will is published or cancelled.
     pub async fn until_will_ended(&self, key: WillKey) {
         while let Some(wait) =
             self.read(|catalog| catalog.pending_will(key).map(|_| self.waits().wills.wait(key)))

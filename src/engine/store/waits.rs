@@ -1,4 +1,5 @@
-//! Waiting for the catalog: until the spool is taken past a stamp, a will has left, or a command is done.
+//! Lets callers wait for catalog events: a partition consumes a spool item, a last will is published or cancelled, or a
+//! device command finishes.
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
@@ -14,23 +15,23 @@ use crate::domain::timestamp::Timestamp;
 
 type Done = Box<dyn FnOnce() + Send>;
 
-/// Everyone who waits. Each is entered under the catalog's read lock or before its look, so none misses its event.
+/// All waiters. Each registers under the catalog's read lock, or before it reads the catalog, so it misses no event.
 #[derive(Default)]
 pub(super) struct Waits {
     /// By partition, and the stamp up to which that partition must consume the spool.
     pub(super) spool: Arc<Callbacks<(u16, Stamp)>>,
     pub(super) wills: Arc<Callbacks<WillKey>>,
     pub(super) commands: Arc<Callbacks<CommandId, Arc<MailboxCommand>>>,
-    /// When the next tick has work.
+    /// The catalog's next timer deadline.
     pub(super) due: watch::Sender<Option<Timestamp>>,
-    /// Changes when the placement may have to.
+    /// Signals that the placement of partitions may need to change.
     pub(super) placement: watch::Sender<()>,
-    /// Changes when an output may have.
+    /// Signals that an output may have changed.
     pub(super) outputs: watch::Sender<()>,
 }
 
 impl Waits {
-    /// Takes out those whom the events of a command concern. They are to be called when the catalog is unlocked.
+    /// Removes and returns the callbacks that `events` trigger. Run them after unlocking the catalog.
     pub(super) fn applied(&self, catalog: &Catalog, events: &[Event]) -> Vec<Done> {
         let mut over = Vec::new();
         for event in events {
@@ -51,7 +52,7 @@ impl Waits {
         over
     }
 
-    /// As [`Self::applied`], for a snapshot. Who waits for a will looks again.
+    /// Like [`Self::applied`], after a snapshot is installed. Wakes all last-will waiters, which must check again.
     pub(super) fn restored(&self, catalog: &Catalog) -> Vec<Done> {
         let mut over = Vec::new();
         self.take_spool(catalog, &mut over);
@@ -79,7 +80,7 @@ impl Waits {
     }
 }
 
-/// Callbacks by what they wait for, each with a number of its own.
+/// Callbacks, indexed by the key that they wait for and a unique serial number.
 pub(super) struct Callbacks<Key, Value = ()>(Mutex<Numbered<Key, Value>>);
 
 type Callback<Value> = Box<dyn FnOnce(Value) + Send>;
@@ -112,7 +113,7 @@ impl<Key: Ord + Copy, Value: Clone + Send + 'static> Callbacks<Key, Value> {
         }
     }
 
-    /// Enters a callback now, and returns the wait for it. Giving that up takes the callback out.
+    /// Registers a waiter immediately, and returns its future. Dropping the future unregisters the waiter.
     pub(super) fn wait(self: &Arc<Self>, key: Key) -> impl Future<Output = Option<Value>> + use<Key, Value> {
         let (done, called) = oneshot::channel();
         let entered = Entered(Arc::clone(self), self.add(key, Box::new(move |value| drop(done.send(value)))));

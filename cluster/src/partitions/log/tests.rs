@@ -70,7 +70,7 @@ fn a_flipped_bit_or_a_cut_in_what_was_confirmed_is_damage() {
 
 #[test]
 fn a_write_that_was_cut_at_any_byte_loses_only_itself() {
-    // The fifth entry leaves zeros behind it, so that the cut write is once at the end of the file and once within it.
+    // The fifth entry adds padding, so the torn write is tested both at the end of the file and within it.
     for (confirmed, chance) in (0..80).flat_map(|chance| [(4, chance), (5, chance)]) {
         let (disk, log) = written();
         if confirmed == 5 {
@@ -104,7 +104,7 @@ fn small_writes_do_not_grow_the_file_and_leave_no_zeros_in_a_full_segment() {
         sync(&log).unwrap();
         let last = disk.read(*disk.list().unwrap().last().unwrap(), 0, usize::MAX).unwrap();
         assert_eq!(last.len() >= 1000, index + 1 >= SMALL_WRITES_MIN, "write {index}");
-        // The second opening finds the segment that was the last one before another.
+        // On the second open, the formerly last segment is followed by a new one.
         let crashed = disk.crash(0);
         sync(&open(&crashed, 1000).unwrap()).unwrap();
         assert_eq!(ids(attach(&open(&crashed, 1000).unwrap(), 7, None)).len() as u64, index + 1);

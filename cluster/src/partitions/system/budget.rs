@@ -127,7 +127,7 @@ impl SpaceBudget {
         TABLES_PER_CHECKPOINT * self.table_bytes()
     }
 
-    /// What a compaction may write now: the free space, less the catalog's reserve and room for one checkpoint.
+    /// Bytes that a compaction may write now: the free space, less the catalog's reserve and room for one checkpoint.
     pub(super) fn room_bytes(&self) -> u64 {
         self.measure().map_or(u64::MAX, |space| self.room_in(space))
     }

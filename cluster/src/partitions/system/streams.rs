@@ -25,7 +25,7 @@ const RECEIVED_FRAMES_MAX: usize = 32;
 /// The least time between two attempts to reach a node.
 const DIAL_PAUSE: Duration = Duration::from_millis(150);
 
-/// The sending ends.
+/// The outgoing streams.
 pub(super) struct FrameStreams {
     channels: Channels,
     streams: Mutex<BTreeMap<u64, Stream>>,
@@ -78,10 +78,10 @@ impl FrameStreams {
     }
 }
 
-/// The receiving ends.
+/// The gRPC service for incoming streams.
 pub(crate) struct FrameService {
     partitions: Partitions,
-    /// By node, the number of its newest stream. An older one ends, so that frames keep their order.
+    /// The serial number of each node's newest stream. Older streams are closed, so that frames stay in order.
     newest: Mutex<BTreeMap<u64, u64>>,
 }
 

@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_secs(5);
 /// The maximum number of waiting requests. Beyond this limit the oldest request gets no answer.
 const REQUESTS_MAX: usize = 16;
 
-/// What the replicas of a node may still do in the current tick.
+/// The work budget that a node's replicas share in the current tick.
 pub(in crate::partitions) struct VerifyBudget<'a> {
     options: &'a VerifyOptions,
     job_token: &'a Arc<()>,

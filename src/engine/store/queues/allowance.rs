@@ -22,7 +22,7 @@ pub struct QueueAllowance {
     reserve_bytes: AtomicU64,
     quota_bytes: AtomicU64,
     has_competitors: AtomicBool,
-    /// What this node has queued for the space in the current interval. Stays 0 without competitors.
+    /// Bytes that this node has queued for the space in the current interval. Stays 0 if no other space competes.
     added_bytes: AtomicU64,
     /// The same for the previous interval, whose last messages may not have reached the disk yet.
     previous_bytes: AtomicU64,
@@ -67,7 +67,7 @@ impl QueueAllowance {
         }
     }
 
-    /// What the space may add in the current interval. A burst may briefly use half of the reserve: otherwise
+    /// Bytes that the space may add in the current interval. A burst may briefly use half of the reserve. Otherwise
     /// publishers would slow down more and more near their fair share, instead of reaching it and getting an error.
     fn burst_bytes(&self, disk_room: u64) -> u64 {
         let usable_bytes = disk_room.saturating_sub(self.reserve_bytes.load(Ordering::Relaxed) / 2);

@@ -1,4 +1,4 @@
-//! Which queues, and therefore which partitions, an item of the spool affects.
+//! Finds the queues and partitions that are affected by an item of the spool (the catalog's outbox to the partitions).
 //!
 //! An item goes only to subscriptions that are older than the item. Any node can therefore tell that a partition does
 //! not need an item, without asking that partition.

@@ -171,7 +171,7 @@ fn peek(id: QueueId, count: u64, turn: &mut LeaderTurn<'_>) -> io::Result<QueueA
     Ok(answer)
 }
 
-/// The stalled sessions with the most messages, and the sessions and groups with the latest drops.
+/// The stalled sessions with the most messages, and the sessions and shared subscriptions with the latest drops.
 fn troubled(count: u32, turn: &LeaderTurn<'_>, statistics: &BacklogStatistics) -> Vec<QueueReport> {
     let machine = &turn.saved.machine;
     let stalled =

@@ -25,7 +25,7 @@ pub struct QueueMetrics {
     /// The non-empty queues, by partition. The reader looks up their owners, to keep that work off the partitions'
     /// thread.
     pub waiting: Mutex<Vec<WaitingQueues>>,
-    /// Messages, bytes and age for each group that has queues.
+    /// Messages, bytes and age for each shared subscription that has queues.
     pub groups: Mutex<BTreeMap<QueueId, GroupBacklog>>,
     /// Messages, bytes and age for the queue and the dead-letter queue of each output.
     pub outputs: Mutex<BTreeMap<QueueId, GroupBacklog>>,

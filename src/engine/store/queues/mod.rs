@@ -1,4 +1,4 @@
-//! The queues of persistent sessions, groups and outputs, in their partitions.
+//! The partitioned queues of persistent sessions, shared subscriptions and outputs.
 //!
 //! The rest of the node appends to queues and reads them through [`Queues`], wherever their leaders are. On nodes that
 //! hold replicas, [`owner`] is the replicated state machine, and [`saved`] is its on-disk layout. In each [`turn`], a
@@ -169,7 +169,7 @@ impl Queues {
         self.request_page(partition, &QueueRequest::Fetch(fetch), on_page)
     }
 
-    /// As [`Self::fetch`], for members of a group.
+    /// As [`Self::fetch`], for members of a shared subscription.
     pub fn take(
         &self,
         partition: u16,
@@ -322,7 +322,7 @@ impl Queues {
         self.partitions.status()
     }
 
-    /// The partitions of which this node hears no leader, one bit each.
+    /// A bitmask of the partitions that have no reachable leader.
     pub(super) fn leaderless(&self) -> u64 {
         self.partitions.leaderless()
     }

@@ -128,7 +128,7 @@ impl QueueOwner {
         self.metrics.dropped_congested.fetch_add(pending.missed, Ordering::Relaxed);
         for replica in self.replicas.values_mut() {
             let Replica { saved, leader: Some(leader) } = replica else { continue };
-            // A group has a queue in every partition, and so may a session that has published with QoS 2.
+            // A shared subscription has a queue in every partition, and so may a session that published with QoS 2.
             let here = pending.owners.iter().filter(|id| saved.machine.queue(**id).is_some());
             here.for_each(|id| leader.maintenance.mark_ready(*id));
             leader.spool.has_more |= pending.spool;
@@ -223,8 +223,9 @@ impl QueueOwner {
         self.drops.write(catalog, now);
     }
 
-    /// Adds up the queues of each group and output. Partitions never talk to each other, so a limit applies to the sum
-    /// of the queues on this node. That bounds every disk, and drops nothing while the total is within the limit.
+    /// Adds up the queues of each shared subscription and output. Partitions do not communicate, so a limit applies to
+    /// the sum of the queues on this node. That bounds every disk, and drops nothing while the total is within the
+    /// limit.
     fn check_groups(&mut self, catalog: &Catalog, now: Timestamp) {
         let mut backlogs = BTreeMap::new();
         self.group_limits.clear();

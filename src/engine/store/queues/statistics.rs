@@ -14,7 +14,7 @@ use crate::domain::timestamp::Timestamp;
 /// A connected session is stalled if messages wait and it has acknowledged none for this long.
 const STALLED_AFTER_S: u64 = 30;
 
-/// The non-empty queues of sessions and groups, with their message counts and the bytes that they store.
+/// The non-empty queues of sessions and shared subscriptions, with their message counts and stored bytes.
 pub type WaitingQueues = Arc<[(QueueAddress, u64, u64)]>;
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! One turn of the leaders on a node: their context and their work budget.
+//! The context and work budget of a node's partition leaders during one *turn* (a pass of the event loop).
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +40,7 @@ pub(super) struct CheckedQueue<'a> {
     pub(super) id: QueueId,
     pub(super) queue: &'a Queue,
     pub(super) limits: QueueLimits,
-    /// The owner, if that is a session rather than a group or an output.
+    /// The owner, if that is a session rather than a shared subscription or an output.
     pub(super) session: Option<SessionId>,
 }
 
@@ -61,9 +61,9 @@ pub(super) struct LeaderTurn<'a> {
     pub(super) actions: &'a mut dyn PartitionActions,
     /// A catalog view shared by all leaders, created on first use.
     pub(super) catalog: &'a OnceCell<Catalog>,
-    /// The per-queue limits of groups and outputs whose queues on this node together exceed their limit.
+    /// The per-queue limits of shared subscriptions and outputs whose queues on this node together exceed their limit.
     pub(super) group_limits: &'a BTreeMap<QueueId, QueueLimits>,
-    /// The groups and dead-letter queues that keep too many acknowledged messages on this node's disk.
+    /// The shared subscriptions and dead-letter queues that keep too many acknowledged messages on this node's disk.
     pub(super) pinned_groups: &'a BTreeSet<QueueId>,
     pub(super) elapsed: Duration,
     pub(super) now: Timestamp,
@@ -86,7 +86,7 @@ impl<'a> LeaderTurn<'a> {
         is_behind.then(|| MaintenanceStep::CheckAt(self.now.plus_seconds(CATALOG_RETRY_S)))
     }
 
-    /// The connection of each member of a group, or `None` for a member that is offline.
+    /// The connection of each member of a shared subscription, or `None` for a member that is offline.
     pub(super) fn member_connections(
         &self,
         id: QueueId,
@@ -145,7 +145,7 @@ impl<'a> LeaderTurn<'a> {
         };
         let mut run = next_run(from);
         let mut bytes = 0;
-        // Numbers decide, so that every pass reads a message even if a byte offset is wrong.
+        // Compare message numbers, so that every pass makes progress even if a byte offset is wrong.
         while let Some(mut position) = run.as_ref().map(|run| run.start)
             && position.number < state.end.number
         {

@@ -1,4 +1,4 @@
-//! Certificate texts that an older release stored as they were uploaded.
+//! Tests of the migration that cleans certificate texts stored by older releases.
 
 use std::path::Path;
 
@@ -27,7 +27,7 @@ fn add(id: &str, certificate: &rcgen::CertifiedKey<rcgen::KeyPair>, text: &str) 
     Change::AddCertificate { owner: Owner::Registry(RegistryId::new(id)), certificate }
 }
 
-/// All texts of the state, in the order of the alphabet.
+/// All certificate texts in the catalog, sorted.
 fn texts(catalog: &Catalog) -> Vec<String> {
     let text = |record| match record {
         Record::Certificate { certificate, .. } => Some(certificate.certificate_data.to_string()),
@@ -91,7 +91,7 @@ async fn private_keys_that_were_stored_are_gone_once_the_cluster_writes_the_seco
     assert!(!snapshot.windows(11).any(|part| part == b"PRIVATE KEY"));
     store.shutdown().await;
 
-    // What is known to be clean is not looked at again.
+    // After a restart, the migration is still recorded as complete.
     let store = start(directory.path(), 2).await;
     assert!(store.catalog().read(Catalog::certificates_are_clean));
     store.shutdown().await;

@@ -1,4 +1,4 @@
-//! The form of commands in the log.
+//! Tests of the encoding of commands in the log.
 
 use bytes::Bytes;
 use proptest::prelude::{any, proptest};
@@ -39,7 +39,7 @@ fn newer_commands_are_for_releases_that_know_them() {
     for command in sample::entry_changes().into_iter().chain(sample::puts()).chain(others) {
         let bytes = wire::encode_command(&command, 2);
         assert_eq!(wire::decode_command(bytes.clone(), 2), Ok(command));
-        // A release that knows the first format only would skip them, and differ from the others.
+        // A release that knows only format 1 must reject these commands. Skipping them would make it diverge.
         assert_eq!(decode_command(bytes), Err(WireError::UnknownVersion { found: 2, newest_known: 1 }));
     }
 }
@@ -63,7 +63,7 @@ fn what_a_newer_version_wrote_is_refused_and_not_skipped() {
         let read = wire::decode_command(wire::encode_command(&limits, format), 2);
         assert_eq!(read, Ok(limits.clone()), "a release that knows a format reads it and the older ones");
     }
-    // A body of a kind that this version does not know reads as none.
+    // An unknown kind of body decodes as a missing body.
     let unknown_body = Bytes::from_static(&[0x08, 0x01, 0xfa, 0x7f, 0x00]);
     assert_eq!(decode_command(unknown_body), Err(WireError::Missing { field: "command body" }));
     let revoke = Command::RevokeToken { id: crate::domain::id::TokenId::new("t") };
@@ -74,7 +74,7 @@ fn what_a_newer_version_wrote_is_refused_and_not_skipped() {
 
 #[test]
 fn whatever_qos_a_message_has_its_command_reads_back() {
-    // A command is in the log before it is read back, and one that cannot be read back stops the node at every start.
+    // A command is logged before it is decoded, so one that cannot be decoded stops the node at every start.
     let message = crate::domain::catalog::SetPermanent {
         space: crate::domain::principal::SpaceId::Registry(crate::domain::id::RegistryId::new("r")),
         topic: "$registries/r/state".into(),

@@ -1,4 +1,4 @@
-//! Commands of devices, onboarding and credentials that end: their bytes in the log and in snapshots.
+//! Tests of the log and snapshot encoding of device commands, provisioning and expiring credentials.
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! Tests of the store: the form of commands and snapshots, and the store as a whole over a directory.
+//! Tests of the encoding of commands and snapshots, and of the whole store on a real directory.
 
 mod certificates;
 mod commands;

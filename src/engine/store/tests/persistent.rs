@@ -1,4 +1,4 @@
-//! Persistent sessions and wills: their bytes, the leader's duties, waiting, and backups.
+//! Tests of persistent sessions and last wills: encoding, the leader's background work, waiters and backups.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,7 +94,7 @@ fn output() -> Arc<Output> {
     })
 }
 
-/// Every new command. Applied to the sample state, they leave something of every kind.
+/// The commands for persistent sessions. Applied to the sample state, they create every related kind of record.
 fn commands() -> Vec<Command> {
     let (now, stamp) = (Timestamp::from_nanoseconds(7), Stamp { term: 1, index: 2, serial: 3 });
     let Command::OpenSession(OpenSession { principal, client_id, request: Some(request), .. }) =
@@ -289,7 +289,7 @@ async fn the_leader_places_partitions_and_ends_sessions_and_its_only_node_cannot
         "{removed:?}"
     );
 
-    // It has left so long ago that it expires in a moment.
+    // Backdate the disconnect, so that the session is about to expire.
     let left_at = Timestamp::from_nanoseconds(clock::now().nanoseconds - 799_900_000_000);
     catalog.propose(close(1, epoch(&store), left_at)).await.unwrap();
     until(&catalog, "the expiry", |it| it.persistent_session_count() == 0).await;

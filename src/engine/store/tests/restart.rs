@@ -1,4 +1,4 @@
-//! The store over a directory: what was acknowledged is there after a restart, and observers see what was applied.
+//! Tests that acknowledged changes survive a restart, and that observers see every applied change.
 
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
@@ -68,7 +68,7 @@ pub(super) async fn fill(catalog: &CatalogHandle) {
     }
 }
 
-/// The hash of the state but for the epochs, of which every start begins a new one.
+/// The state hash without the node epochs, which change at every start.
 fn without_epochs(catalog: &CatalogHandle) -> [u8; 32] {
     let view = catalog.view();
     let records = view.records().filter(|record| !matches!(record, Record::Epoch { .. }));

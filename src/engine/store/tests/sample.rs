@@ -1,4 +1,4 @@
-//! A history that uses every command and leaves something of every kind in the state.
+//! Sample data: a history that uses every command and creates every kind of record.
 
 use bytes::Bytes;
 
@@ -294,7 +294,7 @@ fn others() -> Vec<Command> {
     ]
 }
 
-/// Every kind of command. The state after them all has lost its broker and its export; see [`state`].
+/// Every kind of command. The history deletes its broker and export again, unlike [`state`].
 pub(super) fn history() -> Vec<Command> {
     let changes = [creations(), updates(), deletions()].concat();
     let mutations = changes.into_iter().zip(0..).map(|(change, number)| {
@@ -310,7 +310,7 @@ pub(super) fn history() -> Vec<Command> {
     mutations.chain(others()).collect()
 }
 
-/// A state with something of every kind in it.
+/// A catalog with every kind of record.
 pub(super) fn state() -> Catalog {
     let mut catalog = Catalog::new();
     let kept = history().into_iter().filter(|command| {
@@ -330,7 +330,7 @@ pub(super) fn state() -> Catalog {
 /// The node of a store that runs alone.
 pub(super) const NODE: u32 = 1;
 
-/// A session of registry `r1`, by its only password.
+/// A session of registry `r1`, authenticated with its only password.
 pub(super) fn open_session(index: u32, epoch: u64) -> OpenSession {
     OpenSession {
         id: SessionId { node: NODE, shard: 3, index, generation: 7 },
@@ -360,7 +360,7 @@ pub(super) fn subscribe(index: u32, epoch: u64) -> ChangeSubscriptions {
     }
 }
 
-/// Every command about sessions, with every kind of part; two sessions are left after [`history`] and in [`state`].
+/// Every session command, with every kind of field. Applied after [`history`], as in [`state`], two sessions remain.
 pub(super) fn sessions(epoch: u64) -> Vec<Command> {
     let device = OpenSession {
         principal: Principal::Device { device: DeviceId::new("d1"), registry: RegistryId::new("r1") },
@@ -419,7 +419,7 @@ pub fn decode_command(bytes: Bytes) -> Result<Command, WireError> {
     wire::decode_command(bytes, 1)
 }
 
-/// What fleet files say: for logs from format 2 on.
+/// Fleet file commands, which need format 2.
 pub(super) fn puts() -> [Command; 4] {
     let attributes = PutAttributes {
         id: Some("AA:BB".into()),

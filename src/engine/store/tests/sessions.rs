@@ -1,4 +1,4 @@
-//! Sessions through the handle: over a restart, as the observer sees them, and on a nearly full disk.
+//! Tests of sessions: restarts, observer events, and a nearly full disk.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -111,7 +111,7 @@ async fn no_session_outlives_its_process() {
     let before: Vec<_> = catalog.view().all_sessions().cloned().collect();
     store.shutdown().await;
 
-    // One comes back from the snapshot, one from the log, and both end with the new epoch.
+    // One session is restored from the snapshot and one from the log. The new epoch ends both.
     let (store, recorder) = start(directory.path()).await;
     let second_epoch = epoch(&store);
     assert!(second_epoch > first_epoch);

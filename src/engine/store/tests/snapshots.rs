@@ -1,4 +1,4 @@
-//! The form of snapshots.
+//! Tests of the snapshot encoding.
 
 use std::sync::Arc;
 
@@ -204,7 +204,7 @@ proptest! {
         let mut bytes = written(&sample::state());
         let at = at.index(bytes.len());
         bytes[at] ^= 1 << bit;
-        // Damage that still is a state must be one that can be written again.
+        // If the damaged bytes still decode, the resulting state must round-trip.
         if let Ok(state) = read(&bytes) {
             assert_eq!(read(&written(&state)).expect("just written"), state);
         }

@@ -1,4 +1,4 @@
-//! The changes of the management API.
+//! Encodes and decodes the resource changes that the management API makes.
 
 use bytes::Bytes;
 use rookery_proto::rookery::storage::v1 as pb;

@@ -1,4 +1,4 @@
-//! Commands.
+//! Encodes and decodes catalog commands for the Raft log.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -206,7 +206,7 @@ fn permanent_to_wire(message: &SetPermanent, format: u32) -> pb::SetPermanent {
     }
 }
 
-/// No node has the identifier 0.
+/// Unpacks a session ID from two integers. Node ID 0 is never assigned, and means `None`.
 fn origin_from_wire(node: u64, number: u64) -> Option<SessionId> {
     let parts = |pair: u64| Some((u32::try_from(pair >> 32).ok()?, u32::try_from(pair & 0xffff_ffff).ok()?));
     let ((node, generation), (shard, index)) = (parts(node)?, parts(number)?);

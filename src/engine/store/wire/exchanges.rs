@@ -1,4 +1,4 @@
-//! QoS 2 and acknowledgements out of order, as partitions and the catalog record them.
+//! Encodes and decodes the state of QoS 2 exchanges and out-of-order acknowledgements.
 
 use std::ops::Range;
 
@@ -25,7 +25,7 @@ pub(super) fn range_from_wire(range: pb::QueueRange) -> Result<Range<QueuePositi
     Ok(position_from_wire(required(range.start, "start")?)..position_from_wire(required(range.end, "end")?))
 }
 
-/// None of them is empty.
+/// Decodes ranges of queue positions, and rejects empty ranges.
 pub(super) fn ranges_from_wire(ranges: Vec<pb::QueueRange>) -> Result<Vec<Range<QueuePosition>>, WireError> {
     ranges.into_iter().map(|range| range_from_wire(range).and_then(not_empty)).collect()
 }

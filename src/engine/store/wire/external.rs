@@ -1,4 +1,4 @@
-//! The credentials and devices of external identities.
+//! Encodes and decodes the credentials and devices of external identities.
 
 use bytes::Bytes;
 use pb::identity_source::Source;

@@ -1,4 +1,4 @@
-//! Issuers, their fetched keys, and authenticators.
+//! Encodes and decodes JWT issuers, their fetched keys, and HTTP authenticators.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Commands for devices.
+//! Encodes and decodes device commands.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::domain::id::DeviceId;
 use crate::mqtt::reason::Reason;
 use pb::mailbox_change::{Reply, Step};
 
-/// Without its device, which only a snapshot needs here.
+/// Leaves `device_id` empty. Only snapshots need that field.
 pub(super) fn device_command_to_wire(command: &MailboxCommand) -> pb::DeviceCommand {
     pb::DeviceCommand {
         device_id: String::new(),

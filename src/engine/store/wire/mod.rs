@@ -1,14 +1,13 @@
-//! Between the domain and its bytes in the log and in snapshots. The generated types of `rookery.storage.v1` appear in
-//! this module only.
+//! Converts between domain types and their protobuf encoding in the log and in snapshots. The generated types of
+//! `rookery.storage.v1` appear only in this module.
 //!
-//! Encoding is total and deterministic: equal values have equal bytes. Decoding refuses what it does not know instead
-//! of skipping it, because a node that skips what its peers apply would silently differ from them.
+//! Encoding never fails, and is deterministic: equal values have equal bytes. Decoding rejects unknown data instead of
+//! skipping it, because a node that skips a change that its peers apply would silently diverge.
 //!
-//! Reading order: [`resource`] and [`rules`] are values; [`command`] is the envelope of [`change`], [`put`] and
-//! [`session`], with [`persistent`], [`partitions`], [`outputs`], [`identity`], [`mailbox`] and [`onboarding`];
-//! [`quotas`] belong to folders; [`operation`] is a change's record; [`snapshot`] holds the whole state.
-//! [`queue`] and [`queue_request`] are of the partitions.
-//! [`external`] has the sessions and devices of external identities.
+//! Reading order: [`resource`] and [`rules`] encode values. [`command`] is the envelope for the commands in [`change`],
+//! [`put`], [`session`], [`persistent`], [`partitions`], [`outputs`], [`identity`], [`external`], [`mailbox`],
+//! [`onboarding`] and [`quotas`]. [`operation`] encodes the API's record of a change, and [`snapshot`] the whole
+//! catalog. [`queue`], [`queue_request`] and [`exchanges`] encode the data of partitions.
 
 mod change;
 mod command;
@@ -44,15 +43,15 @@ pub const SESSIONS_FORMAT: u32 = 3;
 /// The first format of release 0.4.0. Whatever a 0.3.0 node would skip or apply differently waits for this format.
 pub const FORMAT_4: u32 = 4;
 
-/// Whether a release reads this format, whose newest is `newest`: all older ones are read, too.
+/// Whether a release whose newest format is `newest` can read `format`. It reads all older formats too.
 fn is_known(format: u32, newest: u32) -> bool {
     (1..=newest).contains(&format)
 }
 
-/// Bytes that are not what this version of the server writes.
+/// A decoding error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    /// Not the encoding at all.
+    /// The bytes are not valid protobuf.
     #[error("not a valid encoding: {0}")]
     Encoding(#[from] prost::DecodeError),
     /// Written by a newer version of the server.
@@ -69,7 +68,7 @@ pub enum WireError {
         /// Which part.
         field: &'static str,
     },
-    /// A number has no meaning.
+    /// A numeric field has an unknown value.
     #[error("{field} has the unknown value {value}")]
     UnknownValue {
         /// Which field.

@@ -1,4 +1,4 @@
-//! Authorities, and what registries remember for onboarding.
+//! Encodes and decodes trusted CAs and the provisioning state of registries.
 
 use bytes::Bytes;
 use rookery_proto::rookery::storage::v1 as pb;

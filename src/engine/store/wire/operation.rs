@@ -1,4 +1,4 @@
-//! Operations.
+//! Encodes and decodes operations, the API's records of changes.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Outputs, the envelopes of their messages, and lifecycle events.
+//! Encodes and decodes outputs, the envelopes of their messages, and lifecycle events.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

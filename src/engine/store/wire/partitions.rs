@@ -1,4 +1,4 @@
-//! The spool, and the placement of partitions.
+//! Encodes and decodes the placement of partitions, and the spool (the catalog's outbox to the partitions).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Persistent sessions, their settings, groups, and wills.
+//! Encodes and decodes persistent sessions, their settings, shared subscriptions and last wills.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ pub(super) fn partition_from_wire(number: u32) -> Result<u16, WireError> {
     u16::try_from(number).map_err(|_| WireError::Malformed { field: "partition" })
 }
 
-/// Absent for the defaults, so that what older formats have is written as before.
+/// Omits default settings, so that data from older formats keeps its encoding.
 pub(super) fn settings_to_wire(settings: SessionSettings) -> Option<pb::SessionSettings> {
     let whole = |limits: QueueLimits| QueueLimitsPatch {
         messages_max: Some(limits.messages_max),

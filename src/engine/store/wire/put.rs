@@ -1,4 +1,4 @@
-//! The command of the fleet file.
+//! Encodes and decodes `Put`, the command that creates or updates an entity from a fleet file.
 
 use rookery_proto::rookery::storage::v1 as pb;
 use smol_str::SmolStr;

@@ -1,4 +1,4 @@
-//! The commands of partitions, and what their replicas save.
+//! Encodes and decodes the commands and checkpoint records of partitions.
 
 use std::sync::Arc;
 
@@ -302,7 +302,7 @@ fn command_from_wire(
     Ok(QueueCommand::Change(QueueId(command.queue), change))
 }
 
-/// The bytes of commands for a partition. Without commands there are none.
+/// Encodes a batch of partition commands. An empty batch encodes to zero bytes.
 pub fn encode_batch(batch: &QueueBatch) -> Bytes {
     let stamp = (!batch.commands.is_empty()).then(|| stamp_to_wire(batch.stamp));
     let mut before = None;
@@ -397,7 +397,7 @@ pub(in crate::store) fn decode_queue(bytes: Bytes) -> Result<(QueueState, bool),
 #[derive(Debug)]
 pub(in crate::store) enum PageItem {
     Own(Arc<QueuedMessage>),
-    /// It is saved once for several queues, under this number.
+    /// The number of a message that is stored once for several queues.
     Shared(u64),
 }
 

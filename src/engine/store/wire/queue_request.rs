@@ -1,4 +1,4 @@
-//! What the leader of a partition is asked, and its answers.
+//! Requests to a partition's leader and its responses, with their encoding.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -21,14 +21,14 @@ use crate::domain::queue::{QueueAddress, QueueId, QueuePosition, QueueReport};
 use crate::domain::stamp::Stamp;
 use pb::queue_request::{self as request, Body};
 
-/// Asks for the next messages of a queue, as soon as there are any. A connection's first is answered without any.
+/// Long-polls for the next messages of a queue. A connection's first fetch returns even if the queue is empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fetch {
     /// The queue.
     pub queue: QueueId,
-    /// When the connection that asks was opened. An older one than the last gets no answer.
+    /// The stamp at which the requesting connection was opened. A connection that was replaced gets no response.
     pub connection: Stamp,
-    /// Where it has come to; `None` at first.
+    /// The position to continue from, or `None` for the first fetch.
     pub from: Option<QueuePosition>,
     /// The page ends with the message that reaches this size.
     pub bytes_max: u32,
@@ -39,13 +39,13 @@ pub struct Fetch {
 pub struct QueueRead {
     /// The queue.
     pub queue: QueueId,
-    /// Where the page begins; `None`, or a place that the queue does not have, means its head.
+    /// The start of the page. `None`, or a position outside the queue, means the queue's head.
     pub from: Option<QueuePosition>,
-    /// Most messages.
+    /// The maximum number of messages in the page.
     pub messages_max: u32,
     /// The page ends with the message that reaches this size.
     pub bytes_max: u32,
-    /// Whether the answer waits for a message. It may be empty all the same.
+    /// Whether to long-poll for a message. The response may still be empty.
     pub waits: bool,
 }
 
@@ -63,7 +63,7 @@ pub(in crate::store) enum QueueRequest {
     Remove(QueueId, u64),
 }
 
-/// The answer to a request, which fills one of its parts.
+/// The response to a request. The kind of request determines which fields are set.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(in crate::store) struct QueueAnswer {
     pub page: QueuePage,

@@ -1,4 +1,4 @@
-//! The quotas of folders.
+//! Encodes and decodes folder quotas.
 
 use rookery_proto::rookery::storage::v1 as pb;
 

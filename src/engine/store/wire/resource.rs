@@ -1,4 +1,4 @@
-//! Resources and the small values they are made of.
+//! Encodes and decodes catalog resources and their fields.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -315,7 +315,7 @@ pub(super) fn grant_from_wire(grant: pb::api_token::Grant) -> Result<FolderGrant
     Ok(FolderGrant { folder_id: FolderId::new(grant.folder_id), role: role_from_wire(grant.role)? })
 }
 
-/// Releases that do not know grants refuse a token without a role, and read one with both as having fewer rights.
+/// Releases without folder grants fail safe: they reject a token without a global role, and otherwise ignore grants.
 pub(super) fn token_to_wire(token: &ApiToken) -> pb::ApiToken {
     let grants = token.grants.iter().map(grant_to_wire);
     pb::ApiToken {
@@ -383,7 +383,7 @@ pub(super) fn qos_from_wire(qos: u32) -> Result<QoS, WireError> {
     }
 }
 
-/// Releases that write format 1 stop at what they cannot decode, at every start: they never see QoS 2.
+/// Caps the QoS at 1 in format 1. Releases with that format cannot decode QoS 2, and would stop at every start.
 pub(super) fn qos_to_wire(qos: QoS, format: u32) -> u32 {
     let known = if format < MQTT_5_FORMAT { qos.min(QoS::AtLeastOnce) } else { qos };
     known.bits().into()
@@ -417,7 +417,7 @@ pub(super) fn message_from_wire(message: pb::StoredMessage) -> Result<StoredMess
     })
 }
 
-/// Empty if there is none, so that what format 1 has is written as before.
+/// Encodes `None` as an empty string, so that data from format 1 keeps its encoding.
 pub(super) fn publisher_to_wire(publisher: Option<&DeviceId>) -> String {
     publisher.map(ToString::to_string).unwrap_or_default()
 }
@@ -426,7 +426,7 @@ pub(super) fn publisher_from_wire(publisher: String) -> Option<DeviceId> {
     (!publisher.is_empty()).then(|| DeviceId::new(publisher))
 }
 
-/// A copy of its own: decoded bytes share the memory of the whole entry that they came in, and would keep it.
+/// Copies decoded bytes, which would otherwise keep their whole log entry in memory.
 pub(super) fn own(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }

@@ -1,4 +1,4 @@
-//! Topic rules.
+//! Encodes and decodes topic rules (ACLs).
 
 use rookery_proto::rookery::storage::v1 as pb;
 use smol_str::SmolStr;

@@ -1,4 +1,4 @@
-//! Sessions and the commands about them.
+//! Encodes and decodes sessions and their commands.
 
 use std::net::IpAddr;
 

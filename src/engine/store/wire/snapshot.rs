@@ -1,4 +1,4 @@
-//! Snapshots: length-delimited items, a header first and an end with their count last.
+//! The catalog's snapshot format: length-delimited items, between a header and an end marker with the item count.
 
 use std::io::{BufRead, Read, Write};
 use std::sync::Arc;
@@ -42,10 +42,10 @@ use crate::domain::rights::Rules;
 use crate::domain::stamp::Stamp;
 use pb::snapshot_item::Item;
 
-/// Longest item. The largest is a stored message with a payload of 4 MiB.
+/// The size limit of an item. The largest item is a stored message with a 4 MiB payload.
 const ITEM_BYTES_MAX: u64 = 5 * 1024 * 1024;
 
-/// Why bytes are not a snapshot that can be used.
+/// An error in reading a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// The source failed or ended too early.
@@ -62,12 +62,12 @@ pub enum SnapshotError {
     /// An item cannot be understood.
     #[error("item {position} of the snapshot: {source}")]
     Item {
-        /// Its position; the header has 0.
+        /// The item's position. The header is item 0.
         position: u64,
-        /// What is wrong with it.
+        /// The decoding error.
         source: WireError,
     },
-    /// An item is longer than any can be.
+    /// An item exceeds the size limit.
     #[error("item {position} of the snapshot is longer than {ITEM_BYTES_MAX} bytes (got {bytes})")]
     ItemTooLong {
         /// Its position.
@@ -75,12 +75,12 @@ pub enum SnapshotError {
         /// Its length.
         bytes: u64,
     },
-    /// The end does not confirm the number of items.
+    /// The number of items differs from the count in the end marker.
     #[error("the snapshot ends after {found} items (expected {expected})")]
     Incomplete {
-        /// How many there were.
+        /// The number of items read.
         found: u64,
-        /// How many the end announces.
+        /// The count in the end marker.
         expected: u64,
     },
     /// The items contradict each other.
@@ -91,7 +91,7 @@ pub enum SnapshotError {
 /// Writes the whole state, in the format that the cluster writes.
 ///
 /// # Errors
-/// Those of the sink.
+/// If writing to `sink` fails.
 pub fn write_snapshot(catalog: &Catalog, format: u32, sink: &mut dyn Write) -> std::io::Result<()> {
     let mut sink = std::io::BufWriter::with_capacity(64 * 1024, sink);
     let mut buffer = Vec::new();
@@ -119,7 +119,7 @@ fn encode_item(item: Item, buffer: &mut Vec<u8>) {
     item.encode_length_delimited(buffer).expect("a vector grows as needed");
 }
 
-/// Encodes one record after the other and hands the bytes of each to `sink`: what the hash of a state is made of.
+/// Passes the encoding of each record to `sink`. This is the input of the state hash.
 pub(crate) fn encode_records(records: impl Iterator<Item = Record>, mut sink: impl FnMut(&[u8])) {
     let mut buffer = Vec::new();
     for record in records {
@@ -128,8 +128,8 @@ pub(crate) fn encode_records(records: impl Iterator<Item = Record>, mut sink: im
     }
 }
 
-/// Reads a state that [`write_snapshot`] wrote. Takes memory for the state and one item only, whatever the bytes
-/// claim. `newest` is the newest format that this release knows.
+/// Reads a catalog that [`write_snapshot`] wrote. Allocates only for the catalog and one item, even if a length field
+/// is corrupt. `newest` is the newest format that this release supports.
 ///
 /// # Errors
 /// [`SnapshotError`] unless the bytes are exactly one whole snapshot of a known version.
@@ -140,7 +140,7 @@ pub fn read_snapshot(source: &mut dyn Read, newest: u32) -> Result<Catalog, Snap
 /// As [`read_snapshot`], but takes no memory for the payloads that `previous` already has.
 ///
 /// # Errors
-/// Those of [`read_snapshot`].
+/// See [`read_snapshot`].
 pub fn read_snapshot_sharing(
     source: &mut dyn Read,
     newest: u32,
@@ -175,7 +175,7 @@ pub fn read_snapshot_sharing(
 /// The items of a snapshot, one after the other.
 struct Items<'a> {
     source: std::io::BufReader<&'a mut dyn Read>,
-    /// How many were read.
+    /// The number of items read so far.
     position: u64,
 }
 
@@ -203,7 +203,7 @@ impl Items<'_> {
             return Err(SnapshotError::ItemTooLong { position: self.position, bytes });
         }
         let mut buffer = Vec::new();
-        // Grows with what is really there, not with what the length claims.
+        // Grow the buffer as data arrives, instead of trusting the length field.
         let read = (&mut self.source).take(bytes).read_to_end(&mut buffer)?;
         if (read as u64) < bytes {
             return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());

@@ -32,12 +32,12 @@ const LEVELED_STEPS_MAX: usize = 64;
 /// The most that is rewritten as one piece. The result must fit into one table, which the library ends at 64 MiB.
 const PIECE_BYTES_MAX: u64 = 48 << 20;
 
-/// What one compaction leaves to the next.
+/// State that carries over from one compaction to the next.
 #[derive(Default)]
 pub(super) struct CompactionProgress {
     /// An estimate of the removed data that still takes space. It is stored in the tree.
     garbage_bytes: u64,
-    /// The room that was too small for a leveled compaction.
+    /// The available bytes when a leveled compaction last ran out of space.
     leveled_lacked: Option<u64>,
     /// Set if the last attempt to reclaim space had to leave garbage behind.
     unreclaimed: Option<Unreclaimed>,

@@ -1,4 +1,4 @@
-//! A partition and its records against plain lists, under random commands, saves and restarts.
+//! Compares a partition with a model of plain lists, under random commands, checkpoints and restarts.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

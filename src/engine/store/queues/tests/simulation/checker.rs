@@ -1,16 +1,16 @@
-//! What clients have seen, and what is wrong with it.
+//! Records what the clients have received, and checks it against the delivery guarantees.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-/// A message: its author, and its number among those of the author.
+/// Identifies a message by its publisher and its sequence number.
 pub(super) type Name = (u32, u32);
 
-/// The number of an author's will.
+/// The sequence number of a publisher's last will.
 pub(super) const WILL: u32 = u32::MAX;
 
-/// The author of the messages that are retained before anybody subscribes.
+/// The publisher of the messages that are retained before the first subscription.
 pub(super) const RETAINER: u32 = 0;
 
 pub(super) fn payload((author, number): Name, padding: usize) -> Bytes {
@@ -22,7 +22,7 @@ pub(super) fn name(payload: &[u8]) -> Name {
     (u32::from_be_bytes(numbers[0]), u32::from_be_bytes(numbers[1]))
 }
 
-/// A client has handed a message to its program.
+/// A message that a client has delivered to its application.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Receipt {
     pub(super) number: u64,
@@ -33,30 +33,30 @@ pub(super) struct Receipt {
 
 #[derive(Default)]
 pub(super) struct History {
-    /// What every consumer must get.
+    /// Messages acknowledged to their publishers. Every consumer must receive them.
     pub(super) acknowledged: BTreeSet<Name>,
-    /// By consumer, in their order.
+    /// Each consumer's deliveries, in order.
     pub(super) receipts: Vec<Vec<Receipt>>,
-    /// What some member of the group has acknowledged.
+    /// Messages that a member of the shared subscription has acknowledged.
     pub(super) worked: BTreeSet<Name>,
 }
 
 impl History {
-    /// What the group lacks. It gets no message that was retained before it.
+    /// Messages that the shared subscription has missed. Messages retained before it existed do not count.
     pub(super) fn unworked(&self) -> impl Iterator<Item = Name> {
         self.acknowledged.difference(&self.worked).copied().filter(|(author, _)| *author != RETAINER)
     }
 }
 
-/// With the consumer and the message, or with the state of the world.
+/// A broken guarantee, with the affected consumer and message, or a description of the simulation's state.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Violation {
     Lost(usize, Name),
     LostToGroup(Name),
     QueuedTwice(usize, Name),
-    /// One place of the queue has come twice with QoS 2.
+    /// The same queue position was delivered twice with QoS 2.
     DeliveredTwice(usize, Name),
-    /// A place of the queue has had another message before.
+    /// The same queue position held two different messages.
     Replaced(usize, Name),
     OutOfOrder(usize, Name),
     AfterWill(usize, Name),

@@ -1,4 +1,5 @@
-//! All clients: publishers with wills, a writer of a retained topic, a meter, consumers, and the workers of a group.
+//! The simulated clients: publishers with last wills, a writer of a retained topic, a QoS 2 publisher (the meter),
+//! consumers, and the members of a shared subscription (the workers).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,9 +31,9 @@ use crate::store::queues::PartitionLoad;
 pub(super) const PARTITIONS: u16 = 3;
 const CONSUMERS: usize = 7;
 const WORKERS_MAX: usize = 3;
-/// Retained before anybody subscribes: more than one page.
+/// The number of messages retained before the first subscription. They fill more than one page.
 const RETAINED: u32 = 270;
-/// The authors of the topic that keeps changing, and of the messages with QoS 2. Publishers follow.
+/// The publisher IDs of the retained-topic writer and of the meter. Other publishers get higher IDs.
 const WRITER: u32 = 1;
 const METER: u32 = 2;
 const UNANSWERED_MAX: usize = 20;
@@ -53,18 +54,19 @@ pub(super) struct Receivers {
 pub(super) struct Clients {
     history: History,
     receivers: Receivers,
-    /// By node.
+    /// One publisher per node.
     publishers: Vec<Option<Publisher>>,
     meter: Meter,
     consumers: Vec<Consumer>,
     workers: Vec<Worker>,
-    /// Numbers connections and authors.
+    /// The last ID assigned to a connection or publisher.
     serial: u32,
     written: u32,
 }
 
 impl Receivers {
-    /// What a partition is given of a message: for the consumers, and for the group if it is the author's home.
+    /// The commands that append a message in one partition: to the consumers' queues and, in the publisher's home
+    /// partition, to the shared subscription's queue.
     pub(super) fn appends(
         &self,
         partition: u16,
@@ -159,7 +161,7 @@ impl Clients {
         self.history.acknowledged.insert(name);
     }
 
-    /// Opens a persistent session, or else that of a publisher whose author is the new serial.
+    /// Opens a persistent session with the given client ID or, without one, the session of a new publisher.
     fn open(&mut self, world: &mut World, node: u32, persistent: Option<&str>) -> (SessionId, u64) {
         self.serial += 1;
         let id = SessionId { node, shard: 0, index: self.serial, generation: 0 };
@@ -191,7 +193,7 @@ impl Clients {
         (id, epoch)
     }
 
-    /// Without `is_busy` nobody publishes or sleeps.
+    /// Advances all clients. They publish and go offline only while `is_busy`.
     pub(super) fn step(&mut self, world: &mut World, is_busy: bool) {
         if is_busy && world.chance.random_ratio(1, 100) {
             self.written += 1;
@@ -219,7 +221,7 @@ impl Clients {
         }
     }
 
-    /// Resumes a session on any node, if that serves.
+    /// Resumes a session on a random node. `None` if that node is not serving.
     fn connect(&mut self, world: &mut World, client_id: &str) -> Option<Connection> {
         let node = world.chance.random_range(1..=NODES);
         world.serving(node)?;
@@ -271,7 +273,7 @@ impl Clients {
         publisher.unanswered.push((name, (0..PARTITIONS).map(give).collect()));
     }
 
-    /// Whether everything is answered, taken, settled and consumed.
+    /// Whether all pending work has finished and all queues are empty.
     pub(super) fn is_drained(&self, world: &World) -> bool {
         let queued = |node| {
             world.serving(node).map(|(it, _)| it.queues.metrics().queued_messages.load(Ordering::Relaxed))

@@ -1,4 +1,4 @@
-//! The connection of a persistent session, as far as its queue is concerned.
+//! Simulates how the connection of a persistent session uses its queue.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +15,7 @@ use crate::domain::stamp::Stamp;
 use crate::store::Urgency;
 use crate::store::queues::{Fetch, PendingRequest, Queues};
 
-/// Whether a partition has applied something.
+/// A flag that is set once a partition has applied a submitted batch.
 #[derive(Clone, Default)]
 pub(super) struct Applied(Arc<AtomicBool>);
 
@@ -45,7 +45,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Of a session that was just opened on a node that serves.
+    /// Creates the connection for a session that was just opened on a serving node.
     pub(super) fn new(world: &World, (id, epoch): (SessionId, u64)) -> Self {
         let session = world.catalog.persistent_session_of(id).unwrap();
         let (address, attached) =
@@ -59,7 +59,7 @@ impl Connection {
         world.serving(self.id.node).is_none_or(|(_, epoch)| epoch != self.epoch)
     }
 
-    /// The page that has come, if any; else the next is asked for.
+    /// Returns the received page, if there is one. Otherwise requests the next page.
     pub(super) fn fetch(&mut self) -> Option<QueuePage> {
         if let Some(page) = self.page.lock().take() {
             self.request = None;

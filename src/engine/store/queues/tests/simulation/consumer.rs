@@ -1,4 +1,4 @@
-//! A subscriber with QoS 2 that sleeps, and returns on other nodes. It may leave at any step of an exchange.
+//! A QoS 2 subscriber that may disconnect at any step of an exchange, and reconnects to other nodes.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -16,9 +16,9 @@ const IN_FLIGHT_MAX: usize = 50;
 #[derive(Default)]
 pub(super) struct Consumer {
     pub(super) connection: Option<Connection>,
-    /// What the client keeps between connections: the identifiers that it has had no PUBREL for.
+    /// Client session state that survives reconnects: the packet IDs that await a PUBREL.
     unreleased: BTreeSet<u16>,
-    /// On their way to the node.
+    /// Acknowledgements in flight to the node.
     answers: VecDeque<(u16, Answer)>,
     reports: VecDeque<(u64, Applied)>,
 }

@@ -1,5 +1,5 @@
-//! A persistent session that publishes with QoS 2, with few packet identifiers. Its connection may end at any step of
-//! an exchange, also between the partitions of one message, and it repeats on another node what is open.
+//! A persistent session that publishes with QoS 2 and few packet IDs. It may disconnect at any step of an exchange,
+//! even when only some partitions have a message, and then retransmits its open exchanges to another node.
 
 use std::sync::Arc;
 
@@ -17,9 +17,9 @@ use crate::mqtt::qos::QoS;
 
 const IDENTIFIERS: u16 = 4;
 
-/// What the node does next for a message.
+/// The node's progress with one message.
 enum Stage {
-    /// It has not seen the PUBLISH or the PUBREL yet.
+    /// The node has not received the PUBLISH or PUBREL yet.
     Sent,
     Numbering(u64, Applied),
     /// One entry for each partition that was given the message.
@@ -66,11 +66,11 @@ impl Meter {
     ) {
         let Some(mut connection) = self.connection.take().filter(|it| !it.is_lost(world)) else { return };
         if self.numbering.is_none() {
-            // With a clock that stands still, so that only the record keeps serials apart.
+            // Freeze the clock, so that only the stored state keeps the serials unique.
             self.numbering =
                 connection.fetch().map(|page| Numbering::new(page.exchanges.unwrap_or_default().serials, 0));
         }
-        // Upwards and then from 1 again, so that some reserved identifiers are used and others never.
+        // Packet IDs wrap around to 1, so that some reserved IDs are used and others never are.
         let next = (self.published % u32::from(IDENTIFIERS)) as u16 + 1;
         let free = Some(next).filter(|free| self.exchanges.iter().all(|it| it.identifier != *free));
         if let Some(identifier) = free.filter(|_| is_busy && world.chance.random_ratio(1, 10)) {

@@ -1,10 +1,11 @@
-//! Partitions, proposers and feeds under faults, on one thread, with paused time and seeded chance.
+//! A deterministic simulation of the queues under faults: one thread, paused time and seeded randomness.
 //!
-//! Real are the partitions with their Raft cores, the queues' machine and leaders, feeds, and the catalog as a value.
-//! The [`world`] around them is a model: the catalog has one history that reaches each [`node`] late, frames are
-//! delayed and lost, and disks forget what was not synced. [`faults`] overlap, while [`clients`] publish and consume:
-//! a [`meter`] and each [`consumer`] over a [`connection`], and each [`worker`] of a group. The [`checker`] reads what
-//! they saw. Each run ends with one long fault of a single node, during which [`liveness`] demands progress.
+//! The partitions with their Raft cores, the queue state machines and leaders, the feeds and the catalog's state
+//! machine are production code. The [`world`] around them is a model: catalog entries reach each [`node`] late, frames
+//! are delayed and lost, and disks lose unsynced writes. [`faults`] overlap while [`clients`] publish and consume. The
+//! [`meter`] and each [`consumer`] use a [`connection`], and each [`worker`] is a member of a shared subscription. The
+//! [`checker`] verifies what they received. Each run ends with one long fault of a single node, during which
+//! [`liveness`] requires progress.
 //!
 //! `ROOKERY_SIMULATION_SEEDS=FIRST..END` runs other seeds.
 
@@ -33,9 +34,9 @@ use crate::domain::placement::Placement;
 
 const STEP: Duration = Duration::from_millis(4);
 const FAULTS_FOR: Duration = Duration::from_secs(30);
-/// After the faults, all must arrive in this time. A voter waits 15 s for one that has lost its disk.
+/// The deadline for delivering all messages after the faults end. A voter waits 15 s for one that has lost its disk.
 const DRAINED_WITHIN: Duration = Duration::from_secs(90);
-/// What a drained node may still have in its log and in its tree, after two checkpoints.
+/// The bytes that may remain in a drained node's log or tree, after two checkpoints.
 const LEFT_BYTES_MAX: usize = 32 * 1024;
 const TIDIED_WITHIN: Duration = Duration::from_secs(100);
 
@@ -145,7 +146,7 @@ fn a_pubrel_before_the_record_is_noticed() {
 
 async fn until(world: &mut World, holds: impl Fn(&World) -> bool) {
     let end = world.elapsed() + DRAINED_WITHIN;
-    // Heartbeats of the time before must not count.
+    // Wait until earlier heartbeats have expired.
     let earliest = world.elapsed() + Duration::from_secs(3);
     while world.elapsed() < earliest || !holds(world) {
         assert!(world.elapsed() < end, "{}", world.describe());
@@ -159,7 +160,7 @@ async fn place_on(world: &mut World, hosts: [u32; 3]) {
     until(world, |world| world.catalog.placements().iter().all(is_there)).await;
 }
 
-/// Its volume may be older than a vote for the missing one.
+/// The replica's volume may be an old copy that lacks a vote for the missing voter.
 #[tokio::test(start_paused = true)]
 async fn a_restarted_replica_waits_for_a_missing_voter_before_it_follows() {
     let mut world = World::new(0, None);
@@ -182,8 +183,8 @@ async fn a_restarted_replica_waits_for_a_missing_voter_before_it_follows() {
     until(&mut world, |world| !is_behind(world)).await;
 }
 
-/// A restarted replica voted only when a quorum of the voters that it knew missed the leader. If those had been
-/// replaced meanwhile, the partition stayed without a leader for good.
+/// Regression test: a restarted replica voted only if a quorum of its known voters reported no leader. If those voters
+/// had been replaced, the partition stayed leaderless forever.
 #[tokio::test(start_paused = true)]
 async fn a_replica_votes_although_all_that_it_knew_have_moved_away() {
     let mut world = World::new(0, None);

@@ -1,4 +1,4 @@
-//! One process of a node, and the seams through which its partitions meet the simulation.
+//! A simulated node process, and the adapters that connect its partitions to the simulation.
 
 use std::io;
 use std::sync::Arc;
@@ -29,12 +29,12 @@ use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 use crate::store::queues::{QueueDirectory, QueueSignals, Queues};
 
-/// So small that a replica which is away soon needs a snapshot.
+/// Small enough that an offline replica soon needs a snapshot.
 const DISK_BYTES: u64 = 400 * 1024;
 /// Short enough that replicas are compared several times while faults last.
 const VERIFY_INTERVAL: Duration = Duration::from_secs(7);
 
-/// What a process hands to the world, and is given by it.
+/// The state that a process exchanges with the simulation.
 pub(super) struct Port {
     pub(super) catalog: Catalog,
     pub(super) served: Option<(u32, u64)>,
@@ -163,7 +163,7 @@ impl QueueDirectory for Seam {
         self.port.lock().catalog.clone()
     }
 
-    /// Every persistent session and every group may subscribe to everything.
+    /// Every persistent session and shared subscription matches every topic.
     fn matches(&self, _space: &SpaceId, topic: &CanonicalTopic, catalog: &Catalog) -> Matches<SessionId> {
         let sessions = catalog.all_persistent_sessions().chain(catalog.groups().map(|group| &group.session));
         let targets = sessions.map(|session| (session.id, QoS::AtLeastOnce.into())).collect();
@@ -194,7 +194,7 @@ impl QueueDirectory for Seam {
     }
 }
 
-/// The machine, not told from which epoch a command comes.
+/// Disables fencing by hiding each command's epoch from the state machine.
 struct WithoutFence(Box<dyn PartitionOwner>);
 
 impl PartitionOwner for WithoutFence {

@@ -1,4 +1,4 @@
-//! A member of a group with queues, and the consumer on its node. It comes and goes, and sometimes stalls.
+//! A member of a persistent shared subscription, and its node's consumer. It joins, leaves, and sometimes stalls.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl Worker {
         Some(Self { node, group, feed, requests, pages, in_flight, is_stalled: false, has_left: false })
     }
 
-    /// Returns whether it goes on.
+    /// Returns whether the worker is still active.
     pub(super) fn step(&mut self, world: &mut World, history: &mut History, is_busy: bool) -> bool {
         let epoch = self.feed.epoch();
         let serving = world.serving(self.node).filter(|(_, serving)| *serving == epoch);
@@ -49,7 +49,7 @@ impl Worker {
             .for_each(|(partition, sequence, page)| self.feed.take(partition, sequence, page));
         self.is_stalled = is_busy && self.is_stalled != world.chance.random_ratio(1, 300);
         self.has_left |= is_busy && world.chance.random_ratio(1, 500);
-        // Only what it acknowledges counts as done, and that in any order.
+        // A message is done only once the worker acknowledges it, which happens in random order.
         let done = (!self.is_stalled).then(|| world.chance.random_range(0..=self.in_flight.len()));
         if let Some((place, name)) = done.and_then(|position| self.in_flight.remove(position)) {
             history.worked.insert(name);

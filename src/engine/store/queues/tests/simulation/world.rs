@@ -1,4 +1,4 @@
-//! The nodes, the network between them, and the one history of the catalog.
+//! The simulated cluster: nodes, the network between them, and a single catalog log.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -19,31 +19,31 @@ use crate::domain::timestamp::Timestamp;
 
 /// Nodes are numbered from 1. Under random faults the last never holds a replica.
 pub(super) const NODES: u32 = 5;
-/// A node that is not heard for this long is evicted.
+/// A node that is silent for this long is evicted.
 const LEASE: Duration = Duration::from_secs(2);
 
-/// What is taken out, to show that the simulation would notice.
+/// A safeguard that a test can disable, to prove that the simulation detects the resulting bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Safeguard {
     Sync,
     Fence,
     Deduplication,
-    /// Partitions look at the serial of a message with QoS 2.
+    /// Partitions deduplicate QoS 2 messages by their serials.
     Serials,
-    /// PUBREL waits until the PUBREC is on record.
+    /// PUBREL waits until the PUBREC is committed.
     Receipt,
 }
 
-/// What happens to the frames of a node, and to its share in the catalog.
+/// The state of a node's network link, which affects its frames and its access to the catalog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Line {
     #[default]
     Good,
     /// Some frames are lost.
     Lossy,
-    /// All are lost, both ways.
+    /// All frames are lost, in both directions.
     Cut,
-    /// Those that it sends arrive when the line is good again.
+    /// Outgoing frames are delayed until the link recovers.
     Held,
 }
 
@@ -70,12 +70,12 @@ pub(super) struct Node {
     pub(super) process: Option<Process>,
     pub(super) line: Line,
     pub(super) is_candidate: bool,
-    /// Its disk and its catalog take their time.
+    /// Whether disk jobs and catalog entries are delayed.
     pub(super) is_slow: bool,
-    /// The epoch that its process was given.
+    /// The epoch of the current process.
     epoch: Option<u64>,
     heard_at: Duration,
-    /// How many entries of the catalog it has applied.
+    /// The number of catalog entries that the node has applied.
     applied: usize,
     jobs: Vec<(Duration, Box<dyn FnOnce() + Send>)>,
 }
@@ -86,7 +86,7 @@ pub(super) struct World {
     pub(super) catalog: Catalog,
     /// The partition and term of every election so far.
     pub(super) elections: BTreeSet<(u32, u64)>,
-    /// After each entry, with its events.
+    /// The catalog after each entry, with the entry's events.
     entries: Vec<(Catalog, Vec<Event>)>,
     frames: BTreeMap<(u32, u32), VecDeque<(Duration, PartitionFrame)>>,
     without: Option<Safeguard>,
@@ -157,7 +157,7 @@ impl World {
         }
     }
 
-    /// The node loses its power.
+    /// Simulates a power loss.
     pub(super) fn crash(&mut self, id: u32) {
         let chance = self.chance.random();
         let node = self.node(id);
@@ -290,7 +290,7 @@ impl World {
         }
     }
 
-    /// Gives each command of the last node a new number whenever it is sent, as if nobody looked for repetitions.
+    /// Disables deduplication, by giving each command of the last node a new sequence number whenever it is sent.
     fn renumber(&mut self, (from, to): (u32, u32), frame: &mut PartitionFrame) {
         for item in frame.items.iter_mut().filter(|_| self.without == Some(Safeguard::Deduplication)) {
             let sent = self.renumbered.entry(item.partition).or_insert_with(|| vec![0]);
@@ -308,7 +308,7 @@ impl World {
         }
     }
 
-    /// The most that a node has in its log or in its tree.
+    /// The size of the largest log or tree on any node.
     pub(super) fn largest_disk(&self) -> usize {
         self.nodes.values().map(|node| node.disk.bytes()).map(|(log, tree)| log.max(tree)).max().unwrap_or(0)
     }
