@@ -138,7 +138,7 @@ impl Groups {
                 let partition = group.core.partition;
                 tracing::warn!(
                     partition,
-                    "a replica holds messages that its partition lacks, and gives them up"
+                    "a replica holds messages that its partition lacks, and discards them"
                 );
                 self.storage.log.clear(group.core.replica);
                 host.peers.request_retries();

@@ -30,11 +30,11 @@ pub(crate) struct ClusterAuthority {
 impl ClusterAuthority {
     /// Generates the CA of a new cluster.
     pub(crate) fn generate(cluster_id: &str) -> Result<ClusterAuthority, PeerPkiError> {
-        let key = KeyPair::generate().map_err(failed("make the key of the cluster's authority"))?;
+        let key = KeyPair::generate().map_err(failed("generate the cluster's CA key"))?;
         let mut params = params(&format!("rookery cluster {cluster_id}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        let certificate = params.self_signed(&key).map_err(failed("make the cluster's authority"))?;
+        let certificate = params.self_signed(&key).map_err(failed("create the cluster's CA"))?;
         ClusterAuthority::from_pem(&certificate.pem(), &Zeroizing::new(key.serialize_pem()))
     }
 
@@ -43,17 +43,17 @@ impl ClusterAuthority {
         certificate_pem: &str,
         key_pem: &Zeroizing<String>,
     ) -> Result<ClusterAuthority, PeerPkiError> {
-        let certificate = certificate_from_pem(certificate_pem, "the authority's certificate")?;
-        let key = KeyPair::from_pem(key_pem).map_err(failed("read the key of the cluster's authority"))?;
+        let certificate = certificate_from_pem(certificate_pem, "the CA certificate")?;
+        let key = KeyPair::from_pem(key_pem).map_err(failed("read the cluster's CA key"))?;
         let issuer = Issuer::from_ca_cert_der(&certificate, key)
-            .map_err(failed("read the certificate of the cluster's authority"))?;
+            .map_err(failed("read the cluster's CA certificate"))?;
         let authority = ClusterAuthority {
             certificate_pem: certificate_pem.to_owned(),
             certificate,
             key_pem: key_pem.clone(),
             issuer,
         };
-        authority.check_signed(&authority.certificate, "the authority's certificate")?;
+        authority.check_signed(&authority.certificate, "the CA certificate")?;
         Ok(authority)
     }
 
@@ -71,7 +71,7 @@ impl ClusterAuthority {
     /// Issues a node certificate (PEM) for the key in a PKCS #10 request (DER). The rest of the request is ignored.
     pub(crate) fn certify(&self, request: &[u8], identity: &PeerIdentity) -> Result<String, PeerPkiError> {
         let request = CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(request))
-            .map_err(failed("read a request for a certificate"))?;
+            .map_err(failed("read a certificate signing request"))?;
         let mut params = params(&host_name(identity.node_id));
         let invalid = "name the node in its certificate";
         params.subject_alt_names = vec![
@@ -116,14 +116,14 @@ pub(crate) struct NodeKey {
 
 impl NodeKey {
     pub(crate) fn generate() -> Result<NodeKey, PeerPkiError> {
-        Ok(NodeKey { key: KeyPair::generate().map_err(failed("make the node's key"))? })
+        Ok(NodeKey { key: KeyPair::generate().map_err(failed("generate the node's key"))? })
     }
 
     /// A certificate signing request for this key (PKCS #10, DER).
     pub(crate) fn request(&self) -> Result<Vec<u8>, PeerPkiError> {
         let request = CertificateParams::default()
             .serialize_request(&self.key)
-            .map_err(failed("make a request for a certificate"))?;
+            .map_err(failed("create a certificate signing request"))?;
         Ok(request.der().to_vec())
     }
 
@@ -134,7 +134,7 @@ impl NodeKey {
     /// A self-signed certificate, for a node that has not joined a cluster yet.
     pub(crate) fn self_signed(&self) -> Result<CertificateDer<'static>, PeerPkiError> {
         let made = params("rookery node without a cluster").self_signed(&self.key);
-        Ok(made.map_err(failed("make a temporary certificate"))?.der().clone())
+        Ok(made.map_err(failed("create a temporary certificate"))?.der().clone())
     }
 }
 

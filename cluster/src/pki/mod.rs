@@ -42,7 +42,7 @@ pub(crate) enum PeerPkiError {
     #[error("cannot use the node's certificate: {0}")]
     Tls(#[from] rustls::Error),
     /// The CA certificate cannot be used to verify other certificates.
-    #[error("cannot use the cluster's authority: {0}")]
+    #[error("cannot use the cluster's CA: {0}")]
     Verifier(#[from] rustls::server::VerifierBuilderError),
 }
 

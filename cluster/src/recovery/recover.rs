@@ -73,7 +73,7 @@ pub fn unsafe_new_cluster(data_dir: &Path, owner: FileOwner) -> Result<Recovered
         former_cluster_id = plan.former_cluster_id,
         cluster_id = plan.cluster_id,
         node_id = plan.node_id,
-        "this node becomes a new cluster; what only the other nodes had is lost"
+        "this node becomes a new cluster; changes that only the other nodes had are lost"
     );
     plan.rewrite_snapshot(&data_dir.path, former.node_id, &guard)?;
     plan.extend_log(&data_dir.path)?;

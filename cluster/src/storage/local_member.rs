@@ -41,7 +41,7 @@ impl LocalMember {
                 tracing::warn!(
                     known = identity.incarnation,
                     recorded,
-                    "the cluster has heard of later processes of this node than its directory: it was put back from a copy"
+                    "the data directory was restored from a copy: the cluster has recorded later starts of this node"
                 );
                 identity.incarnation = recorded + 1;
             }

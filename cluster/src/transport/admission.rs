@@ -95,7 +95,7 @@ impl PeerAdmission {
     pub(crate) fn check(&self, identity: &PeerIdentity) -> Result<(), Status> {
         let state = self.state.borrow();
         if state.cluster_id.as_ref() != Some(&identity.cluster_id) {
-            return Err(Status::permission_denied("the certificate is of another cluster"));
+            return Err(Status::permission_denied("the certificate belongs to another cluster"));
         }
         if state.removed.contains(&identity.node_id) {
             return Err(PeerRefusal::Removed.into());

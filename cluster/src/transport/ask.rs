@@ -67,6 +67,6 @@ pub(crate) async fn answer(
     match timeout(ASK_TIMEOUT, answering).await {
         Ok(Ok(answer)) => Ok(Response::new(AskResponse { answer })),
         Ok(Err(reason)) => Err(Status::failed_precondition(reason)),
-        Err(_elapsed) => Err(Status::deadline_exceeded("the answer takes too long")),
+        Err(_elapsed) => Err(Status::deadline_exceeded("the request timed out")),
     }
 }

@@ -70,7 +70,7 @@ mod tests {
         newer.metadata_mut().insert(KEY, MetadataValue::from_static("something-new"));
         assert_eq!(PeerRefusal::of(&newer), None);
         assert_eq!(
-            PeerRefusal::of(&Status::permission_denied("the certificate is of another cluster")),
+            PeerRefusal::of(&Status::permission_denied("the certificate belongs to another cluster")),
             None
         );
     }

@@ -123,13 +123,13 @@ async fn accept(listener: TcpListener, acceptor: Arc<Acceptor>) {
         match listener.accept().await {
             Ok((stream, remote)) => {
                 let Ok(slot) = Arc::clone(&acceptor.handshakes).try_acquire_owned() else {
-                    tracing::warn!(%remote, "too many peers connect at the same time");
+                    tracing::warn!(%remote, "too many concurrent peer handshakes");
                     continue;
                 };
                 tokio::spawn(greet(Arc::clone(&acceptor), stream, remote, slot).boxed());
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection of a peer");
+                tracing::warn!(%error, "cannot accept a peer connection");
                 tokio::time::sleep(ACCEPT_RETRY).await;
             }
         }
@@ -141,7 +141,7 @@ async fn greet(acceptor: Arc<Acceptor>, stream: TcpStream, remote: SocketAddr, s
     match handshake.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into())) {
         // Sending fails only during shutdown.
         Ok(stream) => drop(acceptor.accepted.send(stream).await),
-        Err(error) => tracing::debug!(%remote, %error, "a peer was not let in"),
+        Err(error) => tracing::debug!(%remote, %error, "rejected a peer connection"),
     }
     drop(slot);
 }

@@ -80,8 +80,7 @@ async fn clean(catalog: &CatalogHandle) -> Result<(), StoreError> {
         tracing::info!(
             target: LOG_TARGET,
             texts = cleaned,
-            "certificates were stored with more than the certificate, such as a private key: what is no certificate was \
-             removed"
+            "removed extra content, such as private keys, from stored certificates"
         );
     }
     Ok(())

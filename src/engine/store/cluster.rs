@@ -74,7 +74,7 @@ impl Store {
         let hosts = replica_hosts(&before, &self.members().borrow());
         let status = self.queues().status();
         let changes = recovery::of_stuck(&before, &hosts, &status)
-            .ok_or_else(|| unavailable(&"not every node that serves has told yet which replicas it has"))?;
+            .ok_or_else(|| unavailable(&"some serving nodes have not reported their replicas yet"))?;
         let mut recoveries: Vec<_> =
             changes.iter().filter_map(|change| recovery::describe(&before, change)).collect();
         recovery::mark_damaged(&mut recoveries, &status);
@@ -84,7 +84,7 @@ impl Store {
             let after = self.catalog().view();
             let mut numbers = recoveries.iter().map(|it| usize::from(it.partition));
             if numbers.any(|it| before.placements()[it].voters == after.placements()[it].voters) {
-                return Err(unavailable(&"the placement has changed meanwhile"));
+                return Err(unavailable(&"the placement was changed concurrently"));
             }
             recovery::log(&before, &command);
         }

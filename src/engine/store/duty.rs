@@ -52,7 +52,7 @@ where
             }
             Err(error) if is_repeated => tracing::debug!(target: LOG_TARGET, %error, what, "not stored yet"),
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, what, "not stored yet, will be tried again")
+                tracing::warn!(target: LOG_TARGET, %error, what, "not stored yet; will retry")
             }
         }
         is_repeated = true;

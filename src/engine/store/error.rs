@@ -11,7 +11,7 @@ pub enum StoreError {
     #[error(transparent)]
     Rejected(#[from] Rejection),
     /// Too many changes are waiting for the disk. Nothing changed; retry later.
-    #[error("too many changes wait to be stored: {queued_commands} commands of {queued_bytes} bytes")]
+    #[error("too many changes are waiting to be stored: {queued_commands} commands of {queued_bytes} bytes")]
     Overloaded {
         /// The number of queued commands.
         queued_commands: usize,
@@ -62,7 +62,7 @@ pub enum StoreError {
         may_have_applied: bool,
     },
     /// The local catalog may lack changes that other nodes have acknowledged. Retry later.
-    #[error("this node does not know the newest state: {0}")]
+    #[error("this node's catalog may be stale: {0}")]
     NotCurrent(#[from] ReadError),
     /// The node is shutting down. Nothing changed.
     #[error("node is shutting down")]

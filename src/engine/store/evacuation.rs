@@ -63,7 +63,7 @@ impl Store {
             Evacuation::Lasting => Some(Timestamp { nanoseconds: u64::MAX }),
         };
         if until.is_some() && !self.has_other_host(node) {
-            let reason = "no other node serves that could take the replicas".to_owned();
+            let reason = "no other serving node can take the replicas".to_owned();
             return Err(MembershipError::Refused { reason });
         }
         if until != known {
@@ -118,7 +118,7 @@ impl Store {
         let reason = format!(
             "without {}, {} partitions of the queues would have no majority, and their replicas could not be moved: \
              start the nodes that are down, or try again when `rookery partition list` shows no moves. If they are \
-             lost for good, see `rookery partition recover`",
+             permanently lost, see `rookery partition recover`",
             member.name,
             count()
         );

@@ -45,7 +45,7 @@ fn explain(data_dir: &Path, cluster_id: &str, strangers: &ForeignClusters) -> Op
     let directory = directory.display();
     Some(format!(
         "not in the cluster of --join: {directory} belongs to cluster {} since an earlier start, {}; to join, run `rookery node \
-         rejoin --data-dir {directory}` and start the node again, unless it is the one whose devices are to stay",
+         rejoin --data-dir {directory}` and start the node again, unless this node has the devices that you want to keep",
         short(cluster_id),
         others.join(", ")
     ))

@@ -100,7 +100,7 @@ fn of_third_format(command: &Command, catalog: &Catalog) -> Option<&'static str>
             .or(of_sessions(&put.attributes.sessions))
             .or_else(|| match &put.entity {
                 PutEntity::Registry { authorities: Some(it), .. } if !it.list.is_empty() => {
-                    Some("authorities")
+                    Some("CAs")
                 }
                 PutEntity::Registry { rules, .. } => of_rules(rules.as_deref()?),
                 PutEntity::Device { disabled, .. } => of_device(*disabled),
@@ -110,9 +110,9 @@ fn of_third_format(command: &Command, catalog: &Catalog) -> Option<&'static str>
         Command::DeleteSession { .. } => Some("persistent sessions"),
         Command::ChangeOutput(_) => Some("outputs"),
         Command::ChangeMailbox(_) => Some("commands"),
-        Command::ChangeOnboarding(..) => Some("authorities"),
+        Command::ChangeOnboarding(..) => Some("CAs"),
         Command::ReplaceStored(..) => Some("changes of twins"),
-        Command::CreateToken(new) => new.token.expires_at.map(|_| "tokens with an end"),
+        Command::CreateToken(new) => new.token.expires_at.map(|_| "expiring tokens"),
         _ => None,
     }
 }

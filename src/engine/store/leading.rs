@@ -122,7 +122,7 @@ impl LeaderDuties {
         if leads && self.lease.is_valid() {
             match self.catalog.propose_essential(command).await {
                 Ok(()) => is_applied = true,
-                Err(error) => tracing::debug!(target: LOG_TARGET, %error, "will be tried again"),
+                Err(error) => tracing::debug!(target: LOG_TARGET, %error, "proposal failed; will retry"),
             }
         }
         sleep(if is_applied { PAUSE } else { AGAIN }).await;

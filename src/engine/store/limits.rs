@@ -40,7 +40,7 @@ impl ConfiguredLimits {
                 result
             };
             if let Err(error) = until_stored(lease, "the configured limits of the catalog", attempt).await {
-                tracing::warn!(target: LOG_TARGET, %error, "the configured limits of the catalog are not in force");
+                tracing::warn!(target: LOG_TARGET, %error, "cannot apply the configured catalog limits");
             }
         }));
         if is_soon {

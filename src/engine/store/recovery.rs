@@ -134,7 +134,7 @@ pub(super) fn log(catalog: &Catalog, command: &Command) {
             target: LOG_TARGET,
             ?partitions,
             sessions,
-            "these partitions go on from one replica or a backup: messages that only other nodes had are lost"
+            "these partitions were recovered from one replica or a backup: messages that only other nodes had are lost"
         );
     }
     if !empty.is_empty() {
@@ -143,7 +143,7 @@ pub(super) fn log(catalog: &Catalog, command: &Command) {
             target: LOG_TARGET,
             ?partitions,
             sessions,
-            "no replica of these partitions is left: they begin anew, and their sessions have ended"
+            "no replica of these partitions is left: they restart empty, and their sessions have ended"
         );
     }
 }

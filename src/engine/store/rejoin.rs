@@ -23,7 +23,7 @@ pub fn mark(data_dir: &Path) -> io::Result<()> {
     let file = data_dir.join(FILE);
     fs::write(
         &file,
-        format!("the next start keeps {STORAGE_DIRECTORY}/ aside and joins the cluster anew\n"),
+        format!("the next start keeps {STORAGE_DIRECTORY}/ aside and joins as a new node\n"),
     )?;
     fs::File::open(&file)?.sync_all()?;
     fs::File::open(data_dir)?.sync_all()

@@ -37,7 +37,7 @@ fn a_recovered_cluster_keeps_the_queues_of_its_node() {
             cluster.kill(2);
             backlog.publish(0).await;
             begin_anew(cluster, &RECOVER);
-            expect_told(cluster, "go on from one replica or a backup");
+            expect_told(cluster, "recovered from one replica or a backup");
             backlog.publish(0).await;
             cluster.kill(0);
             cluster.restart(0);

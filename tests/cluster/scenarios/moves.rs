@@ -102,7 +102,7 @@ fn a_node_that_does_not_store_gets_nothing_and_zones_are_told() {
             cluster.run(0, &["node", "evacuate", &name(1), &name(2)]);
             let refused = cluster.command(0, &["node", "evacuate"]);
             let said = String::from_utf8_lossy(&refused.stderr);
-            assert!(!refused.status.success() && said.contains("no other node serves that could"), "{said}");
+            assert!(!refused.status.success() && said.contains("no other serving node can take"), "{said}");
             backlog.fetch(&[edge]).await;
         });
     });

@@ -28,7 +28,7 @@ pub(super) fn follow(
         // Lowered before the entries are removed, so that a crash in between cannot leave the mark ahead of the log.
         mark.set(covered.index + 1);
     }
-    tracing::info!(index = covered.index, "the log begins anew behind the snapshot");
+    tracing::info!(index = covered.index, "resetting the Raft log to start after the snapshot");
     let mut group = database.group();
     group.remove_entries(first, next);
     group.put_purged(covered);

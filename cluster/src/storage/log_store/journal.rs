@@ -60,7 +60,7 @@ pub(super) fn check(log: &Path) -> Result<(), ClusterStartError> {
             JournalFinding::Whole { .. } => {}
             JournalFinding::Broken { offset, followed: false, rest } if newest => {
                 refuse_loss(log, &end)?;
-                tracing::warn!(path = %path.display(), offset, "cutting off a record that was never completed");
+                tracing::warn!(path = %path.display(), offset, "truncating an incomplete record at the end of the Raft log");
                 keep(log, &rest);
                 cut(path, offset).map_err(io_error("shorten", path))?;
             }
@@ -100,7 +100,7 @@ fn keep(log: &Path, rest: &[u8]) {
     let path = log.with_extension("cut");
     if let Err(error) = std::fs::write(&path, &rest[..rest.len().min(CUT_BYTES_MAX)]) {
         // A lack of space must not prevent the start.
-        tracing::warn!(path = %path.display(), %error, "cannot keep what is cut off the log");
+        tracing::warn!(path = %path.display(), %error, "cannot save the bytes truncated from the Raft log");
     }
 }
 

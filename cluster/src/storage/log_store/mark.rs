@@ -40,7 +40,7 @@ impl Mark {
             .map_err(io_error("open", &path))?;
         let found_next = last_index.map_or(0, |index| index + 1);
         let expected_next = read(&file).unwrap_or_else(|| {
-            tracing::debug!(path = %path.display(), "no valid mark of the log's end, taking the log as it is");
+            tracing::debug!(path = %path.display(), "no valid end marker; not checking the length of the Raft log");
             0
         });
         if found_next < expected_next {
@@ -69,7 +69,7 @@ impl Mark {
             written = written.and_then(|()| self.file.sync_data());
         }
         if let Err(error) = written {
-            tracing::warn!(path = %self.path.display(), %error, "cannot write the mark of the log's end");
+            tracing::warn!(path = %self.path.display(), %error, "cannot write the end marker of the Raft log");
         }
     }
 }

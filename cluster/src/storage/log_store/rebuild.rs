@@ -25,7 +25,7 @@ pub(super) fn require(log: &Path) {
     let noted =
         std::fs::File::create(&path).and_then(|file| file.sync_all()).and_then(|()| sync_parent(&path));
     if let Err(error) = noted {
-        tracing::error!(path = %path.display(), %error, "cannot note that the log must be copied");
+        tracing::error!(path = %path.display(), %error, "cannot mark the Raft log for rebuilding");
     }
 }
 
@@ -47,7 +47,7 @@ pub(super) fn finish_or_repeat(log: &Path) -> Result<(), ClusterStartError> {
     sync_parent(log).map_err(io_error("sync the directory of", log))?;
     std::fs::remove_file(suspect(log)).map_err(io_error("remove", &suspect(log)))?;
     sync_parent(log).map_err(io_error("sync the directory of", log))?;
-    tracing::info!(path = %log.display(), "the log was copied because its journal was in doubt");
+    tracing::info!(path = %log.display(), "rebuilt the Raft log after a failed write");
     remove(&stale).map_err(io_error("remove", &stale))
 }
 

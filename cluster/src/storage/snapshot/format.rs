@@ -130,7 +130,7 @@ pub(crate) struct WriteLimits<'a> {
 
 /// The write was cancelled.
 #[derive(Debug, thiserror::Error)]
-#[error("the node ends")]
+#[error("the node is shutting down")]
 pub(crate) struct Stopped;
 
 /// Writes a snapshot to `path` and fsyncs it. Fails if it would use the disk reserve, or is cancelled.

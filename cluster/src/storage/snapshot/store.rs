@@ -162,9 +162,9 @@ impl SnapshotStore {
         });
         match &result {
             Err(error) if self.closing.load(Ordering::Acquire) => {
-                tracing::debug!(%error, "snapshot was given up, the node ends");
+                tracing::debug!(%error, "snapshot cancelled because the node is shutting down");
             }
-            Err(error) => tracing::warn!(%error, "snapshot was not made, the previous one stays"),
+            Err(error) => tracing::warn!(%error, "cannot write a snapshot; keeping the previous one"),
             Ok(_) => {}
         }
         self.attempts.send_modify(|attempts| {

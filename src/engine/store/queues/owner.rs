@@ -385,7 +385,7 @@ impl PartitionOwner for QueueOwner {
             Ok(QueueRequest::Read(read)) => leader.readers.add_request(requester, read),
             Ok(request) => leader.inspections.add_request(requester, request),
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, partition, node_id = requester.node_id, %error, "a request is not understood")
+                tracing::warn!(target: LOG_TARGET, partition, node_id = requester.node_id, %error, "cannot decode a queue request")
             }
         }
     }
