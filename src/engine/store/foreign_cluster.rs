@@ -45,7 +45,7 @@ fn explain(data_dir: &Path, cluster_id: &str, strangers: &ForeignClusters) -> Op
     let directory = directory.display();
     Some(format!(
         "not in the cluster of --join: {directory} belongs to cluster {} since an earlier start, {}; to join, run `rookery node \
-         rejoin --data-dir {directory}` and start the node again, unless this node has the devices that you want to keep",
+         rejoin --data-dir {directory}` and start the node again, unless this node has the devices you want to keep",
         short(cluster_id),
         others.join(", ")
     ))
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_way_out_is_named_with_its_directory() {
+    fn the_warning_includes_the_rejoin_command() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(explain(dir.path(), "0123456789", &ForeignClusters::new()), None);
         let strangers = ForeignClusters::from([("n2:8550".to_owned(), "abcdef012345".to_owned())]);
