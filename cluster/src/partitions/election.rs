@@ -41,8 +41,8 @@ pub(super) struct ReplicaElection {
     /// The log is known to contain every entry that this replica has ever acknowledged.
     pub(super) is_log_verified: bool,
     /// Whether heartbeats reported a leader at the last tick.
-    hears_leader: bool,
-    /// The leader at the last tick, if it was unfit. It does not count for `hears_leader` or `heard_at`.
+    is_leader_reported: bool,
+    /// The leader at the last tick, if it was unfit. It does not count for `is_leader_reported` or `heard_at`.
     unfit_leader: Option<u64>,
     vote: Vote,
     /// When `vote` changed, unless a leader has been announced since.
@@ -69,7 +69,7 @@ impl ReplicaElection {
         let answers = BTreeMap::new();
         ReplicaElection {
             is_log_verified,
-            hears_leader: false,
+            is_leader_reported: false,
             unfit_leader: None,
             vote: core.log.vote(),
             voted_at: None,
@@ -107,8 +107,8 @@ impl ReplicaElection {
     }
 
     /// Records that heartbeats report a leader.
-    fn note_heard(&mut self) {
-        self.hears_leader = true;
+    fn note_leader_reported(&mut self) {
+        self.is_leader_reported = true;
         self.unfit_leader = None;
         self.leaderless_since = None;
         self.asked_since = None;
@@ -126,7 +126,7 @@ impl ReplicaElection {
     /// Whether this replica takes part in elections now. An empty replica does not: it may be replacing one that lost
     /// its data.
     fn takes_part(&self, core: &ReplicaCore, now: Instant) -> bool {
-        !self.hears_leader
+        !self.is_leader_reported
             && self.heard_at.is_none_or(|at| now - at >= LEADER_TIMEOUT)
             && (self.is_log_verified || core.log.last().is_some())
     }
@@ -234,9 +234,9 @@ impl ReplicaElection {
     ) {
         self.voted_at = None;
         if !self.is_log_verified || !host.is_unfit(leader.replica) {
-            return self.note_heard();
+            return self.note_leader_reported();
         }
-        self.hears_leader = false;
+        self.is_leader_reported = false;
         self.unfit_leader = Some(leader.replica);
         if !self.takes_part(core, host.peers.now) {
             return;
@@ -259,7 +259,7 @@ impl ReplicaElection {
         let wait = if self.vote.is_committed() { FIRST_COMMIT_WAIT + slack } else { slack };
         let backoff = CAMPAIGN_INTERVAL * (1 << self.attempts.saturating_sub(1).min(DOUBLINGS_MAX));
         self.campaigned_at.is_some_and(|at| now - at < backoff + slack)
-            || peers.is_heard(node_of(candidate)) && self.voted_at.is_some_and(|at| now - at < wait)
+            || peers.is_reachable(node_of(candidate)) && self.voted_at.is_some_and(|at| now - at < wait)
     }
 
     /// Runs a pre-vote round and campaigns if the results allow. Called while heartbeats report no leader.
@@ -267,7 +267,7 @@ impl ReplicaElection {
         let fit_quorum = self.fit_quorum(core, host);
         let peers = &mut host.peers;
         let now = peers.now;
-        self.hears_leader = false;
+        self.is_leader_reported = false;
         self.unfit_leader = None;
         if !self.takes_part(core, now) {
             return;

@@ -135,7 +135,7 @@ impl Group {
                 }
             }
             ReplicaEvent::IsReachable(replica, answer) => {
-                let _ended = answer.send(host.peers.is_heard(node_of(replica)));
+                let _ended = answer.send(host.peers.is_reachable(node_of(replica)));
             }
             ReplicaEvent::Export(answer) => self.wanted_snapshots.push(answer),
             ReplicaEvent::Install(record, done) => {

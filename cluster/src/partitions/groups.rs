@@ -223,7 +223,7 @@ impl Groups {
                 let node_id = node_of(target);
                 self.calls.insert(self.serial, OpenCall { node_id, since: host.peers.now, answer });
                 // A call to a silent node stays pending. It fails when the node responds again, and the core retries.
-                if host.peers.is_heard(node_id) {
+                if host.peers.is_reachable(node_id) {
                     group.core.send(&mut host.peers, target, self.serial, body);
                 }
             }

@@ -476,7 +476,7 @@ impl Host {
             || matches!(&self.storage, Storage::Open(it) if it.could_hand_over(&self.context));
         let is_needed = !self.context.is_leaving || self.client.has_commands() || could_hand_over();
         let failure = self.failure.as_ref().map(ToString::to_string);
-        let (behind, held, searched) = replicas_heard_of(peers);
+        let (behind, held, searched) = reported_replicas(peers);
         let damage = self.damage.description().map(str::to_owned);
         let damaged_nodes =
             peers.heartbeats().filter(|(_, it)| it.is_damaged).map(|(node, _)| node).collect();
@@ -487,7 +487,7 @@ impl Host {
 }
 
 /// Collects `behind`, `held` and `searched` of [`PartitionStatus`] from the heartbeats.
-fn replicas_heard_of(peers: &PartitionPeers) -> (Vec<u64>, Vec<HeldReplica>, Vec<u64>) {
+fn reported_replicas(peers: &PartitionPeers) -> (Vec<u64>, Vec<HeldReplica>, Vec<u64>) {
     let mut behind = Vec::new();
     let mut held = Vec::new();
     let mut searched = Vec::new();

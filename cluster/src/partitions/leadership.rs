@@ -181,14 +181,14 @@ impl Leadership {
     }
 
     pub(super) fn hears_quorum(core: &ReplicaCore, peers: &PartitionPeers) -> bool {
-        let heard = |set: &BTreeSet<u64>| set.iter().filter(|voter| peers.is_heard(node_of(**voter))).count();
+        let heard = |set: &BTreeSet<u64>| set.iter().filter(|voter| peers.is_reachable(node_of(**voter))).count();
         core.voters().iter().all(|set| heard(set) > set.len() / 2)
     }
 
     /// The first entry that any replica needs, ignoring unreachable replicas that need a snapshot anyway.
     pub(super) fn needed_from(core: &ReplicaCore, peers: &PartitionPeers) -> u64 {
         let begin = core.log.begin();
-        let counts = |(replica, from): &(u64, u64)| *from >= begin || peers.is_heard(node_of(*replica));
+        let counts = |(replica, from): &(u64, u64)| *from >= begin || peers.is_reachable(node_of(*replica));
         needed(core).into_iter().filter(counts).map(|(_, from)| from).min().unwrap_or(0)
     }
 
@@ -214,7 +214,7 @@ impl Leadership {
         let is_ready = |replica: &u64| {
             let node_id = node_of(*replica);
             is_current(core, needed.get(replica))
-                && host.peers.is_heard(node_id)
+                && host.peers.is_reachable(node_id)
                 && host.layout.serving.contains(&node_id)
         };
         core.placed.wanted.iter().copied().filter(is_ready).collect()

@@ -124,7 +124,7 @@ impl PartitionPeers {
 
     /// Records an incoming frame. Returns whether pending calls to that node must be retried.
     pub(super) fn note_frame(&mut self, node_id: u64, serial: u64) -> bool {
-        let was_heard = self.is_heard(node_id);
+        let was_reachable = self.is_reachable(node_id);
         let now = self.now;
         let peer = self.peer(node_id);
         let is_next = serial == peer.received_serial.wrapping_add(1);
@@ -133,7 +133,7 @@ impl PartitionPeers {
         if !is_next {
             self.send(node_id, node_item(Body::Missed(Empty {})));
         }
-        !is_next || !was_heard
+        !is_next || !was_reachable
     }
 
     /// Asks the other nodes to repeat their pending calls, because a replica has stopped without answering them.
@@ -151,22 +151,22 @@ impl PartitionPeers {
 
     /// Whether a node has sent a frame recently. Any frame counts, because a slow link can delay heartbeats behind
     /// data.
-    pub(super) fn is_heard(&self, node_id: u64) -> bool {
+    pub(super) fn is_reachable(&self, node_id: u64) -> bool {
         let heard_at = self.peers.get(&node_id).and_then(|peer| peer.heard_at);
         node_id == self.own_id || heard_at.is_some_and(|at| self.now - at < LEADER_TIMEOUT)
     }
 
     pub(super) fn is_full(&self, node_id: u64) -> bool {
-        self.is_heard(node_id) && self.peers.get(&node_id).is_some_and(|peer| peer.heartbeat.is_full)
+        self.is_reachable(node_id) && self.peers.get(&node_id).is_some_and(|peer| peer.heartbeat.is_full)
     }
 
     pub(super) fn disk_room(&self, node_id: u64) -> Option<u64> {
-        self.peers.get(&node_id).filter(|_| self.is_heard(node_id))?.heartbeat.room_bytes
+        self.peers.get(&node_id).filter(|_| self.is_reachable(node_id))?.heartbeat.room_bytes
     }
 
     /// The leader of a partition, if its node is reachable.
     pub(super) fn leader(&self, partition: u16) -> Option<KnownLeader> {
-        self.leaders.get(&partition).copied().filter(|leader| self.is_heard(node_of(leader.replica)))
+        self.leaders.get(&partition).copied().filter(|leader| self.is_reachable(node_of(leader.replica)))
     }
 
     /// Records a heartbeat, which may be this node's own.
@@ -217,7 +217,7 @@ impl PartitionPeers {
 
     /// The last heartbeats of the reachable nodes.
     pub(super) fn heartbeats(&self) -> impl Iterator<Item = (u64, &NodeHeartbeat)> {
-        let heard = self.peers.iter().filter(|(node_id, _)| self.is_heard(**node_id));
+        let heard = self.peers.iter().filter(|(node_id, _)| self.is_reachable(**node_id));
         heard.map(|(node_id, peer)| (*node_id, &peer.heartbeat))
     }
 

@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_gets_the_name_that_the_authority_decides() {
+    fn the_ca_ignores_requested_names_and_constraints() {
         let authority = ClusterAuthority::generate("c1").unwrap();
         let authority = ClusterAuthority::from_pem(authority.certificate_pem(), authority.key_pem()).unwrap();
         let mut asked = CertificateParams::default();

@@ -131,7 +131,7 @@ pub fn restore(
     let unfinished = storage.with_extension("restoring");
     remove(&unfinished)?;
     let made =
-        imitate_member(&unfinished, backup, &verified, replaced.as_deref().unwrap_or(&Copied(&verified)))
+        create_member_directory(&unfinished, backup, &verified, replaced.as_deref().unwrap_or(&Copied(&verified)))
             .and_then(|()| {
                 let unpacked = attachment.map_or(Ok(()), |it| unpack(&unfinished, &mut it.read()?));
                 Ok(unpacked.map_err(io_error("write the queues to", &unfinished))?)
@@ -195,7 +195,7 @@ fn read<T>(
 }
 
 /// Creates the directory of a member of the old cluster that has the snapshot and no later log entries.
-fn imitate_member(
+fn create_member_directory(
     directory: &Path,
     backup: &Path,
     verified: &Verified,

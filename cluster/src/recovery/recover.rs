@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recovery_that_is_cut_off_anywhere_is_finished_by_the_next() {
+    fn an_interrupted_recovery_can_be_resumed_at_any_step() {
         for steps in 0..=3 {
             let dir = tempfile::tempdir().unwrap();
             let guard = member(dir.path());

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn the_files_come_back_and_are_closed_to_others() {
+    fn credentials_round_trip_and_are_private() {
         let dir = tempfile::tempdir().unwrap();
         assert!(load(dir.path()).unwrap().is_none());
         let identity = PeerIdentity { cluster_id: "c1".to_owned(), node_id: 1 };

@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn each_opening_counts() {
+    fn each_open_increments_the_incarnation() {
         let dir = tempfile::tempdir().unwrap();
         let first = DataDir::lock(dir.path()).unwrap();
         assert_eq!(first.open_identity().unwrap(), None);

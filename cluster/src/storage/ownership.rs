@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_root_writes_is_given_to_whose_directory_it_is() {
+    fn files_written_by_root_get_the_owner_of_the_directory() {
         if !rustix::process::geteuid().is_root() {
             // Prints the same line as `tests/harness/src/skip.rs`, which this package does not depend on.
             let line = b"\nnot checked: storage::ownership, because only root writes for others\n";

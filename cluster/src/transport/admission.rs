@@ -15,7 +15,7 @@ use super::refusal::PeerRefusal;
 use crate::pki::{PeerIdentity, SessionBinding};
 
 /// How long a removed node's connections stay open, so that in-flight responses can be sent.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const REMOVAL_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The admission state, shared by the listener, its connections and the replicated state machine.
 #[derive(Debug)]
@@ -113,7 +113,7 @@ impl PeerAdmission {
             // An error means that the listener was dropped, which also closes the connection.
             drop(state.wait_for(refused).await);
             // New calls are already rejected, but a call in progress may be the one that requested this removal.
-            drop(timeout(LAST_WORDS, state.wait_for(|state| state.closed)).await);
+            drop(timeout(REMOVAL_GRACE_PERIOD, state.wait_for(|state| state.closed)).await);
         }
     }
 }
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn only_members_are_heard() {
+    fn only_members_are_admitted() {
         let admission = Arc::new(PeerAdmission::default());
         let code = |identity| authenticated(&request(&admission, identity)).map_err(|status| status.code());
         assert_eq!(code(Some(("c1", 2))), Err(Code::PermissionDenied), "this node has no cluster yet");

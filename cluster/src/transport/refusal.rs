@@ -37,11 +37,11 @@ impl PeerRefusal {
 
     /// Decodes a peer's status. `None` for any other error.
     pub(crate) fn of(status: &Status) -> Option<PeerRefusal> {
-        let is_said = |refusal: &PeerRefusal| match status.metadata().get(KEY) {
+        let matches_status = |refusal: &PeerRefusal| match status.metadata().get(KEY) {
             Some(value) => value == refusal.value(),
             None => (status.code(), status.message()) == refusal.words(),
         };
-        PeerRefusal::ALL.into_iter().find(is_said)
+        PeerRefusal::ALL.into_iter().find(matches_status)
     }
 }
 
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_decides_and_not_the_words() {
+    fn metadata_takes_precedence_over_the_status_message() {
         for refusal in PeerRefusal::ALL {
             let status = Status::from(refusal);
             assert_eq!(PeerRefusal::of(&status), Some(refusal));

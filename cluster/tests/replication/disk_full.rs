@@ -11,9 +11,9 @@ use crate::register::{command, options, start, until};
 const MIB: u64 = 1024 * 1024;
 
 /// Reports the free space that the test sets.
-struct Told(AtomicU64);
+struct FakeDiskProbe(AtomicU64);
 
-impl DiskProbe for Told {
+impl DiskProbe for FakeDiskProbe {
     fn measure(&self, _path: &Path) -> std::io::Result<DiskSpace> {
         Ok(DiskSpace { free_bytes: self.0.load(Ordering::SeqCst), total_bytes: 1024 * MIB })
     }
@@ -22,7 +22,7 @@ impl DiskProbe for Told {
 #[tokio::test(flavor = "multi_thread")]
 async fn below_the_reserve_writes_are_refused_until_space_returns() {
     let dir = tempfile::tempdir().unwrap();
-    let probe = Arc::new(Told(AtomicU64::new(500 * MIB)));
+    let probe = Arc::new(FakeDiskProbe(AtomicU64::new(500 * MIB)));
     let mut guarded = options(dir.path());
     guarded.reserve_bytes = None;
     guarded.disk_probe = Arc::clone(&probe) as Arc<dyn DiskProbe>;

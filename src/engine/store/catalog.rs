@@ -43,7 +43,7 @@ const LEADER_WAIT: Duration = Duration::from_secs(10);
 const CUT_OFF_AFTER: Duration = Duration::from_secs(30);
 
 /// Delay before a change is proposed again after there was no leader.
-const PROPOSE_AGAIN: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// How long a change waits for the cluster to switch to a newer format. Covers several of the leader's format checks.
 const FORMAT_WAIT: Duration = Duration::from_secs(3);
 /// The first format that can update single entries of a field, such as one label.
@@ -243,7 +243,7 @@ impl CatalogHandle {
             idempotency_key: context.idempotency_key,
             change,
         };
-        match self.propose_for_people(&Command::Mutate(mutation)).await? {
+        match self.propose_user_change(&Command::Mutate(mutation)).await? {
             Outcome::Operation(operation) => Ok(operation),
             outcome => Err(unexpected(&outcome)),
         }
@@ -262,7 +262,7 @@ impl CatalogHandle {
             self.until_format("roles in folders, auditors and writers", GRANTS_FORMAT).await?;
         }
         let new = NewToken { token, condition: TokenCondition::Always };
-        token_of(self.propose_for_people(&Command::CreateToken(new)).await?)
+        token_of(self.propose_user_change(&Command::CreateToken(new)).await?)
     }
 
     /// Revokes a token or key and returns it.
@@ -270,7 +270,7 @@ impl CatalogHandle {
     /// # Errors
     /// [`StoreError`].
     pub async fn revoke_token(&self, id: TokenId) -> Result<Arc<ApiToken>, StoreError> {
-        token_of(self.propose_for_people(&Command::RevokeToken { id }).await?)
+        token_of(self.propose_user_change(&Command::RevokeToken { id }).await?)
     }
 
     /// Creates the first admin token, from the secret generated at first start. If an admin token already exists,
@@ -409,7 +409,7 @@ impl CatalogHandle {
     }
 
     /// Proposes a change that a caller waits for. Retries while a leader election is in progress.
-    pub(super) async fn propose_for_people(&self, command: &Command) -> Result<Outcome, StoreError> {
+    pub(super) async fn propose_user_change(&self, command: &Command) -> Result<Outcome, StoreError> {
         self.until_writable(command).await?;
         self.check_memory(command)?;
         let encoded = || match command {
@@ -424,7 +424,7 @@ impl CatalogHandle {
                 Err(StoreError::NoLeader { may_have_applied: false })
                     if begun.elapsed() < self.leader_wait =>
                 {
-                    tokio::time::sleep(PROPOSE_AGAIN).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
                 result => return result,
             }
@@ -484,7 +484,7 @@ impl CatalogHandle {
             if begun.elapsed() > FORMAT_WAIT {
                 return Err(StoreError::OldFormat { what, needed, written: self.proposer.format() });
             }
-            tokio::time::sleep(PROPOSE_AGAIN).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
         Ok(())
     }

@@ -58,7 +58,7 @@ impl Store {
     /// # Errors
     /// If the change is not allowed, or cannot be committed.
     pub async fn remove_node(&self, node_id: u64) -> Result<ChangeReport, MembershipError> {
-        self.make_dispensable(node_id).await?;
+        self.evacuate_for_removal(node_id).await?;
         self.node.remove(node_id).await
     }
 

@@ -48,13 +48,13 @@ fn remove(file: &Path) -> io::Result<()> {
 
 /// A removed marker, which can be put back.
 #[must_use]
-pub(super) struct Lifted {
+pub(super) struct RemovedMarker {
     data_dir: PathBuf,
     text: Option<Vec<u8>>,
 }
 
 /// Removes the marker, if there is one, before a restore or recovery replaces the node's state.
-pub(super) fn lift(data_dir: &Path) -> io::Result<Lifted> {
+pub(super) fn lift(data_dir: &Path) -> io::Result<RemovedMarker> {
     let file = path(data_dir);
     let text = match fs::read(&file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -64,10 +64,10 @@ pub(super) fn lift(data_dir: &Path) -> io::Result<Lifted> {
         remove(&file)?;
         fs::File::open(data_dir)?.sync_all()?;
     }
-    Ok(Lifted { data_dir: data_dir.to_owned(), text })
+    Ok(RemovedMarker { data_dir: data_dir.to_owned(), text })
 }
 
-impl Lifted {
+impl RemovedMarker {
     /// Restores the marker after a failure that left the old state in place.
     pub(super) fn put_back(self) -> io::Result<()> {
         self.text.map_or(Ok(()), |text| write(&self.data_dir, &text))
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_marked_directory_is_emptied_and_only_of_what_the_cluster_gave() {
+    fn only_the_storage_of_a_marked_directory_is_wiped() {
         let dir = tempfile::tempdir().unwrap();
         let storage = dir.path().join(STORAGE_DIRECTORY);
         fs::create_dir(&storage).unwrap();

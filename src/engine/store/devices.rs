@@ -22,7 +22,7 @@ impl CatalogHandle {
     /// # Errors
     /// [`StoreError`].
     pub async fn change_command(&self, change: MailboxChange) -> Result<Arc<MailboxCommand>, StoreError> {
-        match self.propose_for_people(&Command::ChangeMailbox(change)).await? {
+        match self.propose_user_change(&Command::ChangeMailbox(change)).await? {
             Outcome::Command(command) => Ok(command),
             outcome => Err(unexpected(&outcome)),
         }

@@ -86,7 +86,7 @@ impl Store {
     }
 
     /// Moves replicas off a node before its removal. Fails if any partition would still lose its majority.
-    pub(super) async fn make_dispensable(&self, node_id: u64) -> Result<(), MembershipError> {
+    pub(super) async fn evacuate_for_removal(&self, node_id: u64) -> Result<(), MembershipError> {
         let (catalog, Ok(node)) = (self.catalog(), u32::try_from(node_id)) else { return Ok(()) };
         if !catalog.writes_sessions() {
             return Ok(());

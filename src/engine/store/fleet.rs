@@ -44,9 +44,9 @@ impl CatalogHandle {
                 self.until_writable(command).await?;
                 let mut put = put.clone();
                 put.attributes.new_session_expiry_s = self.new_session_expiry_s();
-                self.propose_for_people(&Command::Put(put)).await
+                self.propose_user_change(&Command::Put(put)).await
             }
-            _ => self.propose_for_people(command).await,
+            _ => self.propose_user_change(command).await,
         }
     }
 }

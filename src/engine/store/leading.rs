@@ -25,7 +25,7 @@ use crate::domain::placement::StorageSettings;
 const LOG_TARGET: &str = "rookery::store::leading";
 
 /// The polling interval while work is pending. This node may have become the leader by the next check.
-const AGAIN: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The minimum interval between commands, so that sessions that expire close together share a log entry.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -107,7 +107,7 @@ impl LeaderDuties {
             tokio::select! {
                 _ = placement.changed() => {}
                 Ok(()) = members.changed() => {}
-                () = sleep(AGAIN), if step == PlanStep::LookAgain => {}
+                () = sleep(POLL_INTERVAL), if step == PlanStep::PollAgain => {}
             }
         }
     }
@@ -125,7 +125,7 @@ impl LeaderDuties {
                 Err(error) => tracing::debug!(target: LOG_TARGET, %error, "proposal failed; will retry"),
             }
         }
-        sleep(if is_applied { PAUSE } else { AGAIN }).await;
+        sleep(if is_applied { PAUSE } else { POLL_INTERVAL }).await;
         is_applied
     }
 }

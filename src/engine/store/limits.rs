@@ -13,7 +13,7 @@ use crate::domain::quota::CatalogLimits;
 const LOG_TARGET: &str = "rookery::store::limits";
 
 /// How long startup waits for the first attempt, if that can probably be made immediately.
-const AT_ONCE: Duration = Duration::from_secs(5);
+const FIRST_ATTEMPT_WAIT: Duration = Duration::from_secs(5);
 
 /// The background task that writes the limits.
 pub(super) struct ConfiguredLimits {
@@ -45,7 +45,7 @@ impl ConfiguredLimits {
         }));
         if is_soon {
             // After a timeout, the task continues in the background.
-            let _ = tokio::time::timeout(AT_ONCE, is_tried.wait_for(|is_tried| *is_tried)).await;
+            let _ = tokio::time::timeout(FIRST_ATTEMPT_WAIT, is_tried.wait_for(|is_tried| *is_tried)).await;
         }
         Self { is_tried, _task: task }
     }

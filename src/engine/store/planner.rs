@@ -20,7 +20,7 @@ const SETTINGS_WAIT: Duration = Duration::from_secs(2);
 pub(super) enum PlanStep {
     Propose(Box<Command>),
     /// Nothing to do yet, but poll again: a timeout or a heartbeat may change that.
-    LookAgain,
+    PollAgain,
     /// Nothing to do until the catalog or the membership changes.
     Rest,
 }
@@ -28,7 +28,7 @@ pub(super) enum PlanStep {
 /// The planner's timers. Every node runs them, so that a new leader knows how long other nodes have been offline.
 #[derive(Default)]
 pub(super) struct Planner {
-    away_since: BTreeMap<u32, Instant>,
+    offline_since: BTreeMap<u32, Instant>,
     unplaced_since: Option<Instant>,
 }
 
@@ -73,12 +73,12 @@ impl Planner {
             return PlanStep::Propose(command.into());
         }
         // Wait for all settings. Otherwise the partitions would be created on the fastest node, and move at once.
-        let is_untold = catalog.epochs().any(|(node, _)| catalog.storage_of(node).is_none());
-        if is_untold
+        let lacks_settings = catalog.epochs().any(|(node, _)| catalog.storage_of(node).is_none());
+        if lacks_settings
             && catalog.placements().is_empty()
             && now - *self.unplaced_since.get_or_insert(now) < SETTINGS_WAIT
         {
-            return PlanStep::LookAgain;
+            return PlanStep::PollAgain;
         }
         let is_counting = self.note_absences(catalog, &mut hosts, now);
         let (mut changes, is_searching) = recovery::of_lost(catalog, &hosts, status);
@@ -91,7 +91,7 @@ impl Planner {
         match changes.is_empty() {
             false => PlanStep::Propose(Command::Place(changes).into()),
             true if is_counting || is_searching || catalog.evacuations().next().is_some() => {
-                PlanStep::LookAgain
+                PlanStep::PollAgain
             }
             true => PlanStep::Rest,
         }
@@ -99,14 +99,14 @@ impl Planner {
 
     /// Marks the hosts that have been offline for too long. Returns whether any other host's timeout is still running.
     fn note_absences(&mut self, catalog: &Catalog, hosts: &mut [ReplicaHost], now: Instant) -> bool {
-        let is_away = |node: u32| catalog.epoch_of_node(node).is_none();
-        self.away_since.retain(|node, _| is_away(*node) && hosts.iter().any(|host| host.node == *node));
+        let is_offline = |node: u32| catalog.epoch_of_node(node).is_none();
+        self.offline_since.retain(|node, _| is_offline(*node) && hosts.iter().any(|host| host.node == *node));
         let mut is_counting = false;
-        for host in hosts.iter_mut().filter(|host| host.is_candidate && is_away(host.node)) {
-            let away = now - *self.away_since.entry(host.node).or_insert(now);
+        for host in hosts.iter_mut().filter(|host| host.is_candidate && is_offline(host.node)) {
+            let offline_for = now - *self.offline_since.entry(host.node).or_insert(now);
             match catalog.storage_of(host.node).cloned().unwrap_or_default().replace_after_s {
                 0 => {}
-                limit_s if away.as_secs() >= limit_s => host.presence = HostPresence::Overdue,
+                limit_s if offline_for.as_secs() >= limit_s => host.presence = HostPresence::Overdue,
                 _ => is_counting = true,
             }
         }
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn the_voters_store_only_if_nobody_wants_to() {
+    fn voters_hold_replicas_only_without_storage_nodes() {
         for (stores, nodes) in [([false, true, false, true], &[2, 4][..]), ([false; 4], &[1, 2, 3])] {
             let (catalog, members) = cluster(stores.map(Some));
             let step =
@@ -165,11 +165,11 @@ mod tests {
     }
 
     #[test]
-    fn the_first_plan_waits_briefly_for_a_node_that_has_not_told_its_settings() {
+    fn the_first_plan_waits_briefly_for_missing_node_settings() {
         let ((catalog, members), start) =
             (cluster([Some(true), None, Some(true), Some(true)]), clock::monotonic());
         let (mut planner, status) = (Planner::default(), PartitionStatus::default());
-        assert_eq!(planner.step(&catalog, &members, &status, start), PlanStep::LookAgain);
+        assert_eq!(planner.step(&catalog, &members, &status, start), PlanStep::PollAgain);
         assert_eq!(placed(planner.step(&catalog, &members, &status, start + SETTINGS_WAIT)), [1, 3, 4]);
     }
 }

@@ -77,10 +77,10 @@ pub(super) fn of_lost(
     status: &PartitionStatus,
 ) -> (Vec<PlacementChange>, bool) {
     let is_member = |node| hosts.iter().any(|host| host.node == node);
-    let is_away =
+    let is_offline =
         |replica: &u64| is_member(node_of(*replica)) && catalog.epoch_of_node(node_of(*replica)).is_none();
     let lost: Vec<_> = (0..).zip(catalog.placements()).filter(|(_, it)| it.is_lost(is_member)).collect();
-    let ready = lost.iter().filter(|(_, it)| is_searched(catalog, status) && !it.voters.iter().any(is_away));
+    let ready = lost.iter().filter(|(_, it)| is_searched(catalog, status) && !it.voters.iter().any(is_offline));
     (ready.filter_map(|it| change(*it, hosts, status)).collect(), !lost.is_empty())
 }
 

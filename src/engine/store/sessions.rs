@@ -103,7 +103,7 @@ impl CatalogHandle {
     /// # Errors
     /// [`StoreError`]; a rejection if there is no such session.
     pub async fn delete_session(&self, id: SessionId) -> Result<(), StoreError> {
-        self.propose_for_people(&Command::DeleteSession { id }).await.map(drop)
+        self.propose_user_change(&Command::DeleteSession { id }).await.map(drop)
     }
 
     /// Reports how far partitions have consumed the spool. See [`Self::set_permanent_async`] for `on_done`.

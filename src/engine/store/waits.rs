@@ -116,7 +116,7 @@ impl<Key: Ord + Copy, Value: Clone + Send + 'static> Callbacks<Key, Value> {
     /// Registers a waiter immediately, and returns its future. Dropping the future unregisters the waiter.
     pub(super) fn wait(self: &Arc<Self>, key: Key) -> impl Future<Output = Option<Value>> + use<Key, Value> {
         let (done, called) = oneshot::channel();
-        let entered = Entered(Arc::clone(self), self.add(key, Box::new(move |value| drop(done.send(value)))));
+        let entered = WaiterGuard(Arc::clone(self), self.add(key, Box::new(move |value| drop(done.send(value)))));
         async move {
             let value = called.await.ok();
             drop(entered);
@@ -125,9 +125,9 @@ impl<Key: Ord + Copy, Value: Clone + Send + 'static> Callbacks<Key, Value> {
     }
 }
 
-struct Entered<Key: Ord, Value>(Arc<Callbacks<Key, Value>>, (Key, u64));
+struct WaiterGuard<Key: Ord, Value>(Arc<Callbacks<Key, Value>>, (Key, u64));
 
-impl<Key: Ord, Value> Drop for Entered<Key, Value> {
+impl<Key: Ord, Value> Drop for WaiterGuard<Key, Value> {
     fn drop(&mut self) {
         self.0.0.lock().waiting.remove(&self.1);
     }

@@ -113,7 +113,7 @@ fn small_writes_do_not_grow_the_file_and_leave_no_zeros_in_a_full_segment() {
 }
 
 #[test]
-fn segments_go_when_no_replica_needs_them_and_votes_stay() {
+fn unneeded_segments_are_deleted_and_votes_are_kept() {
     let disk = MemoryDisk::default();
     let log = open(&disk, 100).unwrap();
     let vote = Vote::new_committed(3, 8);

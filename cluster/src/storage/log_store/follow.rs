@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_log_that_ends_before_a_snapshot_or_differs_begins_anew_behind_it() {
+    async fn a_short_or_conflicting_log_is_reset_to_the_snapshot() {
         for covered in [log_id(3, 20), log_id(3, 10), log_id(3, 7), log_id(1, 7)] {
             let dir = tempfile::tempdir().unwrap();
             let log = dir.path().join("log");
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_beginning_goes_only_behind_a_snapshot() {
+    async fn only_entries_covered_by_a_snapshot_are_purged() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("log");
         let covers = Arc::new(|index| index <= 5);

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_mark_is_no_mark() {
+    fn a_damaged_mark_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("log");
         Mark::open(&log, Some(50)).unwrap();

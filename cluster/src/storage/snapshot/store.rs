@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn closing_gives_up_what_is_being_written_and_refuses_more() {
+    fn closing_aborts_running_writes_and_rejects_new_ones() {
         let dir = tempfile::tempdir().unwrap();
         let guard = Arc::new(DiskGuard::new(Arc::new(StatvfsProbe), dir.path(), Some(0)).unwrap());
         let store = SnapshotStore::for_cluster(dir.path(), "c", 1, guard).unwrap();
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn what_arrives_is_kept_whole_or_removed_and_nothing_is_touched_once_closed() {
+    fn only_complete_snapshots_are_kept_and_a_closed_store_changes_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let guard = Arc::new(DiskGuard::new(Arc::new(StatvfsProbe), dir.path(), Some(0)).unwrap());
         let open = || {

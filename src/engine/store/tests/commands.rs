@@ -45,7 +45,7 @@ fn newer_commands_are_for_releases_that_know_them() {
 }
 
 #[test]
-fn the_history_is_allowed_from_end_to_end() {
+fn the_sample_history_applies_without_rejections() {
     let mut catalog = Catalog::new();
     for (command, index) in sample::history().into_iter().zip(1..) {
         let text = format!("{command:?}");

@@ -297,7 +297,7 @@ async fn the_leader_places_partitions_and_ends_sessions_and_its_only_node_cannot
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn waits_end_when_the_will_has_left_and_when_the_awaited_partitions_have_it() {
+async fn waiters_wake_when_a_last_will_is_published_and_when_partitions_consume_it() {
     let directory = tempfile::tempdir().unwrap();
     let store = with_session(directory.path()).await;
     let (catalog, epoch) = (store.catalog(), epoch(&store));

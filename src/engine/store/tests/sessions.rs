@@ -130,7 +130,7 @@ async fn no_session_outlives_its_process() {
 }
 
 #[test]
-fn the_observer_hears_of_every_session_of_a_node_that_is_gone() {
+fn the_observer_is_notified_of_every_session_of_an_evicted_node() {
     let recorder = Arc::new(Recorder::default());
     let replica = CatalogReplica::new(Arc::clone(&recorder) as Arc<_>, Formats::new(1, 1));
     let bytes: Vec<_> = sample::history().iter().map(sample::encode_command).collect();
@@ -152,15 +152,15 @@ fn the_observer_hears_of_every_session_of_a_node_that_is_gone() {
 }
 
 /// A disk that has as much space as the test says.
-struct Told(AtomicU64);
+struct FakeDiskProbe(AtomicU64);
 
-impl DiskProbe for Told {
+impl DiskProbe for FakeDiskProbe {
     fn measure(&self, _path: &Path) -> std::io::Result<DiskSpace> {
         Ok(DiskSpace { free_bytes: self.0.load(Ordering::SeqCst), total_bytes: u64::MAX })
     }
 }
 
-fn on_disk(directory: &Path, disk: &Arc<Told>) -> StoreOptions {
+fn on_disk(directory: &Path, disk: &Arc<FakeDiskProbe>) -> StoreOptions {
     let mut options = StoreOptions::new(directory, "test");
     options.node.reserve_bytes = Some(1_000);
     options.node.disk_probe = Arc::clone(disk) as Arc<dyn DiskProbe>;
@@ -170,7 +170,7 @@ fn on_disk(directory: &Path, disk: &Arc<Told>) -> StoreOptions {
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_come_and_go_while_the_disk_refuses_changes() {
     let directory = tempfile::tempdir().expect("a directory");
-    let disk = Arc::new(Told(AtomicU64::new(u64::MAX)));
+    let disk = Arc::new(FakeDiskProbe(AtomicU64::new(u64::MAX)));
     let (store, _) = start_with(on_disk(directory.path(), &disk)).await;
     let (catalog, epoch) = (store.catalog(), epoch(&store));
     fill(&catalog).await;
@@ -191,7 +191,7 @@ async fn clients_come_and_go_while_the_disk_refuses_changes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn limits_that_cannot_be_put_in_force_at_the_start_are_put_in_force_later() {
     let directory = tempfile::tempdir().expect("a directory");
-    let disk = Arc::new(Told(AtomicU64::new(0)));
+    let disk = Arc::new(FakeDiskProbe(AtomicU64::new(0)));
     let mut options = on_disk(directory.path(), &disk);
     options.limits = CatalogLimits { devices_max: Some(17), ..CatalogLimits::default() };
     let limits = options.limits.clone();
@@ -209,7 +209,7 @@ async fn limits_that_cannot_be_put_in_force_at_the_start_are_put_in_force_later(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_node_owes_is_tried_until_it_is_stored_or_refused() {
+async fn startup_changes_are_retried_until_stored_or_rejected() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, _) = start(directory.path()).await;
     let catalog = store.catalog();

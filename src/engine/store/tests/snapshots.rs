@@ -177,7 +177,7 @@ fn newer_formats_and_unknown_items_are_refused() {
 }
 
 #[test]
-fn a_length_that_lies_takes_no_memory() {
+fn a_corrupt_length_causes_no_large_allocation() {
     let huge = [0xff, 0xff, 0xff, 0xff, 0x0f, 1, 2, 3];
     assert!(matches!(read(&huge), Err(SnapshotError::ItemTooLong { .. })));
     let endless = [0xff; 16];

@@ -197,7 +197,7 @@ async fn a_torn_record_is_cut_off_whatever_clients_have_sent() {
 }
 
 #[tokio::test]
-async fn what_a_later_engine_wrote_is_not_cut_off() {
+async fn records_of_a_newer_engine_are_not_truncated() {
     let (_dir, log, journal) = written(9, 100).await;
     let mut bytes = std::fs::read(&journal).unwrap();
     // The last two records have a kind of item that is not known here.

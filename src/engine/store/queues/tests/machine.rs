@@ -101,7 +101,7 @@ impl Bench {
 }
 
 #[test]
-fn queues_hold_what_lists_would_and_leave_nothing_behind() {
+fn queues_match_a_list_model_and_leak_no_records() {
     for seed in 0..20 {
         let (mut chance, mut bench) = (StdRng::seed_from_u64(seed), Bench::new());
         let mut lists: BTreeMap<u64, VecDeque<Arc<QueuedMessage>>> = BTreeMap::new();
@@ -177,7 +177,7 @@ fn a_message_for_many_queues_is_saved_once_and_one_that_is_consumed_soon_never()
 }
 
 #[test]
-fn what_may_have_been_sent_is_exact_after_a_goodbye_and_a_span_after_a_loss() {
+fn the_sent_position_is_exact_after_a_detach_and_an_upper_bound_after_a_loss() {
     let mut bench = Bench::new();
     let append = |bench: &mut Bench, epoch: Stamp, count| {
         let command = QueueCommand::Append(vec![QueueId(1)], message(Vec::new()));
