@@ -144,7 +144,7 @@ impl CliError {
                 "is the server running (rookery serve), and is this its --api address? Set it with --endpoint or \
                  ROOKERY_ENDPOINT",
             ),
-            // No token changes which topics may be used.
+            // A higher role would not help: topic permissions do not depend on the token.
             Self::Refused { reason, .. } if reason == "TOPIC_NOT_ALLOWED" => None,
             Self::Refused { reason, .. } if reason == "NO_CLUSTER" => Some(
                 "start the other nodes in --join with the same join secret, and check that they can reach each \
@@ -172,12 +172,12 @@ impl CliError {
     }
 }
 
-/// What keeps a connection from being made, as far as it matters for what to do.
+/// Why a connection failed. Each variant has its own hint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Obstacle {
     /// The server's certificate is signed by an unknown CA.
     UnknownIssuer,
-    /// It is signed by a CA other than the one in the given file.
+    /// The certificate is signed by a CA other than the one in the given file.
     OtherIssuer,
     /// The server's certificate is for other names.
     OtherName,
@@ -188,7 +188,7 @@ pub enum Obstacle {
 }
 
 impl Obstacle {
-    /// Looks for the cause among those of an error.
+    /// Classifies an error by the TLS error in its source chain, if any.
     pub fn of(error: &(dyn std::error::Error + 'static)) -> Self {
         let mut cause = Some(error);
         while let Some(error) = cause {

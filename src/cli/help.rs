@@ -41,7 +41,7 @@ fn section<'a>(heading: &str, commands: impl Iterator<Item = &'a Command>) -> St
     text + "\n"
 }
 
-/// Points from a command that does not exist to the command that does the job.
+/// Adds a suggestion to an unknown-subcommand error if Rookery has an equivalent command.
 pub fn with_hint(mut error: clap::Error) -> clap::Error {
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else { return error };
     let hint = match word.trim_end_matches('s') {

@@ -1,9 +1,9 @@
-//! Registries with a `source`: the file describes one source of a registry that may have others, and an earlier state
-//! of the same one.
+//! Reconciles an imported registry (one with a `source` key) with the server. The registry may also hold devices from
+//! other sources, and from an earlier import of the same source.
 //!
-//! Before anything is applied, the objects are compared with what the server has, and completed with what belongs to
-//! others. What is left of an earlier import and not in the file is a mistake, unless `--prune` removes it. A changed
-//! password is no removal, and replaces the earlier one.
+//! Before the file is applied, its objects are merged with the server's data from other sources. Anything that an
+//! earlier import created and the file no longer has is an error, unless `--prune` deletes it. A changed password
+//! replaces the earlier one and does not need `--prune`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -23,17 +23,17 @@ use crate::error::CliError;
 use crate::output::{counted, note};
 use crate::source::{ImportSource, PASSWORD_NAME, RIGHTS_LABEL, RULE_NOTE, SOURCE_LABEL, SourcePart};
 
-/// Most devices that a mistake names.
+/// Maximum number of devices to name in an error.
 const NAMED_MAX: usize = 10;
 
-/// Passwords that go when their successors are stored.
+/// Old passwords to delete once their replacements are stored.
 #[derive(Default)]
 pub(super) struct ReplacedPasswords {
-    /// The position of each device among the objects, the names of the passwords, and the device with all that stays.
+    /// For each device: its object index, the password IDs to delete, and the device with the credentials to keep.
     devices: Vec<(usize, Vec<String>, pb::Device)>,
 }
 
-/// One registry of the file beside what the server has of it.
+/// Compares one registry in the file with its state on the server.
 struct SourceComparison<'a> {
     source: &'a ImportSource,
     is_prune: bool,
@@ -41,10 +41,10 @@ struct SourceComparison<'a> {
     replaced: &'a mut ReplacedPasswords,
 }
 
-/// Completes the objects of all registries with a source, and adds the mistakes that only the server can show.
+/// Merges server data into each registry that has a source, and records conflicts as errors in `fleet`.
 ///
 /// # Errors
-/// [`CliError`] if the server cannot be asked.
+/// [`CliError`] if the export from the server fails.
 pub(super) async fn compare(
     client: &mut Client,
     fleet: &mut FleetFile,
@@ -78,7 +78,7 @@ pub(super) async fn compare(
             replaced: &mut replaced,
         };
         let others = comparison.registry(&mut objects[..=count], position, registry, devices);
-        // `--prune` removes the devices that it is not sent.
+        // Add the devices of other sources to the request, or `--prune` would delete them.
         spared.extend(others.into_iter().filter(|_| is_prune).map(|device| {
             let device = pb::Device { registry_id: registry.id.clone(), ..device.clone() };
             Object::unlisted(
@@ -111,7 +111,7 @@ async fn registries(
 }
 
 impl SourceComparison<'_> {
-    /// Takes the registry at `position` and its devices. Returns the devices that stay though the file lacks them.
+    /// Compares the registry at `position` and its devices. Returns the devices to keep although the file lacks them.
     fn registry<'h>(
         &mut self,
         objects: &mut [Object],
@@ -166,7 +166,8 @@ impl SourceComparison<'_> {
                 format!("{} was imported from {other:?}: a device can have only one source", word(held));
             return self.mistakes.add(location, &Path::Root, rule);
         }
-        // The labels that imported rules select by belong to the source of the device, others to a source of labels.
+        // Keep existing labels unless this source owns them. The labels that imported rules select by belong to the
+        // source of the device list; all others belong to a source with complete labels.
         let is_stated = |key: &str| match key {
             SOURCE_LABEL | RIGHTS_LABEL => has_all,
             _ => source.has_all(SourcePart::Labels),
@@ -196,7 +197,7 @@ impl SourceComparison<'_> {
             lacks("certificates", "a certificate");
         }
         let has_successor = wanted.passwords.iter().any(|password| source.has_named(&password.id));
-        // Generated passwords, and those that release 0.2 has imported, do not name their source.
+        // The IDs of generated passwords, and of passwords imported by release 0.2, do not include the source.
         let is_own = |name: &str| source.has_named(name) || (has_successor && name == PASSWORD_NAME);
         let (earlier, mut passwords): (Vec<_>, Vec<_>) =
             held.passwords.iter().cloned().partition(|it| is_own(&it.id));
@@ -213,7 +214,8 @@ impl SourceComparison<'_> {
         }
     }
 
-    /// Keeps the rules that other devices need, unless they would give the devices of the file more than it says.
+    /// Keeps the existing rules that other devices need. A rule that gives the file's devices extra permissions is an
+    /// error, unless `--prune` can remove it without affecting other devices.
     fn rules(
         &mut self,
         registry: &mut Object,
@@ -261,7 +263,7 @@ impl SourceComparison<'_> {
 }
 
 impl ReplacedPasswords {
-    /// Adds them to what a call has changed.
+    /// Adds the password deletions to the reported changes.
     pub(super) fn add_to(&self, results: &mut ApplyResults) {
         let known: HashMap<Option<usize>, usize> =
             results.changes.iter().map(|it| it.object).zip(0..).collect();
@@ -285,10 +287,10 @@ impl ReplacedPasswords {
         }
     }
 
-    /// Removes them. A call that prunes and has no registry among its objects removes credentials only.
+    /// Deletes the old passwords. A pruning call without a registry object deletes only credentials.
     ///
     /// # Errors
-    /// [`CliError`]; applying the file again goes on.
+    /// [`CliError`]; applying the file again finishes the deletion.
     pub(super) async fn remove(&self, client: &mut Client) -> Result<(), CliError> {
         if self.devices.is_empty() {
             return Ok(());
@@ -331,7 +333,7 @@ fn with_labels<'a>(devices: impl Iterator<Item = &'a pb::Device>) -> Vec<(&'a pb
     devices.map(|device| (device, labels(device))).collect()
 }
 
-/// A rule, as far as it selects devices.
+/// A rule with only its device selector.
 fn selection(rule: &pb::Rule) -> Rule {
     Rule {
         devices: rule.devices.iter().map(|(key, value)| (key.into(), value.into())).collect(),

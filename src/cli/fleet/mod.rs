@@ -1,10 +1,9 @@
 //! The fleet file: `rookery apply` and `rookery export`.
 //!
-//! [`read`] makes objects of files. [`apply`] sends them twice: first for a dry run, which finds what differs and
-//! every mistake that only the server can know, then those that differ, with the hashes of new passwords
-//! ([`secrets`]). [`answers`] keeps what comes back and [`report`] prints it. [`export`] writes the same form.
-//! [`imported`] comes before all that for registries that `rookery import` has written. [`preview`] tries an output
-//! of a file.
+//! [`read`] parses files into objects. [`apply`] sends them twice. A dry run finds the differences and the errors that
+//! only the server can detect. The real run sends the changed objects, with the hashes of new passwords ([`secrets`]).
+//! [`answers`] collects the results and [`report`] prints them. Registries written by `rookery import` first pass
+//! through [`imported`]. [`export`] writes fleet files, and [`preview`] tests an output without applying its file.
 
 mod answers;
 mod apply;

@@ -1,4 +1,4 @@
-//! `rookery output preview --file`: an output that is still being written.
+//! `rookery output preview --file`: previews an output from a fleet file without applying the file.
 
 use std::path::Path;
 
@@ -14,10 +14,10 @@ use crate::error::CliError;
 use crate::resource_keys;
 
 impl CommandContext {
-    /// Prints what an output of a fleet file would make of a message.
+    /// Prints the records that an output in a fleet file would produce for a message.
     ///
     /// # Errors
-    /// [`CliError`]; what is wrong with the file was printed before.
+    /// [`CliError`]; errors in the file have already been printed.
     pub async fn preview_file(&mut self, arguments: &PreviewArguments, file: &Path) -> Result<(), CliError> {
         let fleet =
             read::read_without_secrets(file, arguments.text.encoding).map_err(CliError::reading(file))?;
@@ -54,7 +54,7 @@ impl CommandContext {
             }
         };
         let space_id = match self.output_owner(owner).await {
-            // The file is yet to create it.
+            // The registry or broker does not exist until the file is applied.
             Err(CliError::NotFound { .. } | CliError::Refused { code: tonic::Code::NotFound, .. }) => None,
             known => known?,
         };

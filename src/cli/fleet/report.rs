@@ -1,4 +1,4 @@
-//! The report on a fleet file: what differs, how much was done, what is wrong.
+//! Prints the plan, summary and errors of `rookery apply`.
 
 use pb::apply_response::Change;
 use rookery_engine::domain::plain_text::one_line;
@@ -11,7 +11,7 @@ use crate::error::CliError;
 use crate::output::value::Value;
 use crate::output::{grouped, note, print_object, write};
 
-/// Says what a dry run has found.
+/// Prints the changes that a dry run found.
 pub(super) fn plan(
     format: Format,
     answers: &ApplyResults,
@@ -48,7 +48,7 @@ pub(super) fn plan(
     print_object(format, &numbers(answers, answers.unchanged, mistakes, Some(changes)))
 }
 
-/// Says how much was done.
+/// Prints how many resources were created, changed and removed.
 pub(super) fn summary(
     format: Format,
     answers: &ApplyResults,
@@ -62,7 +62,7 @@ pub(super) fn summary(
     write(&sentence(&[(created, "created"), (changed, "changed"), (deleted, "removed")], unchanged))
 }
 
-/// Says what is wrong: to people on standard error, to programs in the result.
+/// Prints the errors: to standard error in text format, and as part of the result in other formats.
 pub(super) fn mistakes(format: Format, answers: &ApplyResults, mistakes: &Mistakes) -> Result<(), CliError> {
     if format != Format::Text {
         return print_object(format, &numbers(answers, 0, mistakes, None));
@@ -78,7 +78,7 @@ pub(super) fn mistakes(format: Format, answers: &ApplyResults, mistakes: &Mistak
     Ok(())
 }
 
-/// Says what was left out of the files, or may be meant otherwise.
+/// Prints notes about ignored or ambiguous content.
 pub(super) fn notes(mistakes: &Mistakes) {
     for remark in mistakes.notes() {
         note(&one_line(&format!("{}: note: {}", mistakes.show(remark.location), remark.message)));

@@ -1,4 +1,4 @@
-//! New passwords: read, checked and hashed here, so that no server, log or backup ever has them.
+//! Reads, validates and hashes new passwords in the CLI, so that plaintext never reaches a server, log or backup.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::OpenOptions;
@@ -27,7 +27,7 @@ pub(super) struct MissingPassword {
     pub(super) is_generated: bool,
 }
 
-/// Reads the passwords that the server does not have, as its dry run has answered. What cannot be read is a mistake.
+/// Reads the passwords that the dry run reported as new. Records failures as errors in `fleet`.
 pub(super) fn obtain(
     fleet: &mut FleetFile,
     objects: &[Object],
@@ -50,7 +50,7 @@ pub(super) fn obtain(
     found
 }
 
-/// Reports generated passwords whose name another caller has used meanwhile: their entries in the table are not valid.
+/// Reports generated passwords whose ID another caller set concurrently. Their `--secrets-out` lines are invalid.
 pub(super) fn note_unused(
     fleet: &mut FleetFile,
     objects: &[Object],
@@ -81,7 +81,7 @@ fn blame(fleet: &mut FleetFile, password: &PasswordReference, rule: impl std::fm
     fleet.mistakes.add(password.location, &Path::Key(&path, &password.id), rule);
 }
 
-/// Hashes on all cores. It takes about 20 ms for each password, on purpose.
+/// Hashes the passwords on all cores. Each hash deliberately takes about 20 ms.
 pub(super) fn hash(passwords: &[MissingPassword], progress: &ProgressLine) -> Result<Hashes, CliError> {
     let failed = || CliError::NotDone("a password cannot be hashed on this machine".to_owned());
     let hasher = Hasher::new(HashCost::default()).map_err(|_| failed())?;
@@ -107,8 +107,8 @@ pub(super) fn hash(passwords: &[MissingPassword], progress: &ProgressLine) -> Re
     Ok(hashes)
 }
 
-/// Adds generated passwords to a table, before the server learns their hashes: whatever happens then, none is lost.
-/// Of several lines for one password the last counts.
+/// Appends generated passwords to the `--secrets-out` CSV file and fsyncs it. Runs before the hashes are sent, so that
+/// a failure cannot lose a password. If a password has several lines, the last one is valid.
 pub(super) fn write(
     path: &FilePath,
     passwords: &[MissingPassword],
@@ -131,7 +131,7 @@ pub(super) fn write(
     for password in passwords.iter().filter(|password| password.is_generated) {
         let login = logins.get(&password.object).copied().unwrap_or_default();
         let title = &objects[password.object].title;
-        // None of these can hold a comma or a quotation mark.
+        // No CSV escaping is needed: these values cannot contain commas or quotes.
         for part in [login, ",", &password.text, ",", &password.id, ",", title, "\n"] {
             text.push_str(part);
         }

@@ -1,4 +1,4 @@
-//! The files of an export: a folder with all that is below it, or one file.
+//! Reads an export, which is either one file or a directory tree.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,19 +14,18 @@ use crate::error::CliError;
 use crate::tree::lenient;
 use crate::tree::node::Node;
 
-/// How deep folders are searched; this also ends a loop of links.
+/// Maximum directory depth. Also stops symlink loops.
 const DEPTH_MAX: usize = 8;
 
 /// Largest file that is read, in bytes: a quarter of a million devices with certificates.
 pub const FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
-/// What a file of an export holds.
+/// One parsed file of an export.
 pub struct ExportFile {
-    /// The file, as the position for mistakes.
+    /// The file's name in error messages.
     pub location: FileLine,
-    /// Its name below the folder that was given, without its last extension.
+    /// The path relative to the export's root, without the last extension.
     pub stem: String,
-    /// Its content.
     pub content: SourceContent,
 }
 
@@ -36,14 +35,14 @@ pub enum SourceContent {
     Values(Vec<Node>),
     /// Certificates.
     Pem(Zeroizing<String>),
-    /// A kind of file that no export has.
+    /// An unrecognized file type.
     Foreign,
 }
 
 /// Reads all files in the order of their names, so that the same export always gives the same result.
 ///
 /// # Errors
-/// [`CliError`] if the folder cannot be listed. What is wrong with a file is added to the mistakes.
+/// [`CliError`] if a directory cannot be listed. Errors in files are added to `mistakes`.
 pub fn read(
     root: &Path,
     encoding: Option<TextEncoding>,
@@ -73,7 +72,7 @@ fn collect(parent: &Path, depth: usize, paths: &mut Vec<PathBuf>) -> Result<(), 
     entries.sort_by_cached_key(fs::DirEntry::file_name);
     for entry in entries.iter().filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b".")) {
         let path = entry.path();
-        // An export may have a hundred thousand files, and the entry knows its kind without a further call.
+        // Check `file_type` first to avoid a `stat` call for each of up to 100,000 files.
         match !entry.file_type().is_ok_and(|kind| kind.is_file()) && path.is_dir() {
             true if depth > 0 && !folder::is_written(&path) => collect(&path, depth - 1, paths)?,
             true => {}
@@ -83,7 +82,7 @@ fn collect(parent: &Path, depth: usize, paths: &mut Vec<PathBuf>) -> Result<(), 
     Ok(())
 }
 
-/// `None` if there is a mistake.
+/// Parses a file according to its extension. Returns `None` after reporting an error.
 fn content(
     path: &Path,
     encoding: Option<TextEncoding>,
@@ -119,7 +118,7 @@ fn values(text: &str, location: &FileLine, mistakes: &mut ImportMistakes) -> Opt
         return None;
     }
     match lenient::parse(text) {
-        // To YAML almost any text is one value.
+        // Almost any plain text parses as a YAML scalar.
         Ok(nodes) if nodes.iter().any(|node| node.as_text().is_some()) => {
             let rule = "has plain text, such as a table or an error message, and no JSON or YAML: repeat the command \
                         with `--format json` (yc) or `--output json` (aws)";
@@ -134,7 +133,7 @@ fn values(text: &str, location: &FileLine, mistakes: &mut ImportMistakes) -> Opt
     }
 }
 
-/// An object in each line.
+/// Parses JSON Lines.
 fn lines(text: &str, location: &FileLine, mistakes: &mut ImportMistakes) -> Option<SourceContent> {
     let found = lenient::parse_lines(text);
     let found = found.map_err(|errors| {

@@ -1,4 +1,4 @@
-//! The fleet file that `rookery apply` reads: its objects as the importers fill them, and its format.
+//! The resources that importers produce, and their serialization as a fleet file.
 
 use std::collections::BTreeMap;
 
@@ -8,34 +8,32 @@ use crate::output::value::{Spelling, Value};
 use crate::session_settings::GivenSessionSettings;
 use crate::source::{ImportSource, PASSWORD_DIGITS, PASSWORD_NAME, RULE_NOTE};
 
-/// What a folder for `rookery apply` says.
+/// The result of an import.
 #[derive(Debug, Default)]
 pub struct ImportedFleet {
     /// Registries with their devices.
     pub registries: Vec<ImportedRegistry>,
-    /// Brokers.
     pub brokers: Vec<ImportedSpace>,
 }
 
-/// A registry.
+/// A registry with its devices and topic rules.
 #[derive(Debug, Default)]
 pub struct ImportedRegistry {
-    /// What it has in common with a broker.
+    /// The fields shared with brokers.
     pub space: ImportedSpace,
-    /// Where its devices come from.
+    /// The source that the devices were imported from.
     pub source: ImportSource,
-    /// Whether a forbidden message of MQTT 3.1.1 is dropped, where the connection would be closed.
+    /// Whether a forbidden MQTT 3.1.1 publish is dropped instead of closing the connection.
     pub drops_refused: bool,
-    /// What its devices may do with topics of their own; `None` if the source says nothing about that.
+    /// Topic rules (ACL); `None` if the source does not define permissions.
     pub rules: Option<Vec<ImportedRule>>,
-    /// Its devices.
     pub devices: Vec<ImportedDevice>,
 }
 
-/// A broker, or what a registry has in common with one.
+/// A broker, or the fields of a registry that brokers also have.
 #[derive(Debug, Default)]
 pub struct ImportedSpace {
-    /// Empty if the server is to choose one.
+    /// Empty to let the server generate an ID.
     pub id: String,
     /// May be empty.
     pub name: String,
@@ -43,55 +41,51 @@ pub struct ImportedSpace {
     pub folder: String,
     /// May be empty.
     pub description: String,
-    /// Labels.
     pub labels: BTreeMap<String, String>,
     /// RFC 3339, or empty.
     pub created_at: String,
     /// Whether connections are refused.
     pub disabled: bool,
-    /// Whether no log is written.
+    /// Whether the connection log is disabled.
     pub log_off: bool,
     /// The lowest level that is logged, in lower case; empty if it is not given.
     pub log_level: String,
-    /// The log group that the log goes to; may be empty.
+    /// The Yandex log group ID; may be empty.
     pub log_group: String,
-    /// The folder whose log group it goes to; may be empty.
+    /// The Yandex log folder ID; may be empty.
     pub log_folder: String,
-    /// What the source says about persistent sessions.
+    /// Persistent session settings from the source.
     pub sessions: GivenSessionSettings,
-    /// Certificates of its own login, the back end.
+    /// The backend's certificates.
     pub certificates: Vec<ImportedCertificate>,
-    /// Passwords of its own login.
+    /// The backend's passwords.
     pub passwords: Vec<ImportedPassword>,
 }
 
-/// A device.
+/// A device with its credentials.
 #[derive(Debug, Default, Clone)]
 pub struct ImportedDevice {
-    /// Its login. Empty if the server is to choose one.
+    /// The ID, which is the MQTT username. Empty to let the server generate one.
     pub id: String,
     /// May be empty if there is an id.
     pub name: String,
     /// May be empty.
     pub description: String,
-    /// Labels.
     pub labels: BTreeMap<String, String>,
-    /// Its aliases and what they stand for.
+    /// Maps each alias to its topic prefix.
     pub topic_aliases: BTreeMap<String, String>,
     /// RFC 3339, or empty.
     pub created_at: String,
-    /// Certificates.
     pub certificates: Vec<ImportedCertificate>,
-    /// Passwords.
     pub passwords: Vec<ImportedPassword>,
-    /// Whether the source keeps it out, so that no password is generated for it.
+    /// Whether the device could not connect in the source. Such a device gets no generated password.
     pub is_locked_out: bool,
 }
 
-/// A certificate: its text, or only its digest where no text is left.
+/// A certificate's PEM text, or only its digest if the export lacks the text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ImportedCertificate {
-    /// Its PEM text, and its fingerprint if the former server showed the same as this one does.
+    /// The PEM text, with the source's fingerprint if Rookery computes the same one.
     Pem {
         /// The text, byte for byte.
         pem: String,
@@ -102,43 +96,42 @@ pub enum ImportedCertificate {
     Sha256(String),
 }
 
-/// A password.
+/// An existing or generated password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ImportedPassword {
-    /// Its hash.
+    /// The hash of an existing password.
     Hash(String),
-    /// `rookery apply` makes one.
+    /// `rookery apply` generates the password.
     Generate,
 }
 
-/// What devices may do with topics of their own.
+/// A topic rule (ACL) for custom topics.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct ImportedRule {
-    /// What they have in common, such as `id` or `label.KEY`.
+    /// The device selector, with keys such as `id` or `label.KEY`.
     pub devices: BTreeMap<String, String>,
-    /// Where they may publish.
+    /// Patterns that the devices may publish to.
     pub publish: Vec<String>,
-    /// What they may read.
+    /// Patterns that the devices may subscribe to.
     pub subscribe: Vec<String>,
 }
 
 impl ImportedDevice {
-    /// Whether it can log in.
     pub fn has_credential(&self) -> bool {
         !self.certificates.is_empty() || !self.passwords.is_empty()
     }
 
-    /// Id and name, as far as there are any, for a report.
+    /// The ID and name, omitting empty ones, for the report.
     pub fn title(&self) -> Vec<&str> {
         [self.id.as_str(), self.name.as_str()].into_iter().filter(|text| !text.is_empty()).collect()
     }
 
-    /// Its id, or its name if it has none.
+    /// The ID, or the name if there is no ID.
     pub fn word(&self) -> &str {
         if self.id.is_empty() { &self.name } else { &self.id }
     }
 
-    /// Whether a password can be generated for it.
+    /// Whether the device has no credential and should get one.
     pub fn needs_credential(&self) -> bool {
         !self.has_credential() && !self.is_locked_out
     }
@@ -154,12 +147,11 @@ impl ImportedDevice {
 }
 
 impl ImportedFleet {
-    /// The number of devices.
     pub fn device_count(&self) -> usize {
         self.registries.iter().map(|registry| registry.devices.len()).sum()
     }
 
-    /// Has `rookery apply` make a password for each login that has no credential.
+    /// Requests a generated password for each identity that has no credential.
     pub fn generate_passwords(&mut self) {
         for registry in &mut self.registries {
             for device in registry.devices.iter_mut().filter(|device| device.needs_credential()) {
@@ -182,7 +174,7 @@ impl ImportedFleet {
             fields
                 .object("source", source)
                 .text("refused_publish", if registry.drops_refused { "drop" } else { "" });
-            // An empty list is written too: it ends the rules of an earlier import.
+            // Write even an empty list, which removes the rules of an earlier import.
             if let Some(rules) = &registry.rules {
                 fields.add("rules", Value::List(rules.iter().map(ImportedRule::to_value).collect()), false);
             }
@@ -200,7 +192,6 @@ impl ImportedFleet {
 }
 
 impl ImportedSpace {
-    /// Whether its back end can log in.
     pub fn has_credential(&self) -> bool {
         !self.certificates.is_empty() || !self.passwords.is_empty()
     }
@@ -240,7 +231,7 @@ impl ImportedCertificate {
     }
 }
 
-/// The fields of an object. What is empty is left out.
+/// Builds an object, omitting empty fields.
 #[derive(Default)]
 struct WrittenFields(Vec<(String, Value)>);
 
@@ -275,7 +266,7 @@ impl WrittenFields {
         self.object(name, Self(fields.collect()))
     }
 
-    /// A password is set once under its name, so a changed one gets another.
+    /// Adds the credentials. Password IDs include a digest of the hash, because `apply` never changes an existing ID.
     fn credentials(
         &mut self,
         certificates: &[ImportedCertificate],

@@ -1,5 +1,5 @@
-//! Writes the folder that `rookery apply` reads. Files get their names when they are complete, and only their owner can
-//! read them: there may be hashes of passwords in them.
+//! Writes the directory that `rookery apply` reads. Each file is replaced atomically, and is readable only by its owner
+//! because it may contain password hashes.
 
 use std::collections::HashMap;
 use std::fs;
@@ -24,8 +24,8 @@ const REPORT: &str = "report.md";
 /// Writes all files, and returns the path of the report. Files that already have the same content are left alone.
 ///
 /// # Errors
-/// [`CliError`] if a file cannot be written, or if it has another content and must not be replaced: the user may have
-/// edited it.
+/// [`CliError`] if a file cannot be written, or if an existing file differs and `--overwrite` is not set. The user may
+/// have edited that file.
 pub fn write(
     fleet: &ImportedFleet,
     report: &ImportReport,
@@ -70,8 +70,7 @@ pub fn write(
     Ok(folder.join(REPORT).display().to_string())
 }
 
-/// The hashes of passwords that an earlier import of one registry has written, by the id or name of their device. What
-/// cannot be read counts as none.
+/// The password hashes from an earlier single-registry import, by device ID or name. Empty if unreadable.
 pub fn earlier_hashes(destination: &Destination) -> HashMap<String, Vec<String>> {
     let text = fs::read_to_string(expand(&destination.out).join(DEVICES)).unwrap_or_default();
     let devices = lenient::parse_lines(&text).unwrap_or_default();
@@ -83,12 +82,12 @@ pub fn earlier_hashes(destination: &Destination) -> HashMap<String, Vec<String>>
     hashes.collect()
 }
 
-/// Whether an earlier import has written this folder. It may be inside the export, but is not part of it.
+/// Whether this directory is the output of an earlier import, which must be skipped if it is inside the export.
 pub fn is_written(folder: &Path) -> bool {
     folder.join(FLEET).is_file() && folder.join(REPORT).is_file()
 }
 
-/// Ids and names have no character that is special in a path.
+/// The name of a registry's device file. IDs and names are safe to use in paths.
 fn devices_file(registry: &ImportedRegistry, is_alone: bool) -> String {
     let space = &registry.space;
     match is_alone {

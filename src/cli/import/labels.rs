@@ -1,4 +1,4 @@
-//! Labels out of columns and attributes of other products.
+//! Converts table columns and attributes from other products to valid labels.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,17 +8,17 @@ use super::names::digest;
 use super::report::{ImportReport, code};
 use crate::source::{RIGHTS_LABEL, SOURCE_LABEL};
 
-/// Texts that had to change to be values of labels: label, text, value.
+/// Rewritten label values: maps the key and the original value to the new value.
 pub type Changed = BTreeMap<(String, String), String>;
 
-/// A key in the form that keys have here; `None` if no letter is in it.
+/// Converts text to a valid label key; `None` if it has no ASCII letter.
 pub fn key(text: &str) -> Option<String> {
     let key = plain(text);
     let key = key.trim_start_matches(|first: char| !first.is_ascii_lowercase());
     (!key.is_empty()).then(|| key.to_owned())
 }
 
-/// A key of its own for each of these texts. Those that differ only in what a key cannot have get digits at their end.
+/// Maps each text to a unique label key. Colliding keys get a hash suffix.
 pub fn keys<'a>(texts: impl IntoIterator<Item = &'a str>) -> BTreeMap<&'a str, String> {
     let texts: BTreeSet<&str> = texts.into_iter().collect();
     let mut uses = BTreeMap::from([(SOURCE_LABEL.to_owned(), 1), (RIGHTS_LABEL.to_owned(), 1)]);
@@ -32,8 +32,8 @@ pub fn keys<'a>(texts: impl IntoIterator<Item = &'a str>) -> BTreeMap<&'a str, S
     texts.iter().map(|text| (*text, own(text))).collect()
 }
 
-/// A value in the form that values have here. Equal texts stay equal and different ones different, also in different
-/// imports, because rules tell devices apart by them.
+/// Converts text to a valid label value. The mapping is one-to-one and stable across imports, because topic rules
+/// select devices by label.
 pub fn value(key: &str, text: &str, changed: &mut Changed) -> String {
     if Labels::parse([(key, text)]).is_ok() {
         return text.to_owned();
@@ -43,16 +43,16 @@ pub fn value(key: &str, text: &str, changed: &mut Changed) -> String {
     value
 }
 
-/// What can be read of a text, and digits that depend on all of it.
+/// Joins a readable prefix and a hash of the full text.
 fn distinct(readable: &str, text: &str) -> String {
-    /// Enough that no two of a million texts have the same.
+    /// Enough hex digits to make a collision among a million values unlikely.
     const DIGITS: usize = 16;
     let readable = readable.trim_matches(['-', '_']);
     let beginning = &readable[..readable.len().min(LABEL_CHARACTERS_MAX - 1 - DIGITS)];
     format!("{}-{}", if beginning.is_empty() { "x" } else { beginning }, digest(text, DIGITS))
 }
 
-/// Says which texts had to change.
+/// Adds the rewritten values to the report.
 pub fn report(changed: &Changed, report: &mut ImportReport) {
     report.missing(
         "Label values that had to change",

@@ -1,4 +1,4 @@
-//! What is wrong with the files that were given: all of it at once, each with its file and line.
+//! Collects the errors in an import's input files, so that they are reported together with file and line.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,15 +6,15 @@ use std::sync::Arc;
 use crate::error::CliError;
 use crate::output::counted;
 
-/// Most mistakes that are printed; a table in the wrong form has one in each line.
+/// Maximum number of errors to print. A table in the wrong format has one on every line.
 const SHOWN_MAX: usize = 100;
 
 /// A line of a file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FileLine {
-    /// The file as it was named.
+    /// The path as the user gave it.
     pub file: Arc<str>,
-    /// From 1; 0 is the whole file.
+    /// 1-based; 0 means the whole file.
     pub line: u64,
 }
 
@@ -39,20 +39,20 @@ impl fmt::Display for FileLine {
     }
 }
 
-/// The mistakes that were found so far.
+/// The errors found so far.
 #[derive(Debug, Default)]
 pub struct ImportMistakes(Vec<(FileLine, String)>);
 
 impl ImportMistakes {
-    /// Notes one. Reading goes on, so that the next is found too.
+    /// Records an error. The caller continues, to find further errors.
     pub fn add(&mut self, location: &FileLine, message: impl fmt::Display) {
         self.0.push((location.clone(), message.to_string()));
     }
 
-    /// Ends the command if there are any. Nothing is written before this.
+    /// Fails if any error was recorded. Must be called before any output is written.
     ///
     /// # Errors
-    /// [`CliError::NotDone`] with a line for each.
+    /// [`CliError::NotDone`] with one line for each error.
     pub fn check(mut self) -> Result<(), CliError> {
         if self.0.is_empty() {
             return Ok(());

@@ -1,10 +1,10 @@
-//! `rookery import`: reads what other products export and writes a folder for `rookery apply`. It never calls a server.
+//! `rookery import`: converts exports of other products to a directory for `rookery apply`. Needs no server.
 //!
-//! An importer makes a [`fleet`] and a [`report`], and [`folder`] writes both. [`files`] reads exports of
-//! JSON and YAML; [`mistakes`] collects what is wrong with them. [`names`], [`labels`] and [`rights`] give names,
-//! labels and permissions the form that they have here, and [`values`] does so for times and levels.
+//! An importer produces a [`fleet`] and a [`report`], and [`folder`] writes both. [`files`] reads JSON and YAML
+//! exports, and [`mistakes`] collects their errors. [`names`], [`labels`], [`rights`] and [`values`] convert names,
+//! labels, permissions, timestamps and log levels to Rookery's formats.
 //!
-//! Everything in an export is untrusted text: it goes into the files as data and onto the terminal with escapes.
+//! Exports are untrusted: their text is written to files only as data, and is escaped on the terminal.
 //!
 //! The importers are [`yandex`], [`mosquitto`], [`aws`] and [`table`] (CSV).
 
@@ -33,7 +33,7 @@ use super::output::value::Value;
 use super::output::{note, print_object};
 use super::source::{ImportSource, SourcePart};
 
-/// Imports, and says what came of it.
+/// Runs an import and prints a summary.
 ///
 /// # Errors
 /// [`CliError`]; then nothing was written.
@@ -66,11 +66,11 @@ pub fn run(command: &ImportCommand, client: &ClientArguments) -> Result<(), CliE
     Ok(())
 }
 
-/// The registry that was asked for, without devices.
+/// An empty registry with the name or ID from the command line.
 fn registry_of(arguments: &RegistryArguments) -> Result<ImportedRegistry, CliError> {
     const USUAL: &str = "fleet";
     let id = arguments.registry_id.clone().unwrap_or_default();
-    // A name beside an id would rename a registry that exists.
+    // With an ID, a default name would rename the existing registry.
     let usual = if id.is_empty() { USUAL } else { "" };
     let name = arguments.registry_name.clone().unwrap_or_else(|| usual.to_owned());
     for (flag, value) in [("--registry-name", &name), ("--registry-id", &id)] {
@@ -83,7 +83,7 @@ fn registry_of(arguments: &RegistryArguments) -> Result<ImportedRegistry, CliErr
     Ok(ImportedRegistry { space, ..ImportedRegistry::default() })
 }
 
-/// The source with the name that was asked for.
+/// Validates `--source` and builds the import source.
 fn source_of(name: &str, complete: &[SourcePart]) -> Result<ImportSource, CliError> {
     match ImportSource::is_name(name) {
         true => Ok(ImportSource { name: name.to_owned(), complete: complete.to_vec() }),
@@ -95,8 +95,8 @@ fn source_of(name: &str, complete: &[SourcePart]) -> Result<ImportSource, CliErr
     }
 }
 
-/// A table or an export of Yandex may have some of the devices only, and some of their fields. It is taken to have all
-/// of a field that any device has.
+/// Sets the source for CSV and Yandex imports, which may cover only some devices and fields. A field is considered
+/// complete if any device has it.
 fn name_sources(fleet: &mut ImportedFleet, command: &ImportCommand) {
     let name = match command {
         ImportCommand::Yandex(_) => "yandex",
@@ -120,7 +120,7 @@ fn name_sources(fleet: &mut ImportedFleet, command: &ImportCommand) {
     }
 }
 
-/// Says how many there are of everything, and which logins have no credential.
+/// Adds the resource counts, and the identities without credentials, to the report.
 fn report_credentials(fleet: &ImportedFleet, destination: &Destination, report: &mut ImportReport) {
     let registries = &fleet.registries;
     let devices: Vec<&ImportedDevice> = registries.iter().flat_map(|registry| &registry.devices).collect();

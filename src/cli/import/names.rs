@@ -1,19 +1,19 @@
-//! Ids and names of other products in the form that they have here.
+//! Converts IDs and names from other products to valid Rookery ones.
 
 use std::collections::{BTreeMap, HashSet};
 
 use rookery_engine::domain::name::NAME_CHARACTERS_MAX;
 use sha2::{Digest as _, Sha256};
 
-/// Whether a text can be an id or a name: `[A-Za-z0-9._:@-]`, beginning with a letter or digit. No topic level can be
-/// forged with these.
+/// Whether text is a valid ID or name: `[A-Za-z0-9._:@-]`, starting with a letter or digit. These characters cannot
+/// inject a topic level.
 pub fn fits(text: &str) -> bool {
     text.len() <= NAME_CHARACTERS_MAX
         && text.starts_with(|first: char| first.is_ascii_alphanumeric())
         && text.chars().all(is_allowed)
 }
 
-/// Up to 64 hex digits that depend on a text alone.
+/// The first `digits` (up to 64) hex digits of the text's SHA-256.
 pub fn digest(text: &str, digits: usize) -> String {
     let bytes = Sha256::digest(text);
     let nibbles = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]).take(digits);
@@ -28,19 +28,19 @@ fn is_allowed(character: char) -> bool {
 #[derive(Debug, Default)]
 pub struct NameMapper {
     given: HashSet<String>,
-    /// What had to change: the text and its new form.
+    /// Maps each invalid text to its replacement.
     pub changed: BTreeMap<String, String>,
 }
 
 impl NameMapper {
-    /// For these texts. Those that fit keep their form, whatever becomes of the others.
+    /// Reserves the texts that are already valid, so that no replacement can collide with them.
     pub fn among<'a>(texts: impl IntoIterator<Item = &'a str>) -> Self {
         let given = texts.into_iter().filter(|text| fits(text)).map(str::to_owned).collect();
         Self { given, changed: BTreeMap::new() }
     }
 
-    /// The form of a text. It ends with digits that depend on the text alone, so the next import gives the same form
-    /// even if other texts were added or removed.
+    /// Returns the text if it is valid, or else a replacement with a hash suffix. The hash depends only on the text, so
+    /// later imports give the same result even if other names were added or removed.
     pub fn form(&mut self, text: &str) -> String {
         const DIGITS: usize = 8;
         if fits(text) {

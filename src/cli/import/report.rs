@@ -1,17 +1,17 @@
-//! `report.md`: what was imported, what is missing, and what to do. Texts of the export are written as code, so that
-//! none of them is a heading, a link or HTML.
+//! Builds `report.md`, which lists imported items, missing items and next steps. Text from the export is written in
+//! code spans, so that it cannot inject headings, links or HTML.
 
 use std::fmt::Write as _;
 
 use rookery_engine::domain::plain_text::one_line;
 
-/// Longest text of an export that is shown whole, in characters.
+/// Longer text from an export is truncated.
 const TEXT_CHARACTERS_MAX: usize = 200;
 
 /// The parts of the report in their order.
 #[derive(Debug, Default)]
 pub struct ImportReport {
-    /// Where the fleet comes from.
+    /// The source product's name, for the title.
     pub source: String,
     taken: Vec<String>,
     missing: Vec<ReportSection>,
@@ -32,13 +32,12 @@ impl ImportReport {
         Self { source: source.to_owned(), ..Self::default() }
     }
 
-    /// Says that something was imported.
+    /// Adds a line to the "Imported" section.
     pub fn took(&mut self, what: String) {
         self.taken.push(what);
     }
 
-    /// Says what is missing or has changed, what to do about it, and which things it concerns. Nothing is said if there
-    /// are none.
+    /// Adds a subsection with advice to "Missing or changed", unless `entries` is empty.
     pub fn missing(&mut self, heading: &str, advice: &str, entries: Vec<String>) {
         if !entries.is_empty() {
             let heading = format!("{heading}: {}", entries.len());
@@ -46,7 +45,7 @@ impl ImportReport {
         }
     }
 
-    /// Says what the source could restrict and rules cannot.
+    /// Describes the source's restrictions that topic rules cannot express.
     pub fn unrestricted(&mut self, text: &'static str) {
         self.unrestricted = Some(text);
     }
@@ -56,12 +55,11 @@ impl ImportReport {
         self.steps.push(step.into());
     }
 
-    /// The headings of what is missing, for the terminal.
+    /// The headings under "Missing or changed", for the terminal summary.
     pub fn headings(&self) -> impl Iterator<Item = &str> {
         self.missing.iter().map(|section| section.heading.as_str())
     }
 
-    /// The text of the file.
     pub fn to_markdown(&self) -> String {
         let mut out = format!("# Import from {}\n\n## Imported\n\n", self.source);
         for taken in &self.taken {
@@ -88,7 +86,7 @@ impl ImportReport {
     }
 }
 
-/// A text of the export as code of Markdown.
+/// Formats untrusted text as a Markdown code span.
 pub fn code(text: &str) -> String {
     let mut shown: String = text.chars().take(TEXT_CHARACTERS_MAX).collect();
     if shown.len() < text.len() {
@@ -111,7 +109,7 @@ pub fn code(text: &str) -> String {
     }
 }
 
-/// Several texts, each as code.
+/// Formats texts as comma-separated code spans.
 pub fn codes<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
     texts.into_iter().map(code).collect::<Vec<_>>().join(", ")
 }

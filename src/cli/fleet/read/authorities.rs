@@ -1,4 +1,4 @@
-//! The authorities of a registry.
+//! Parses a registry's `authorities` key: the CAs for just-in-time provisioning.
 
 use std::collections::HashSet;
 use std::path::Path as FilePath;
@@ -24,8 +24,7 @@ const AUTHORITY_KEYS: [&str; 7] =
 const CERTIFICATE_KEYS: [&str; 2] = ["file", "pem"];
 
 impl FleetFile {
-    /// The authorities of a registry, unless it names none or they have mistakes: a part of the list would remove the
-    /// rest.
+    /// Parses a registry's CAs. `None` if the key is absent or has errors, because a partial list would delete CAs.
     pub(super) fn authorities(
         &mut self,
         registry: &mut Fields,
@@ -46,7 +45,7 @@ impl FleetFile {
         (self.mistakes.count() == known).then_some(pb::AuthorityList { authorities })
     }
 
-    /// As much of one as has no mistakes.
+    /// Parses one CA. Invalid fields are reported and left at their defaults.
     fn authority(
         &mut self,
         node: Node,
@@ -95,7 +94,7 @@ impl FleetFile {
     }
 }
 
-/// From PEM text, `{pem: …}` or `{file: …}`.
+/// Reads a CA certificate given as PEM text, `{pem: …}` or `{file: …}`.
 fn authority_pem(
     node: Node,
     directory: &FilePath,
@@ -125,7 +124,7 @@ fn authority_pem(
     pem.map_err(|rule| mistakes.add(location, path, rule)).ok()
 }
 
-/// The certificate alone. Whatever else the text holds, such as the CA's key, does not leave this program.
+/// Extracts exactly one CA certificate. Other content, such as the CA's key, is never sent to the server.
 fn checked(text: &str) -> Result<String, String> {
     let found = pem::certificates(text).map_err(|error| error.to_string())?;
     if found.ders.len() > 1 {

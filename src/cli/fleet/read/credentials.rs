@@ -1,4 +1,4 @@
-//! Certificates and passwords of a fleet file. No mistake repeats anything that may be secret.
+//! Parses the certificates and passwords in a fleet file. Errors never quote values that may be secret.
 
 use std::path::{Path as FilePath, PathBuf};
 
@@ -17,30 +17,29 @@ use crate::tree::node::{Fields, Node};
 const CERTIFICATE_KEYS: [&str; 4] = ["file", "pem", "sha256", "fingerprint"];
 const PASSWORD_KEYS: [&str; 4] = ["file", "env", "hash", "generate"];
 
-/// A password that is read when it is known that the server does not have it yet.
+/// A password that is read only if the dry run shows that the server lacks it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PasswordReference {
-    /// Its id.
+    /// The password ID.
     pub id: String,
-    /// Where the file mentions it.
+    /// Position in the fleet file.
     pub location: Location,
-    /// Where it is.
     pub source: PasswordLocation,
 }
 
-/// Where a password is.
+/// The source of a password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PasswordLocation {
-    /// In a file, alone.
+    /// A file that contains only the password.
     File(PathBuf),
-    /// In a variable of the environment.
+    /// An environment variable.
     Variable(String),
-    /// Nowhere: it is generated.
+    /// A new random password.
     Generate,
 }
 
 impl PasswordLocation {
-    /// What is there, without the end of its last line. The error says nothing of what was read.
+    /// Reads the value and strips trailing newlines. Errors never include the value.
     pub fn read(&self) -> Result<Zeroizing<String>, String> {
         let text = match self {
             Self::Generate => generate::password(),
@@ -61,7 +60,7 @@ impl PasswordLocation {
 }
 
 impl PasswordReference {
-    /// The password itself. The error says why there is none, and nothing of what was read.
+    /// Reads the password and checks it against the password policy. Errors never include the value.
     pub fn obtain(&self) -> Result<Zeroizing<String>, String> {
         let text = self.source.read()?;
         if text.contains(['\r', '\n']) {
@@ -72,7 +71,7 @@ impl PasswordReference {
     }
 }
 
-/// The certificates of a list.
+/// Parses a `certificates` list, reporting and skipping invalid entries.
 pub(super) fn certificates(
     node: Node,
     directory: &FilePath,
@@ -124,7 +123,7 @@ fn certificate(
         }
         _ => text,
     };
-    // Whatever else the text holds, such as the private key, does not leave this program.
+    // Other content, such as a private key, is never sent to the server.
     let found = pem::certificates(&text)
         .map_err(|error| mistakes.add(location, &path, format!("{source}{error}")))
         .ok()?;
@@ -150,7 +149,7 @@ fn digest(digits: &str) -> Option<Vec<u8>> {
     (bytes.len() == 32 && rest.is_empty()).then_some(bytes)
 }
 
-/// The passwords of a map by their ids: for the server, and those that have yet to be read.
+/// Parses a `passwords` map. Returns the API messages, and references to the passwords that have no hash yet.
 pub(super) fn passwords(
     node: Node,
     directory: &FilePath,
@@ -212,7 +211,7 @@ pub(super) fn passwords(
     (known, sources)
 }
 
-/// The one field of several that is there.
+/// Takes exactly one of `keys`. Reports an error if none or several are present.
 pub(super) fn one_of<const N: usize>(
     fields: &mut Fields,
     keys: [&'static str; N],

@@ -1,4 +1,4 @@
-//! The files of a fleet: which are read, and in which form.
+//! Finds fleet files and device lists, and detects their formats.
 
 use std::io;
 use std::path::{Path as FilePath, PathBuf};
@@ -16,18 +16,18 @@ const FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
 const FILE_KEYS: [&str; 4] = ["registries", "brokers", "issuers", "authenticators"];
 
-/// What keys at the top begin with that only hold anchors, as in Compose files.
+/// Top-level keys with this prefix are ignored and can hold YAML anchors, as in Compose files.
 const EXTENSION: &str = "x-";
 
 /// Reads a file, a folder (all `*.yaml` in it) or standard input (`-`).
 ///
 /// # Errors
-/// If the path itself cannot be read. What is wrong with its content is among the mistakes.
+/// If the path itself cannot be read. Errors in the content are collected in [`FleetFile::mistakes`].
 pub fn read(path: &FilePath, encoding: Option<TextEncoding>) -> io::Result<FleetFile> {
     read_into(FleetFile { encoding, ..FleetFile::default() }, path)
 }
 
-/// As [`read`], for a caller that sends no output to its target and need not have its secrets.
+/// Like [`read`], but does not load the secrets of outputs, which a preview does not need.
 ///
 /// # Errors
 /// As [`read`].
@@ -71,7 +71,7 @@ fn files_of(folder: &FilePath) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(folder)? {
         let entry = entry?;
-        // macOS keeps attributes in `._NAME`, and Emacs locks by `.#NAME`.
+        // Skip macOS attribute files (`._NAME`) and Emacs lock files (`.#NAME`).
         let is_beside = matches!(entry.file_name().as_encoded_bytes(), [b'.', b'_' | b'#', ..]);
         if !is_beside && ["yaml", "yml"].contains(&extension(&entry.path()).as_str()) {
             files.push(entry.path());
@@ -93,13 +93,13 @@ fn is_json(text: &str) -> bool {
     is_comment(text) || inside.is_some_and(|inside| inside.starts_with(['"', '}']) || is_comment(inside))
 }
 
-/// Whether JSON has a device in each line. Programs save that as `.json` too, and a list as `.jsonl`.
+/// Detects JSON Lines by content, because tools also save JSON Lines as `.json` and arrays as `.jsonl`.
 fn is_json_lines(text: &str, path: &FilePath) -> bool {
     let first = text.trim_start().lines().next().unwrap_or_default().trim_end();
     !first.starts_with('[') && (first.ends_with('}') || extension(path) != "json")
 }
 
-/// The devices of a file of their own: a table, one per line in JSON, or a list.
+/// Reads a `devices_from` file: a table, JSON Lines, or a JSON or YAML list.
 pub(super) fn devices(
     path: &FilePath,
     encoding: Option<TextEncoding>,

@@ -1,5 +1,5 @@
-//! Reads the keys of an output, issuer or authenticator by its definition in the API, and loads the secrets and files
-//! that they refer to. The server validates the values. No error repeats anything that may be secret.
+//! Parses the settings of an output, issuer or authenticator using its protobuf descriptor, and loads the secrets and
+//! files that they refer to. The server validates the values. Errors never quote values that may be secret.
 
 use std::path::Path as FilePath;
 
@@ -20,10 +20,10 @@ const DESCRIPTOR_KEYS: [&str; 2] = ["file", "base64"];
 const JWKS_KEYS: [&str; 2] = ["file", "json"];
 const TLS_KEYS: [&str; 4] = ["ca", "certificate", "key", "server_name"];
 
-/// Where the keys of a resource are, by the paths that the server has for them.
+/// File positions of a resource's keys, by the field paths that the server uses in errors.
 pub(super) type KeyLocations = Vec<(String, Location)>;
 
-/// Where a key is, or else the closest one around it.
+/// The position of a key, or of its closest ancestor.
 pub(super) fn nearest(keys: &KeyLocations, key: &str) -> Option<Location> {
     let is_around = |known: &str| {
         key.strip_prefix(known).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
@@ -36,7 +36,7 @@ pub(super) struct KeyReader<'a> {
     directory: &'a FilePath,
     skips_secrets: bool,
     mistakes: &'a mut Mistakes,
-    /// What the paths of its keys begin with in the file.
+    /// The resource's path in the file, which is stripped from the paths in `locations`.
     prefix: String,
     locations: KeyLocations,
 }
@@ -64,7 +64,7 @@ impl<'a> KeyReader<'a> {
         let (mut fields, mut keys) = (node.into_fields(&names, path, self.mistakes), Map::new());
         for field in &known {
             let path = Path::Key(path, field.name());
-            // YAML takes `when: !json.online` and `topics: #` for nothing, which would let every message through.
+            // YAML parses `when: !json.online` and `topics: #` as null, which would let every message through.
             if let Some(location) = fields.without_value(field.name()) {
                 self.mistakes.add(
                     location,
@@ -239,7 +239,7 @@ impl<'a> KeyReader<'a> {
         if key == "pem" {
             return Some(json!({ "pem": text }));
         }
-        // Whatever else the file holds, such as the private key, does not leave this program.
+        // Other content, such as a private key, is never sent to the server.
         let file = self.directory.join(text);
         let read = file::chain(&file).map_err(|error| format!("{}: {error}", file.display()));
         read.map(|pem| json!({ "pem": pem })).map_err(|rule| self.mistakes.add(location, &path, rule)).ok()

@@ -1,12 +1,12 @@
-//! Fleet files: from texts to objects for the server, with the position of every mistake.
+//! Parses fleet files into API objects, and records the position of every error.
 //!
-//! [`files`] and [`table`] make a tree whose nodes know their positions; here the tree becomes [`Object`]s. What can be
-//! known without the server is checked here, by the rules of the domain. An object goes on without its wrong values, so
-//! that the server's dry run finds the other mistakes in the same run.
+//! [`files`] and [`table`] build a tree of nodes with positions, which this file converts to [`Object`]s. Checks that
+//! need no server run here, using the domain's rules. An object with invalid values is still sent without them, so that
+//! the server's dry run finds the remaining errors in the same run.
 //!
-//! [`credentials`] reads certificates and passwords, [`source`] what an import has left, [`rules`] topic rules,
-//! [`sessions`] the settings of persistent sessions, [`outputs`] outputs, [`authorities`] those of a registry.
-//! [`identities`] reads issuers and authenticators, which share the reader of [`keys`] with outputs.
+//! [`credentials`] parses certificates and passwords, [`source`] import metadata, [`rules`] topic rules, [`sessions`]
+//! persistent session settings, and [`authorities`] CAs. [`outputs`] and [`identities`] (issuers and authenticators)
+//! share the parser in [`keys`].
 
 mod authorities;
 mod credentials;
@@ -95,7 +95,7 @@ const BROKER_KEYS: [&str; 15] = [
 const LOG_KEYS: [&str; 4] = ["level", "off", "group", "folder"];
 const LOG_LEVELS: [&str; 6] = ["trace", "debug", "info", "warn", "error", "fatal"];
 
-/// Fields that are blamed after they were taken, whose positions are therefore kept.
+/// Fields whose positions are kept after parsing, because later errors may refer to them.
 const BLAMED: [&str; 14] = [
     "id",
     "name",
@@ -116,28 +116,28 @@ const BLAMED: [&str; 14] = [
 /// A registry, device, broker, output, issuer or authenticator of a file.
 #[derive(Debug)]
 pub struct Object {
-    /// Where it begins.
+    /// The object's start position in the file.
     pub location: Location,
-    /// What it is called: `device plant-7/pump-1`.
+    /// Display name, such as `device plant-7/pump-1`.
     pub title: String,
-    /// What the server is sent; hashes of passwords may be missing.
+    /// The API message. Password hashes may still be missing.
     pub message: pb::FleetObject,
-    /// Where its fields are.
+    /// Positions of the fields of a registry, device or broker.
     fields: Vec<(&'static str, Location)>,
-    /// Where those of an output are, by their paths.
+    /// Positions of the settings of an output, issuer or authenticator.
     keys: keys::KeyLocations,
     /// Passwords without a hash.
     pub passwords: Vec<PasswordReference>,
 }
 
 impl Object {
-    /// One that no file has.
+    /// An object without field positions, such as one that is not in any file.
     pub fn unlisted(location: Location, title: String, message: Message) -> Self {
         let message = pb::FleetObject { object: Some(message) };
         Self { location, title, message, fields: Vec::new(), keys: Vec::new(), passwords: Vec::new() }
     }
 
-    /// Whether it asks for something that a server of an older release would ignore without a word.
+    /// Whether the object uses features that an older server would silently ignore.
     pub fn needs_newer_server(&self) -> bool {
         match &self.message.object {
             Some(Message::Registry(registry)) => {
@@ -170,10 +170,10 @@ impl Object {
     }
 }
 
-/// What all files say, in an order in which each device follows its registry.
+/// The parsed contents of all files.
 #[derive(Debug, Default)]
 pub struct FleetFile {
-    /// The objects.
+    /// Each device follows its registry.
     pub objects: Vec<Object>,
     /// The registries that name a source, by their position among the objects.
     pub sources: Vec<(usize, ImportSource)>,
@@ -181,13 +181,13 @@ pub struct FleetFile {
     pub lists_issuers: bool,
     /// Whether any file has the key `authenticators`.
     pub lists_authenticators: bool,
-    /// What is wrong.
+    /// The errors and notes found so far.
     pub mistakes: Mistakes,
-    /// The position of each identity, by the kind and scope of the name, and the name.
+    /// Positions of the IDs and names seen so far, by scope and value, for detecting duplicates.
     known: HashMap<(String, String), Location>,
     /// How many registries were read.
     registries: usize,
-    /// That of the files which are not Unicode.
+    /// The encoding of files that are neither UTF-8 nor UTF-16.
     encoding: Option<TextEncoding>,
     /// Whether the secrets of outputs stay unread.
     skips_secrets: bool,
@@ -195,14 +195,14 @@ pub struct FleetFile {
 
 /// The registry or broker that devices and outputs belong to.
 struct Parent {
-    /// Its name, or its id.
+    /// The name, or the ID if there is no name.
     word: String,
-    /// What the names of its devices are unique in.
+    /// The scope in which device names must be unique.
     scope: String,
     is_identified: bool,
 }
 
-/// What registries, devices and brokers have in common.
+/// Fields shared by registries, devices and brokers.
 struct EntityFields {
     location: Location,
     fields: Vec<(&'static str, Location)>,
@@ -214,12 +214,12 @@ struct EntityFields {
     certificates: Vec<pb::Certificate>,
     passwords: Vec<pb::Password>,
     sources: Vec<PasswordReference>,
-    /// Whether id and name are free of mistakes. If not, the server cannot say anything about the object.
+    /// Whether the ID and name are valid. If not, the object is not sent to the server.
     is_identified: bool,
 }
 
 impl EntityFields {
-    /// Its name, or its id if it has none.
+    /// The name, or the ID if there is no name.
     fn word(&self) -> &str {
         if self.name.is_empty() { &self.id } else { &self.name }
     }
@@ -286,7 +286,7 @@ impl FleetFile {
         }
     }
 
-    /// The devices of a registry: its own list, then its files.
+    /// Parses a registry's `devices`, then its `devices_from` files.
     fn devices(&mut self, fields: &mut Fields, directory: &FilePath, path: &Path<'_>, parent: &Parent) {
         let devices = Path::Key(path, "devices");
         let nodes = fields
@@ -485,7 +485,7 @@ impl FleetFile {
 
     fn aliases(&mut self, node: Node, id: &str, path: &Path<'_>) -> pb::Pairs {
         let location = node.location;
-        // If the file gives no id, the device can only be named by `{id}`, or by an id that the server knows.
+        // Without an ID in the file, only targets with `{id}` can be checked here. The server checks the rest.
         let device = DeviceId::new(if id.is_empty() { "{id}" } else { id });
         let mut pairs = self.pairs(node, path);
         pairs.retain(|(location, alias, target)| {
@@ -545,7 +545,7 @@ impl FleetFile {
         })
     }
 
-    /// A second object with the same name would silently overwrite the first.
+    /// Reports duplicate IDs and names, because the second object would silently overwrite the first.
     fn check_unique(&mut self, common: &mut EntityFields, scope: String, path: &Path<'_>) {
         let identities = [("id", "id".to_owned(), &common.id), ("name", scope, &common.name)];
         for (key, scope, text) in identities.into_iter().filter(|(_, _, text)| !text.is_empty()) {

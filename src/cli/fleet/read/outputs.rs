@@ -1,4 +1,4 @@
-//! Outputs of a registry or broker.
+//! Parses the `outputs` of a registry or broker.
 
 use std::collections::HashMap;
 use std::path::Path as FilePath;
@@ -11,7 +11,7 @@ use crate::resource_keys;
 use crate::tree::location::{Location, Mistakes, Path};
 use crate::tree::node::Node;
 
-/// The outputs of a list that have no mistakes.
+/// Parses a list of outputs, reporting and skipping invalid ones.
 pub(super) fn outputs(
     node: Node,
     directory: &FilePath,
@@ -45,7 +45,7 @@ pub(super) fn outputs(
     found
 }
 
-/// The API cannot tell an empty list from none, and the two would mean opposites.
+/// Rejects ambiguous `topics`. The API cannot distinguish an empty list (no topics) from a missing one (all topics).
 fn check_topics(keys: &Json) -> Result<(), &'static str> {
     let receives = keys["mqtt"]["receive"].as_array().is_some_and(|filters| !filters.is_empty());
     match keys["topics"].as_array() {

@@ -10,11 +10,10 @@ use crate::tree::node::{Fields, Node};
 
 const RULE_KEYS: [&str; 4] = ["devices", "publish", "subscribe", "note"];
 
-/// Where the parts of rules are in the file and how they are called there, by their positions in the mistakes of
-/// [`check_rules`].
+/// Maps the positions in [`check_rules`] errors to the file position, the key path and the pattern, if any.
 type Places = HashMap<String, (Location, String, Option<String>)>;
 
-/// The rules of a registry, unless it has none or they have mistakes.
+/// Parses a registry's rules. `None` if the key is absent or has errors.
 pub(super) fn rules(registry: &mut Fields, path: &Path<'_>, mistakes: &mut Mistakes) -> Option<Vec<Message>> {
     let path = Path::Key(path, "rules");
     if let Some(location) = registry.without_value("rules") {
@@ -27,7 +26,7 @@ pub(super) fn rules(registry: &mut Fields, path: &Path<'_>, mistakes: &mut Mista
         nodes.map(|(index, node)| rule(node, index, &path, &mut places, mistakes)).collect();
     for mistake in check_rules(&rules.iter().map(domain_rule).collect::<Vec<_>>()) {
         match places.get(&mistake.position) {
-            // That was said in the words of the file.
+            // `rule` has already reported this error in fleet file terms.
             _ if mistake.error == RuleError::AllowsNothing => {}
             Some((location, name, Some(pattern))) => {
                 mistakes.add_value(*location, &Path::Key(&Path::Root, name), mistake.error, pattern)
@@ -41,7 +40,7 @@ pub(super) fn rules(registry: &mut Fields, path: &Path<'_>, mistakes: &mut Mista
     (mistakes.count() == known).then_some(rules)
 }
 
-/// As much of a rule as has no mistakes, so that the rest can be checked in the same run.
+/// Parses a rule. Invalid parts are reported and omitted, so that the rest can be checked in the same run.
 fn rule(node: Node, index: usize, list: &Path<'_>, places: &mut Places, mistakes: &mut Mistakes) -> Message {
     let (location, path, known) = (node.location, Path::Index(list, index), mistakes.count());
     let mut place = |part: &str, location: Location, path: &Path<'_>, pattern: Option<String>| {

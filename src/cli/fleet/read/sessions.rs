@@ -8,7 +8,7 @@ use crate::session_settings::{GivenSessionSettings, LIMIT_KEYS, seconds, set_lim
 use crate::tree::location::{Mistakes, Path};
 use crate::tree::node::Fields;
 
-/// Those that are given and have no mistakes.
+/// Parses the session settings. Absent and invalid ones are left unset.
 pub(super) fn settings(space: &mut Fields, path: &Path<'_>, mistakes: &mut Mistakes) -> GivenSessionSettings {
     GivenSessionSettings {
         expiry_s: value(space, "session_expiry", path, mistakes, seconds),
@@ -32,7 +32,7 @@ fn limits(
     Some(limits)
 }
 
-/// What `read` makes of the text of a key, if it is there and has no mistake.
+/// Parses a key's value with `read`. Returns `None` if the key is absent, or after reporting an error.
 pub(super) fn value<T, E: Display>(
     fields: &mut Fields,
     key: &str,

@@ -6,7 +6,7 @@ use crate::tree::node::Node;
 
 const SOURCE_KEYS: [&str; 2] = ["name", "complete"];
 
-/// The source that a map describes.
+/// Parses the `source` map.
 pub(super) fn source(node: Node, path: &Path<'_>, mistakes: &mut Mistakes) -> ImportSource {
     let location = node.location;
     let mut fields = node.into_fields(&SOURCE_KEYS, path, mistakes);

@@ -1,23 +1,23 @@
-//! The rows of a table as devices, in the form that they have in other files.
+//! Converts table rows to the same device nodes that YAML and JSON files produce.
 
 use crate::table::{self, DeviceRow, DeviceTable, Field, NoHeader, TableColumn, TableOptions};
 use crate::tree::location::{Location, Mistakes, Path};
 use crate::tree::node::{Content, Key, Node};
 
-/// The name of the password that a table gives to a device.
+/// The password ID for a password from a table.
 const PASSWORD: &str = "password";
 
-/// A fleet file never has a password itself.
+/// Excludes the `password` column: fleet files never contain plaintext passwords.
 const OPTIONS: TableOptions<'static> = TableOptions {
     mapping: &[],
     accept: |field| (field != Field::Password).then_some(field),
     has_many_credentials: false,
 };
 
-/// An unknown column that begins like this was meant to be read.
+/// An unknown column with one of these prefixes is treated as a misspelling.
 const MEANT: [&str; 5] = ["label", "lable", "alias", "cert", "pass"];
 
-/// How people and their spreadsheets write booleans.
+/// Spellings of booleans, including those of localized spreadsheets.
 const YES: [&str; 6] = ["true", "yes", "1", "wahr", "vrai", "истина"];
 const NO: [&str; 6] = ["false", "no", "0", "falsch", "faux", "ложь"];
 
@@ -43,31 +43,31 @@ pub(super) fn read(text: &str, file: u32, mistakes: &mut Mistakes) -> Vec<Node> 
     }
     table.mistakes.iter().for_each(|(line, rule)| mistakes.add(at(*line), &Path::Root, rule));
     table.notes.iter().for_each(|(line, remark)| mistakes.note(at(*line), &Path::Root, remark));
-    // A column of labels or aliases says what all devices have, also those with empty cells.
+    // A label or alias column sets the whole map for every device, even if the device's cells are empty.
     let fields = || table.columns.iter().flat_map(|column| &column.fields);
     let has_labels = fields().any(|field| matches!(field, Field::Label(_)));
     let has_aliases = fields().any(|field| matches!(field, Field::Alias(_)));
     table.rows.iter().map(|row| device(&table, row, at(row.line), [has_labels, has_aliases])).collect()
 }
 
-/// A table may have columns for people, but a misspelt one must not cost devices their labels or credentials.
+/// Ignores an unknown column with a note. A likely misspelling is an error, as it would drop labels or credentials.
 fn unknown_column(number: usize, column: &TableColumn, header: Location, mistakes: &mut Mistakes) {
     let (written, name) = (&column.name, column.name.to_lowercase());
     if name.is_empty() {
         let Some(line) = column.first_line else { return };
         let location = Location::new(header.file, line, 0);
         return match number {
-            // Programs number their rows there.
+            // Tools write row numbers in an unnamed first column.
             1 => mistakes.note(location, &Path::Root, "the first column has no name and is ignored"),
             _ => mistakes.add(location, &Path::Root, format!("cell {number} has no name in the header")),
         };
     }
-    // The second column of a field was reported by the reader.
+    // The table reader has already reported duplicate columns.
     if Field::parse(written).and_then(OPTIONS.accept).is_some() {
         return;
     }
     let known = OPTIONS.names();
-    // One slip in a short word makes another word: `ip` is no misspelt `id`.
+    // Scale the edit distance with the word length: `ip` is not a misspelled `id`.
     let is_misspelt = known.iter().any(|word| strsim::osa_distance(word, &name) <= word.len() / 4);
     let has_key = name.split_once('.').is_some_and(|(_, key)| key.starts_with(char::is_alphabetic));
     if is_misspelt || has_key || MEANT.iter().any(|beginning| name.starts_with(beginning)) {

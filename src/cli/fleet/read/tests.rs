@@ -1,4 +1,4 @@
-//! Fleet files as people write them, and what is said about their mistakes.
+//! Tests of fleet file parsing and its error messages.
 
 use std::path::Path as FilePath;
 
@@ -189,7 +189,7 @@ proptest! {
         fleet.take_file("f", FilePath::new(""), &text);
         let lines = text.split(['\r', '\n']).count();
         prop_assert!(fleet.mistakes.sorted().iter().all(|it| (1..=lines).contains(&(it.location.line as usize))));
-        // A device without its registry would end up in the one before.
+        // A device sent without its registry would be assigned to the previous registry.
         let first = fleet.objects.first().and_then(|object| object.message.object.as_ref());
         prop_assert!(!matches!(first, Some(Message::Device(_))));
     }

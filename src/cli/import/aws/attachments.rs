@@ -1,4 +1,4 @@
-//! Which policies count for which certificate.
+//! Determines which AWS policies apply to each certificate.
 
 use std::collections::HashMap;
 
@@ -6,17 +6,17 @@ use super::decision::{AttachedPolicy, PolicyLink};
 use super::export::AwsExport;
 use crate::import::report::{ImportReport, code, codes};
 
-/// The policies of an export by what they are attached to.
+/// The exported policies, indexed by attachment target.
 #[derive(Default)]
 pub struct Attachments<'a> {
     by_certificate: HashMap<&'a str, Vec<AttachedPolicy<'a>>>,
     by_thing: HashMap<&'a str, Vec<AttachedPolicy<'a>>>,
-    /// Those that count, or may count, for every certificate.
+    /// Policies that apply, or may apply, to every certificate.
     general: Vec<AttachedPolicy<'a>>,
 }
 
 impl<'a> Attachments<'a> {
-    /// Sorts the policies, and reports where the export leaves it open whose they are.
+    /// Indexes the policies, and reports those whose targets are missing from the export.
     pub fn new(export: &'a AwsExport, report: &mut ImportReport) -> Self {
         let mut attachments = Self::default();
         let is_only = export.policies.len() == 1 && export.targets.is_empty();
@@ -64,7 +64,7 @@ impl<'a> Attachments<'a> {
         attachments
     }
 
-    /// Those of one certificate of a thing.
+    /// The policies that may apply to one certificate of a thing.
     pub fn of(&self, thing: &str, certificate: &str) -> Vec<AttachedPolicy<'a>> {
         let own = [self.by_certificate.get(certificate), self.by_thing.get(thing), Some(&self.general)];
         own.into_iter().flatten().flatten().copied().collect()

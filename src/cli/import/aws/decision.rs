@@ -1,4 +1,4 @@
-//! What the policies of one certificate allow together: all that a statement allows and none denies.
+//! Evaluates a certificate's AWS policies. An action is allowed if some statement allows it and none denies it.
 
 use super::glob;
 use super::policy::{Policy, PolicyAction, Statement};
@@ -15,52 +15,49 @@ const ELSEWHERE: &str = "the resource is in another region or account than the c
 const MQTT_WILDCARD: &str =
     "`+` and `#` are ordinary characters in the topic of a policy, so it allows nothing";
 
-/// A policy that may count for a certificate.
+/// A policy that may apply to a certificate.
 #[derive(Clone, Copy)]
 pub struct AttachedPolicy<'a> {
-    /// Its name.
     pub name: &'a str,
-    /// Its document.
     pub policy: &'a Policy,
-    /// How it is attached.
     pub link: PolicyLink,
 }
 
-/// How a policy comes to a certificate.
+/// How a policy is attached to a certificate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum PolicyLink {
-    /// It is attached to it.
+    /// Directly.
     Certificate,
-    /// It is attached to a group of the thing.
+    /// Through a group that the thing belongs to.
     Group,
-    /// The export does not say whose it is.
+    /// The export does not list the policy's targets.
     Unknown,
 }
 
-/// What a certificate is good for.
+/// Whether a certificate may connect, and with which permissions.
 pub enum CertificateAccess<'a> {
-    /// It can connect, and then do this.
+    /// Connecting is allowed, with these permissions.
     Connects(SourceRights),
-    /// It may be that it can; the rights are all lost.
+    /// Connecting may or may not be allowed. The permissions are reported but not granted.
     Undecided(SourceRights),
-    /// The policy with this name denies it to connect, or may.
+    /// The named policy denies connecting, or may deny it.
     Denied(&'a str),
-    /// No policy allows it to connect.
+    /// No policy allows connecting.
     NotAllowed,
 }
 
-/// The policies, for one connection.
+/// Evaluates the policies for one connection.
 #[derive(Clone, Copy)]
 struct Evaluation<'a, 'p> {
     context: PolicyContext<'a>,
     policies: &'a [AttachedPolicy<'p>],
 }
 
-/// Decides for a connection under the name of the thing, and if that is not allowed, under the identifiers that are.
+/// Evaluates a connection with the thing name as client ID or, if that is not allowed, with the allowed client IDs.
 pub fn decide<'p>(context: PolicyContext<'_>, policies: &[AttachedPolicy<'p>]) -> CertificateAccess<'p> {
     let named = Evaluation { context: PolicyContext { client_id: Some(context.name), ..context }, policies };
     let unnamed = Evaluation { context: PolicyContext { client_id: None, ..context }, policies };
-    // Whoever has denied the thing's name wants it out, even if it could come in under another.
+    // A Deny for the thing name is meant to lock the thing out, even if another client ID would be allowed.
     if let Some(policy) = named.denier(PolicyAction::Connect, context.name) {
         return CertificateAccess::Denied(policy);
     }
@@ -97,7 +94,7 @@ pub fn decide<'p>(context: PolicyContext<'_>, policies: &[AttachedPolicy<'p>]) -
 }
 
 impl<'p> Evaluation<'_, 'p> {
-    /// The statements that may hold, with the name of their policy and whether they do.
+    /// The statements that may apply, each with its policy name and whether it applies for certain.
     fn statements(
         &self,
         action: PolicyAction,
@@ -120,13 +117,13 @@ impl<'p> Evaluation<'_, 'p> {
         statements.filter(|(_, _, holds)| *holds != Truth::No)
     }
 
-    /// The resources of a statement that can match anything, each as it is written and expanded.
+    /// A statement's resources, as written and with variables expanded. Skips resources that cannot match.
     fn resources<'s>(&self, statement: &'s Statement) -> impl Iterator<Item = (&'s str, Expanded)> {
         let here = statement.resources.iter().filter(|resource| resource.is_in(self.context.account));
         here.filter_map(|resource| Some((resource.name.as_str(), self.context.expand(&resource.name)?)))
     }
 
-    /// Whether a statement is about the resource with this name.
+    /// Whether a statement applies to the named resource.
     fn matches(&self, statement: &Statement, name: &str) -> Truth {
         let matching = self.resources(statement).filter(|(_, it)| glob::matches(&it.glob.0.text, name));
         let answer = matching.map(|(_, it)| if it.is_exact() { Truth::Yes } else { Truth::Maybe }).max();
@@ -141,7 +138,7 @@ impl<'p> Evaluation<'_, 'p> {
             .map(|(policy, ..)| policy)
     }
 
-    /// Patterns of the client identifiers that are allowed beside the name of the thing, and whether for certain.
+    /// Patterns of allowed client IDs other than the thing name, each with whether it is certainly allowed.
     fn other_identifiers(&self) -> Vec<(String, Truth)> {
         let mut identifiers = Vec::new();
         for (_, statement, holds) in self.statements(PolicyAction::Connect, true) {
@@ -159,7 +156,7 @@ impl<'p> Evaluation<'_, 'p> {
         identifiers
     }
 
-    /// A message arrives if a subscription for it is allowed, and receiving it is.
+    /// The connection's permissions. Reading a topic requires both `iot:Subscribe` and `iot:Receive`.
     fn rights(&self) -> SourceRights {
         let subscribed = self.topics(PolicyAction::Subscribe, &[]);
         let received = self.topics(PolicyAction::Receive, &subscribed.sure);
@@ -169,7 +166,8 @@ impl<'p> Evaluation<'_, 'p> {
         }
     }
 
-    /// A denied subscription is taken to deny its topic, though one with wildcards may still bring it.
+    /// The topics allowed for an action. A denied filter is treated as denying its topics, although in AWS a wildcard
+    /// subscription might still deliver them.
     fn topics(&self, action: PolicyAction, hints: &[SourceFilter]) -> TopicSet {
         let mut topics = TopicSet::default();
         for (_, statement, holds) in self.statements(action, true) {
@@ -199,7 +197,8 @@ impl<'p> Evaluation<'_, 'p> {
         for resource in &statement.resources {
             let Some(expanded) = self.context.expand(&resource.name) else { continue };
             let (text, written) = (&expanded.glob.0.text, resource.name.as_str());
-            // These two allow nothing in AWS either, but their author thinks that they do.
+            // Resources in another account, and topics with MQTT wildcards, allow nothing in AWS either. Report them,
+            // because the policy's author expected them to work.
             if !resource.is_in(self.context.account) {
                 topics.add(TopicSet::part_of(expanded.glob.0, written, ELSEWHERE));
             } else if statement.action == PolicyAction::Subscribe {
@@ -216,7 +215,7 @@ impl<'p> Evaluation<'_, 'p> {
         topics
     }
 
-    /// The topics whose names the resources of a statement match.
+    /// The topics that a statement's resources match.
     fn named(&self, statement: &Statement, hints: &[SourceFilter]) -> TopicSet {
         let mut topics = TopicSet::default();
         for (written, resource) in self.resources(statement) {

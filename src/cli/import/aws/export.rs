@@ -1,4 +1,5 @@
-//! Outputs of `aws iot`, recognized by their keys. If an output does not name its owner, the end of the file name does.
+//! Parses saved `aws iot` output. The JSON keys identify the command. If the output does not name its thing or policy,
+//! the end of the file name does.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
@@ -13,10 +14,10 @@ use crate::import::mistakes::{FileLine, ImportMistakes};
 use crate::import::report::{ImportReport, code};
 use crate::tree::node::Node;
 
-/// What the name of a file with the things of a group begins with.
+/// Prefix of the files that list a thing group's members.
 const GROUP_FILE: &str = "group-";
 
-/// All that was found.
+/// The parsed export.
 #[derive(Default)]
 pub struct AwsExport {
     /// Things by name.
@@ -25,42 +26,41 @@ pub struct AwsExport {
     pub certificates: HashMap<String, AwsCertificate>,
     /// Policies by name.
     pub policies: BTreeMap<String, Policy>,
-    /// To what policies are attached, by their names.
+    /// Attachment targets, by policy name.
     pub targets: BTreeMap<String, PolicyTargets>,
     /// Names of things by group.
     pub groups: BTreeMap<String, Vec<String>>,
 }
 
-/// A thing.
+/// An AWS IoT thing.
 #[derive(Default)]
 pub struct Thing {
-    /// The name of its type; may be empty.
+    /// The thing type name; may be empty.
     pub kind: String,
-    /// Its attributes.
     pub attributes: BTreeMap<String, String>,
-    /// Ids of its certificates, each with the beginning of its ARN, which has region and account.
+    /// Maps each certificate ID to its ARN prefix, which has the region and account.
     pub certificates: BTreeMap<String, String>,
 }
 
-/// A certificate that is described or listed.
+/// A certificate from `describe-certificate` or `list-certificates`.
 #[derive(Default)]
 pub struct AwsCertificate {
-    /// Its PEM text; empty if it is only listed.
+    /// Empty if the certificate appears only in `list-certificates`.
     pub pem: String,
-    /// Whether any file says that it must not be used.
+    /// Whether any file gives a status other than ACTIVE.
     pub is_inactive: bool,
-    /// Why nobody can log in with it here.
+    /// Why Rookery cannot use the certificate.
     pub defect: Option<CertificateError>,
 }
 
-/// To what a policy is attached.
+/// The certificates and thing groups that a policy is attached to.
 #[derive(Default)]
 pub struct PolicyTargets {
-    /// Ids of certificates.
+    /// Certificate IDs.
     pub certificates: BTreeSet<String>,
-    /// Names of groups of things.
+    /// Thing group names.
     pub groups: BTreeSet<String>,
-    /// Whether there are more than the file has.
+    /// Whether pagination truncated the list.
     pub is_cut: bool,
 }
 
@@ -72,7 +72,7 @@ struct ArnList {
     is_cut: bool,
 }
 
-/// Reads a folder.
+/// Reads an export directory.
 ///
 /// # Errors
 /// [`CliError`] if it cannot be listed.
@@ -115,12 +115,12 @@ pub fn read(
             } else if node.has_any(&["targets"]) {
                 targets.push(list(texts("targets")));
             } else if let Some(group) = group.filter(|_| has_names) {
-                // A part of the members does not say who is none.
+                // Ignore a truncated list, which cannot prove that a thing is not a member.
                 export.groups.extend((!is_cut).then(|| (group.to_owned(), texts("things"))));
             } else if node.has_any(&["things", "thing_name"]) && !has_names {
                 export.add_things(&node);
             } else if !node.has_any(&["policies", "thing_groups"]) {
-                // Those two are lists of names only.
+                // `policies` and `thing_groups` only list names, and are skipped silently.
                 unknown.push(code(&location.to_string()));
             }
         }
@@ -203,7 +203,7 @@ impl AwsExport {
     }
 }
 
-/// The id in the ARN of a certificate, which is the SHA-256 of the certificate, and what comes before it.
+/// Splits a certificate ARN into the ID (the certificate's SHA-256) and the account prefix.
 fn certificate_of(arn: &str) -> Option<(String, &str)> {
     const DIGITS: usize = 64;
     let (account, id) = arn.split_once(":cert/")?;
@@ -211,7 +211,7 @@ fn certificate_of(arn: &str) -> Option<(String, &str)> {
         .then(|| (id.to_lowercase(), account))
 }
 
-/// The names that the name of a file may end with, the longest first.
+/// The suffixes of a file name that start at a word boundary, longest first.
 fn ends(stem: &str) -> impl Iterator<Item = &str> {
     let separators = stem.match_indices(|character: char| !character.is_alphanumeric());
     std::iter::once(stem).chain(separators.map(|(at, separator)| &stem[at + separator.len()..]))

@@ -1,4 +1,5 @@
-//! The wildcards of policies: `*` is any text, also with `/` in it, and `?` one character. `+` and `#` are characters.
+//! Converts AWS policy wildcards to MQTT filters. In a policy, `*` matches any text, including `/`, and `?` matches one
+//! character. `+` and `#` are literals.
 
 use crate::import::rights::topics::{DeniedTopics, SourceFilter, TopicSet};
 
@@ -8,7 +9,7 @@ const MQTT_WILDCARDS: [char; 2] = ['+', '#'];
 const PARTLY: &str =
     "`*` and `?` in a policy can match part of a level or several levels; rules match only whole levels";
 
-/// The name of a topic, topic filter or client in a policy, with the values of one thing in it.
+/// A policy's pattern for a topic, topic filter or client ID, with one thing's variables substituted.
 #[derive(Clone, Debug)]
 pub struct Glob(pub SourceFilter);
 
@@ -17,10 +18,10 @@ pub fn matches(pattern: &str, text: &str) -> bool {
     matches_with(pattern, text, |_| true)
 }
 
-/// The same, where `?` stands only for characters that pass a test.
+/// Like [`matches`], but `?` matches only characters that satisfy `is_one`.
 fn matches_with(pattern: &str, text: &str, is_one: impl Fn(char) -> bool) -> bool {
     let (mut pattern, mut text) = (pattern.chars(), text.chars());
-    // Behind the last `*`, and the text that it has not taken.
+    // Backtracking point: the pattern after the last `*`, and the text that the `*` has not consumed.
     let mut retry = None;
     loop {
         let before = text.clone();
@@ -44,11 +45,11 @@ fn matches_with(pattern: &str, text: &str, is_one: impl Fn(char) -> bool) -> boo
     }
 }
 
-/// The patterns for what may follow `beginning` in a text that the pattern matches.
+/// The suffixes of `pattern` that can remain after matching the prefix `beginning`.
 pub fn behind<'a>(pattern: &'a str, beginning: &str) -> Vec<&'a str> {
     let mut rests = Vec::new();
     for (at, character) in pattern.char_indices() {
-        // A `*` may take the end of the beginning and go on.
+        // A `*` can match both the end of the prefix and what follows, so it belongs to both parts.
         let is_star = character == '*';
         if matches(&pattern[..at + usize::from(is_star)], beginning) {
             rests.push(&pattern[at..]);
@@ -58,18 +59,18 @@ pub fn behind<'a>(pattern: &'a str, beginning: &str) -> Vec<&'a str> {
 }
 
 impl Glob {
-    /// Whether it has a wildcard.
+    /// Whether the pattern has a wildcard.
     pub fn is_open(&self) -> bool {
         self.0.text.contains(WILDCARDS)
     }
 
-    /// The topics whose names it matches. `hints` are filters that are worth granting if it covers them.
+    /// The topics that the pattern matches. Each filter in `hints` is granted if the pattern covers it entirely.
     pub fn topics(&self, written: &str, hints: &[SourceFilter]) -> TopicSet {
-        // No topic has these in its name.
+        // Topic names cannot contain MQTT wildcards.
         if self.0.text.contains(MQTT_WILDCARDS) {
             return TopicSet::default();
         }
-        // `a/#` would select `a` too.
+        // Use `+/#` because `a/#` would also match `a`.
         let (inner, outer) = (self.example("+/#"), self.outer("+/#"));
         let mut topics = TopicSet::default();
         if inner.as_ref() != Some(&outer) {
@@ -80,7 +81,7 @@ impl Glob {
         topics
     }
 
-    /// The topics that are selected by subscriptions with wildcards which it matches, and which are not denied.
+    /// The topics reachable through wildcard subscriptions that match the pattern and are not denied.
     pub fn subscribed(&self, written: &str, is_denied: impl Fn(&str) -> bool) -> TopicSet {
         let (example, outer) = (self.example("#").filter(|it| !is_denied(&it.text)), self.outer("#"));
         let mut topics = match example.as_ref() == Some(&outer) || !outer.is_valid() {
@@ -92,12 +93,13 @@ impl Glob {
         topics
     }
 
-    /// A filter of all that it may match.
+    /// An upper bound: a filter that covers everything that the pattern can match.
     fn outer(&self, end: &str) -> SourceFilter {
         self.0.cut(|level| level.contains(WILDCARDS), end)
     }
 
-    /// A wide filter that it matches: `*` is `end` at the end, `+` as another level, and nothing as a part of one.
+    /// A lower bound: a broad filter that the pattern matches. A `*` becomes `end` as the last level and `+` as any
+    /// other level, and is dropped within a level.
     fn example(&self, end: &str) -> Option<SourceFilter> {
         if self.0.text == "*" {
             return Some(SourceFilter::literal("#"));
@@ -121,7 +123,7 @@ impl Glob {
 
 impl DeniedTopics for Glob {
     fn covers(&self, filter: &SourceFilter) -> bool {
-        // A wildcard of the filter stands for many texts, so only `*` may take it.
+        // An MQTT wildcard stands for many strings, so only `*` can match it, not `?`.
         let takes = |text| matches_with(&self.0.text, text, |character| !MQTT_WILDCARDS.contains(&character));
         !self.0.text.contains(MQTT_WILDCARDS)
             && takes(&filter.text)
@@ -133,7 +135,7 @@ impl DeniedTopics for Glob {
         if pattern.contains(MQTT_WILDCARDS) || !self.outer("+/#").touches(filter) {
             return false;
         }
-        // Between their first and last wildcards two patterns can always be made to agree.
+        // Compare only prefixes and suffixes: between their first and last wildcards, two patterns can always overlap.
         let may_meet = |text: &str| match text.rsplit_once(MQTT_WILDCARDS) {
             None => matches(pattern, text),
             Some((_, end)) => {
@@ -145,7 +147,7 @@ impl DeniedTopics for Glob {
     }
 }
 
-/// Whether nothing differs before the first `*` of a pattern, or the end of either.
+/// Whether the pattern matches the text up to the first `*`, or until either ends.
 fn agree(pattern: impl Iterator<Item = char>, text: impl Iterator<Item = char>) -> bool {
     pattern
         .take_while(|it| *it != '*')

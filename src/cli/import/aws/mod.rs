@@ -1,7 +1,7 @@
-//! `rookery import aws`: each thing becomes a device of its name, with its certificates and what their policies allow.
+//! `rookery import aws`: converts each thing to a device with the same name, certificates and permissions.
 //!
-//! [`export`] reads the outputs of the AWS command line and [`policy`] the documents in them. [`attachments`] finds the
-//! policies of a certificate, and [`decision`] works out what they allow it, with [`variables`] and [`glob`].
+//! [`export`] parses the AWS CLI's output and [`policy`] the policy documents. [`attachments`] finds a certificate's
+//! policies, and [`decision`] evaluates them, using [`variables`] and [`glob`].
 
 mod attachments;
 mod decision;
@@ -31,13 +31,13 @@ use crate::source::SourcePart;
 const ONE_CERTIFICATE: &str =
     "not all certificates of the thing have this permission, and Rookery grants permissions per device";
 
-/// How long AWS keeps a session unless the quota of the account was raised, which no export shows.
+/// The default session expiry in AWS. Exports do not show whether an account has raised it.
 const SESSION_EXPIRY_S: u32 = 3600;
 
-/// The fleet of an account, and the report on it.
+/// Converts an AWS export to a fleet and an import report.
 ///
 /// # Errors
-/// [`CliError`] with all mistakes of all files.
+/// [`CliError`] listing the errors in all files.
 pub fn import(arguments: &AwsArguments) -> Result<(ImportedFleet, ImportReport), CliError> {
     let mut mistakes = ImportMistakes::default();
     let mut report = ImportReport::new("AWS IoT Core");
@@ -119,11 +119,11 @@ fn devices(export: &AwsExport, report: &mut ImportReport) -> Vec<ImportedDevice>
     devices
 }
 
-/// Gives devices the certificates that could log in.
+/// Assigns each device the certificates that could connect in AWS.
 struct ThingLogins<'a> {
     export: &'a AwsExport,
     attachments: Attachments<'a>,
-    /// The first thing of each certificate.
+    /// Maps each certificate ID to the first thing that uses it.
     owners: HashMap<&'a str, &'a str>,
     notes: LoginNotes,
 }
@@ -140,7 +140,7 @@ struct LoginNotes {
 }
 
 impl<'a> ThingLogins<'a> {
-    /// Adds the certificates of a thing, and returns the rights that all of them have.
+    /// Adds a thing's certificates to its device, and returns the permissions that they all share.
     fn admit(&mut self, name: &'a str, thing: &'a Thing, device: &mut ImportedDevice) -> SourceRights {
         let mut common: Option<SourceRights> = None;
         for (id, account) in &thing.certificates {
@@ -163,7 +163,7 @@ impl<'a> ThingLogins<'a> {
                     self.notes
                         .undescribed
                         .extend(listed.is_none().then(|| format!("{} of {}", code(id), code(name))));
-                    // The id of a certificate is the digest that it is found by here.
+                    // An AWS certificate ID is the same SHA-256 digest that Rookery looks certificates up by.
                     device.certificates.push(ImportedCertificate::Sha256(id.clone()));
                 }
             }
@@ -176,14 +176,14 @@ impl<'a> ThingLogins<'a> {
         common.unwrap_or_default()
     }
 
-    /// `None` if the certificate could not connect.
+    /// A certificate's permissions; `None` if it could not connect in AWS.
     fn rights(&mut self, id: &str, context: PolicyContext<'_>) -> Option<SourceRights> {
         let title = || format!("{} of {}", code(id), code(context.name));
         if self.export.certificates.get(id).is_some_and(|certificate| certificate.is_inactive) {
             self.notes.inactive.push(title());
             return None;
         }
-        // An export without policies is about things and certificates only.
+        // If no policies were exported, import the certificate without permissions instead of skipping it.
         if self.export.policies.is_empty() {
             return Some(SourceRights::default());
         }

@@ -1,23 +1,23 @@
-//! The document of a policy, as far as it is about MQTT.
+//! Parses the MQTT-related parts of an AWS IoT policy document.
 
 use super::glob;
 use crate::tree::lenient;
 use crate::tree::node::Node;
 
-/// What a client does.
+/// An MQTT action that a policy controls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PolicyAction {
-    /// Logs in with a client identifier.
+    /// Connecting with a client ID.
     Connect,
-    /// Sends to a topic.
+    /// Publishing to a topic.
     Publish,
-    /// Asks for a topic filter.
+    /// Subscribing to a topic filter.
     Subscribe,
-    /// Is sent a message of a topic.
+    /// Receiving a message on a topic.
     Receive,
 }
 
-/// Each action with its name, and the only kind of resource that counts for it.
+/// Each action with its AWS name and the resource type that it applies to.
 const ACTIONS: [(PolicyAction, &str, &str); 4] = [
     (PolicyAction::Connect, "iot:connect", "client/"),
     (PolicyAction::Publish, "iot:publish", "topic/"),
@@ -28,36 +28,35 @@ const ACTIONS: [(PolicyAction, &str, &str); 4] = [
 /// Parts of an ARN before the resource: `arn:aws:iot:REGION:ACCOUNT`.
 const ACCOUNT_PARTS: usize = 5;
 
-/// A policy.
+/// A parsed policy document.
 #[derive(Clone, Debug, Default)]
 pub struct Policy {
-    /// One for each action of each statement of the document.
+    /// The document's statements, split into one entry per action.
     pub statements: Vec<Statement>,
-    /// Allowed actions that do not exist here.
+    /// Allowed actions that Rookery does not support.
     pub other_actions: Vec<String>,
 }
 
-/// What a policy says about one action.
+/// A policy statement, reduced to one action.
 #[derive(Clone, Debug)]
 pub struct Statement {
-    /// Which.
     pub action: PolicyAction,
-    /// Whether it allows; otherwise it denies.
+    /// True for Allow, false for Deny.
     pub is_allow: bool,
-    /// Whether it is about all resources but these (`NotResource`).
+    /// Whether the statement applies to everything except `resources` (`NotResource`).
     pub is_inverted: bool,
-    /// Those of the action's kind.
+    /// Only the resources whose type fits the action.
     pub resources: Vec<PolicyResource>,
-    /// All must hold.
+    /// The statement applies only if all conditions hold.
     pub conditions: Vec<PolicyCondition>,
 }
 
-/// Clients, topics or topic filters.
+/// An ARN pattern for client IDs, topics or topic filters.
 #[derive(Clone, Debug)]
 pub struct PolicyResource {
-    /// Patterns for the first parts of the ARN; fewer than all if the last one takes the rest.
+    /// Patterns for the leading ARN parts. There are fewer if the last one ends with a `*` that matches the rest.
     account: Vec<String>,
-    /// The pattern for their names, with variables.
+    /// The name pattern, with variables unexpanded.
     pub name: String,
 }
 
@@ -68,17 +67,16 @@ pub struct PolicyCondition {
     pub operator: String,
     /// Such as `iot:ClientId`.
     pub variable: String,
-    /// One of them must fit.
+    /// The variable must match any one of these values.
     pub values: Vec<String>,
 }
 
-/// Why a text is no policy.
+/// Why a policy document is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum PolicyError {
-    /// It is no JSON.
+    /// The document is not valid JSON.
     #[error("{0}")]
     Syntax(String),
-    /// It says nothing.
     #[error("has no Statement")]
     NoStatement,
     /// A statement neither allows nor denies.
@@ -90,7 +88,7 @@ pub enum PolicyError {
 }
 
 impl PolicyResource {
-    /// Whether it is in this region and account, given as the beginning of an ARN.
+    /// Whether the resource is in the region and account of this ARN prefix.
     pub fn is_in(&self, account: &str) -> bool {
         self.account.iter().zip(account.split(':')).all(|(pattern, part)| glob::matches(pattern, part))
     }
@@ -99,7 +97,7 @@ impl PolicyResource {
 /// Reads the document of a policy.
 ///
 /// # Errors
-/// [`PolicyError`]. A statement that is not understood may be a denial, so none is skipped.
+/// [`PolicyError`]. Invalid statements are never skipped, because they might be denials.
 pub fn read(document: &str) -> Result<Policy, PolicyError> {
     let nodes = lenient::parse(document).map_err(|error| PolicyError::Syntax(error.message))?;
     let statements = nodes.first().and_then(|it| it.get("Statement")).ok_or(PolicyError::NoStatement)?;
@@ -121,7 +119,7 @@ pub fn read(document: &str) -> Result<Policy, PolicyError> {
                 policy.statements.push(Statement { action, is_allow, is_inverted, resources, conditions });
             }
         }
-        // Whoever may publish here may also retain.
+        // In Rookery, permission to publish includes permission to retain.
         let known = ACTIONS.iter().map(|(_, name, _)| *name).chain(["iot:retainpublish"]);
         let others = actions.into_iter().filter(|pattern| !known.clone().any(|name| means(pattern, name)));
         policy.other_actions.extend(others.filter(|_| is_allow && !is_all_but).map(str::to_owned));
@@ -129,7 +127,7 @@ pub fn read(document: &str) -> Result<Policy, PolicyError> {
     Ok(policy)
 }
 
-/// The texts of `KEY` or `NotKEY`, and whether it was the latter.
+/// The values of `KEY` or `NotKEY`, and whether the key was `NotKEY`.
 fn either<'a>(statement: &'a Node, key: &'static str) -> Result<(Vec<&'a str>, bool), PolicyError> {
     match (statement.get(key), statement.get(&format!("Not{key}"))) {
         (Some(node), None) => Ok((texts(node), false)),
@@ -138,7 +136,7 @@ fn either<'a>(statement: &'a Node, key: &'static str) -> Result<(Vec<&'a str>, b
     }
 }
 
-/// One text, or a list of them.
+/// Reads a value that is either a string or a list of strings.
 fn texts(node: &Node) -> Vec<&str> {
     node.as_text().into_iter().chain(node.items().iter().filter_map(Node::as_text)).collect()
 }

@@ -1,4 +1,4 @@
-//! Variables and conditions of policies, for one connection of one thing.
+//! Expands the variables and evaluates the conditions of AWS policies, for one connection of one thing.
 
 use super::export::Thing;
 use super::glob::{self, Glob};
@@ -6,19 +6,16 @@ use super::policy::PolicyCondition;
 use crate::import::fleet::ImportedDevice;
 use crate::import::rights::topics::SourceFilter;
 
-/// An answer that the export may leave open. The lesser of two is "and", the greater "or".
+/// Three-valued logic, for facts that an export may not reveal. `min` is AND, and `max` is OR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Truth {
-    /// Never.
     No,
-    /// It depends on something that is not known.
+    /// Depends on information that the export lacks.
     Maybe,
-    /// Always.
     Yes,
 }
 
 impl Truth {
-    /// Of a fact.
     pub fn of(is_true: bool) -> Self {
         if is_true { Self::Yes } else { Self::No }
     }
@@ -32,48 +29,47 @@ impl Truth {
     }
 }
 
-/// What a policy can know of a connection.
+/// The connection attributes that policy variables refer to.
 #[derive(Clone, Copy)]
 pub struct PolicyContext<'a> {
     /// The name of the thing.
     pub name: &'a str,
-    /// The thing.
     pub thing: &'a Thing,
-    /// What it becomes here.
+    /// The device that the thing is imported as.
     pub device: &'a ImportedDevice,
-    /// Region and account of its certificate, as the beginning of an ARN.
+    /// The certificate's ARN prefix, which has the region and account.
     pub account: &'a str,
-    /// The client identifier; `None` for any but the name of the thing.
+    /// `None` stands for any client ID other than the thing name.
     pub client_id: Option<&'a str>,
 }
 
-/// The name of a resource with values in the place of variables.
+/// A resource name with its variables substituted.
 pub struct Expanded {
-    /// With `*` for values that are not known.
+    /// Unknown values are replaced by `*`.
     pub glob: Glob,
-    /// Whether there is such a one.
+    /// Whether any value is unknown.
     pub has_unknown: bool,
-    /// Whether there is a value that the variable may also lack.
+    /// Whether any variable might be unset for this connection.
     pub has_optional: bool,
 }
 
 enum VariableValue<'a> {
     Known(&'a str),
-    /// AWS finds the thing by the client identifier, unless the certificate is attached to it exclusively.
+    /// Possibly unset: AWS finds the thing by client ID, unless the certificate is attached exclusively.
     Optional(&'a str),
     Missing,
     Unknown,
 }
 
 impl Expanded {
-    /// Whether it matches exactly what the resource does.
+    /// Whether the glob matches exactly the same names as the original resource.
     pub fn is_exact(&self) -> bool {
         !self.has_unknown && !self.has_optional
     }
 }
 
 impl<'a> PolicyContext<'a> {
-    /// Whether AWS is sure to know the thing, and so its attributes and groups.
+    /// Whether the client ID is the thing name, so that AWS certainly knows the thing's attributes and groups.
     pub fn is_named(&self) -> bool {
         self.client_id == Some(self.name)
     }
@@ -89,7 +85,7 @@ impl<'a> PolicyContext<'a> {
             ("iot:ClientId", _) => {
                 return self.client_id.map_or(VariableValue::Unknown, VariableValue::Known);
             }
-            // A certificate is only ever shown in TLS.
+            // Certificate authentication always uses TLS.
             ("aws:SecureTransport", _) => return VariableValue::Known("true"),
             ("$", _) => return VariableValue::Known("$"),
             _ => return VariableValue::Unknown,
@@ -101,7 +97,7 @@ impl<'a> PolicyContext<'a> {
         }
     }
 
-    /// What stands for the value of a variable in a rule: a placeholder if that gives the same, otherwise the value.
+    /// Appends a variable to a rule pattern: as a placeholder if one expands to the same value, otherwise literally.
     fn push_template(&self, template: &mut String, variable: &str, value: &str) {
         let key = variable.split_once('[').map(|(_, key)| key.trim_end_matches(']').to_lowercase());
         match key {
@@ -113,7 +109,7 @@ impl<'a> PolicyContext<'a> {
         }
     }
 
-    /// `None` if a variable has no value: then the resource matches nothing.
+    /// Substitutes the variables in a resource name. `None` if one is unset, so that the resource matches nothing.
     pub fn expand(&self, name: &str) -> Option<Expanded> {
         let mut filter = SourceFilter::literal("");
         let (mut rest, mut has_unknown, mut has_optional) = (name, false, false);
@@ -140,7 +136,7 @@ impl<'a> PolicyContext<'a> {
         Some(Expanded { glob: Glob(filter), has_unknown, has_optional })
     }
 
-    /// Whether a condition holds. Only comparisons of known texts are decided.
+    /// Evaluates a condition. Anything but a string or boolean comparison of known values gives `Maybe`.
     pub fn holds(&self, condition: &PolicyCondition) -> Truth {
         let operator =
             condition.operator.trim_start_matches("ForAllValues:").trim_start_matches("ForAnyValue:");

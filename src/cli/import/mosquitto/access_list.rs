@@ -1,22 +1,22 @@
-//! The access list: lines with `user`, `topic` and `pattern`.
+//! Parses Mosquitto's ACL file, which has `user`, `topic` and `pattern` lines.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::entry::{AccessEntry, Placeholders};
 use crate::import::mistakes::{FileLine, ImportMistakes};
 
-/// The file of `acl_file`.
+/// A parsed `acl_file`.
 #[derive(Default)]
 pub(super) struct AccessList {
-    /// The lines `topic` of each user.
+    /// The `topic` lines, by username.
     pub(super) users: BTreeMap<String, Vec<AccessLine>>,
-    /// The lines `pattern`, which are for all users wherever they stand.
+    /// The `pattern` lines, which apply to all users regardless of their position in the file.
     patterns: Vec<AccessLine>,
-    /// Topics of clients without a login: the lines `topic` before the first user.
+    /// Topics of anonymous clients: the `topic` lines before the first `user` line.
     pub(super) anonymous: BTreeSet<String>,
 }
 
-/// A line with a topic.
+/// A `topic` or `pattern` line.
 pub(super) struct AccessLine {
     entry: AccessEntry,
     is_for_publish: bool,
@@ -24,9 +24,9 @@ pub(super) struct AccessLine {
 }
 
 impl AccessList {
-    /// The entries for publishing or reading: the user's own before the patterns, and of both the denials first.
+    /// A user's publish or read entries in evaluation order: `topic` before `pattern` lines, each with denials first.
     pub(super) fn entries(&self, user: &str, is_publish: bool) -> impl Iterator<Item = &AccessEntry> {
-        // Mosquitto gives no pattern to a name that would act as a wildcard in it.
+        // Mosquitto applies no patterns to usernames that contain wildcards.
         let patterns = Some(&self.patterns).filter(|_| !user.contains(['+', '#']));
         let lines = self.users.get(user).into_iter().chain(patterns).flatten();
         lines
@@ -35,7 +35,6 @@ impl AccessList {
     }
 }
 
-/// Reads the file.
 pub(super) fn read(text: &str, location: &FileLine, mistakes: &mut ImportMistakes) -> AccessList {
     let mut list = AccessList::default();
     let mut user = None;
@@ -68,7 +67,7 @@ pub(super) fn read(text: &str, location: &FileLine, mistakes: &mut ImportMistake
     list
 }
 
-/// The word for the access, which may be missing, and the topic, which may have spaces.
+/// Parses `[ACCESS] TOPIC`. The topic may contain spaces.
 fn access(rest: &str, is_pattern: bool) -> Option<AccessLine> {
     let (access, topic) = match split(rest) {
         (topic, "") => ("readwrite", topic),

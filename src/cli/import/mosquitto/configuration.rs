@@ -1,4 +1,4 @@
-//! `mosquitto.conf`: which files decide about logins and rights, and what waits for clients that are away.
+//! Parses `mosquitto.conf` to find the password and ACL files and the persistent session limits.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,10 +11,10 @@ use crate::import::files::FILE_BYTES_MAX;
 use crate::import::mistakes::{FileLine, ImportMistakes};
 use crate::import::report::code;
 
-/// What to do about a configuration of which no one fleet can be made.
+/// Advice for a configuration that cannot be imported as a single fleet.
 const BY_HAND: &str = "import each listener separately, with --passwords, --acl and --dynsec";
 
-/// Options that change who gets in or which topics are used, and that have no equal in a fleet file.
+/// Options that affect authentication or topics, but have no equivalent in a fleet file.
 const NOT_TAKEN: [&str; 7] = [
     "allow_anonymous",
     "psk_file",
@@ -25,7 +25,7 @@ const NOT_TAKEN: [&str; 7] = [
     "connection",
 ];
 
-/// The files that decide together.
+/// The files that together define users and their permissions.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct SecurityFiles {
     pub(super) passwords: Vec<PathBuf>,
@@ -34,18 +34,18 @@ pub(super) struct SecurityFiles {
 }
 
 struct ConfigurationReader<'a> {
-    /// Where the main file is.
+    /// The directory of the main configuration file.
     folder: &'a Path,
     encoding: Option<TextEncoding>,
     is_per_listener: bool,
-    /// Those of each listener, or one for all.
+    /// One entry for each listener with `per_listener_settings`, otherwise one in total.
     listeners: Vec<SecurityFiles>,
     sessions: &'a mut SessionOptions,
     not_taken: &'a mut Vec<String>,
     mistakes: &'a mut ImportMistakes,
 }
 
-/// Reads the file and those that it includes. Lines that matter and are not imported are added to `not_taken`.
+/// Reads the configuration and its includes. Adds relevant but unsupported options to `not_taken`.
 pub(super) fn read(
     path: &Path,
     encoding: Option<TextEncoding>,
@@ -88,7 +88,7 @@ pub(super) fn read(
 }
 
 impl ConfigurationReader<'_> {
-    /// Whether it could be read. Only the main file may include others.
+    /// Parses one file, and returns whether it was readable. Only the main file may include others.
     fn file(&mut self, path: &Path, is_main: bool) -> bool {
         let location = FileLine::file(path.display().to_string());
         let Ok(text) = document::read(path, FILE_BYTES_MAX, self.encoding)
@@ -151,8 +151,8 @@ impl ConfigurationReader<'_> {
     }
 }
 
-/// Where a file is that the configuration names. One that was copied from a container or another machine has the paths
-/// of there, so if there is nothing at that path, the longest end of it that exists beside the configuration is meant.
+/// Resolves a path in the configuration, which may have been copied from a container or another machine. If the path
+/// does not exist, uses its longest suffix that exists in the configuration's directory.
 fn found(folder: &Path, written: &str) -> PathBuf {
     let path = folder.join(written);
     let parts: Vec<_> = Path::new(written).iter().collect();

@@ -1,7 +1,7 @@
-//! The file of the plugin for dynamic security: clients, groups and roles.
+//! Parses the clients, groups and roles of Mosquitto's dynamic security plugin.
 //!
-//! The plugin asks the roles of a client, then those of its groups, and in each role the entries. Each of these lists
-//! is ordered by priority, the highest first; roles and groups of equal priority by name.
+//! The plugin checks a client's own roles, then its groups' roles, and within each role the ACL entries. Each list is
+//! ordered by descending priority. Roles and groups of equal priority are ordered by name.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
@@ -15,10 +15,10 @@ use crate::import::mistakes::{FileLine, ImportMistakes};
 use crate::tree::lenient;
 use crate::tree::node::{Content, Node};
 
-/// The priority of a role or of a member of a group that has none; that of an entry is 0.
+/// The default priority of roles and group members. ACL entries default to 0.
 const NO_PRIORITY: i64 = -1;
 
-/// What the plugin decides about.
+/// An action that the plugin authorizes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum PluginAction {
     Send,
@@ -26,40 +26,40 @@ pub(super) enum PluginAction {
     Subscribe,
 }
 
-/// The file.
+/// The plugin's parsed configuration.
 #[derive(Default)]
 pub(super) struct DynamicSecurity {
     pub(super) clients: BTreeMap<String, PluginClient>,
-    /// The group of clients without a login; may be empty.
+    /// The group of anonymous clients; may be empty.
     pub(super) anonymous_group: String,
     roles: BTreeMap<String, PluginRole>,
-    /// What is allowed if no entry decides.
+    /// The actions that are allowed if no entry matches.
     defaults: Vec<PluginAction>,
 }
 
-/// A login.
+/// A user defined in the plugin.
 pub(super) struct PluginClient {
     pub(super) description: String,
     pub(super) hash: Option<Zeroizing<String>>,
     pub(super) client_id: Option<String>,
     pub(super) is_disabled: bool,
-    /// In the order in which they are asked.
+    /// Role names, in evaluation order.
     roles: Vec<String>,
 }
 
 struct PluginRole {
     send: Vec<AccessEntry>,
     receive: Vec<AccessEntry>,
-    /// Those that are compared with the text of a filter, which come first, and then the patterns.
+    /// The `subscribeLiteral` entries, followed by the `subscribePattern` entries.
     subscribe: Vec<AccessEntry>,
     allows_wildcards: bool,
 }
 
 impl DynamicSecurity {
-    /// The entries of a client in their order, and whether the action is allowed if none of them matches.
+    /// A client's ACL entries in evaluation order, and whether the action is allowed if none matches.
     pub(super) fn entries(&self, client: &PluginClient, action: PluginAction) -> (Vec<&AccessEntry>, bool) {
         let mut entries = Vec::new();
-        // Filters with wildcards that are refused as they are written. Their topics can be asked for in other ways.
+        // Literal denials of wildcard filters block only that exact filter. Other filters can still reach the topics.
         let (mut refused, mut allows_wildcards) = (HashSet::new(), true);
         for role in client.roles.iter().filter_map(|name| self.roles.get(name)) {
             allows_wildcards &= role.allows_wildcards;
@@ -83,7 +83,7 @@ impl DynamicSecurity {
     }
 }
 
-/// Reads the file; `None` if it is none of the plugin.
+/// Parses the plugin's file. Reports an error and returns `None` if it has a different format.
 pub(super) fn read(
     text: &str,
     location: &FileLine,
@@ -102,7 +102,7 @@ pub(super) fn read(
     };
     let [clients, groups, roles] = [("clients", "username"), ("groups", "groupname"), ("roles", "rolename")]
         .map(|(list, key)| by_name(items(&root, list), key, location, mistakes));
-    // Only Mosquitto 2.1 and later write these.
+    // Only Mosquitto 2.1 and later write these keys.
     let is_recent = member(&root, "changeIndex").is_some()
         || clients.values().any(|client| member(client, "encoded_password").is_some())
         || roles.values().any(|role| member(role, "allowwildcardsubs").is_some());
@@ -133,7 +133,7 @@ pub(super) fn read(
     })
 }
 
-/// Of two objects with one name, each release of the plugin takes another.
+/// Indexes objects by name. Duplicates are errors, because plugin versions resolve them differently.
 fn by_name<'a>(
     nodes: &'a [Node],
     key: &str,
@@ -158,7 +158,7 @@ fn by_name<'a>(
 fn client(node: &Node, roles: Vec<String>) -> PluginClient {
     let title =
         ["textname", "textdescription"].into_iter().map(|key| word(node, key)).find(|it| !it.is_empty());
-    // In the form of the password file. Since 2.1 the plugin writes that itself.
+    // Convert the hash to the password file format, which the plugin itself uses since 2.1.
     let hash = match (word(node, "encoded_password"), word(node, "password")) {
         ("", "") => None,
         ("", password) => Some(format!("$7${}${}${password}", word(node, "iterations"), word(node, "salt"))),
@@ -189,7 +189,7 @@ fn role(node: &Node, placeholders: Placeholders) -> PluginRole {
         nodes.sort_by_key(|node| Reverse(priority(node, 0)));
         nodes.into_iter().map(|node| entry(node, placeholders)).collect::<Vec<_>>()
     };
-    // These are looked up by their text, so they have no order, and a later one hides an earlier one.
+    // The plugin looks literals up by topic, so priorities do not apply and the last duplicate wins.
     let literals: BTreeMap<&str, &Node> =
         of_kind("subscribeLiteral").map(|it| (word(it, "topic"), it)).collect();
     let mut subscribe: Vec<AccessEntry> =
@@ -203,7 +203,7 @@ fn role(node: &Node, placeholders: Placeholders) -> PluginRole {
     }
 }
 
-/// The names of the roles of a client or group, in the order in which they are asked.
+/// The role names of a client or group, in evaluation order.
 fn roles_of(node: &Node) -> impl Iterator<Item = &str> {
     let mut priorities = BTreeMap::new();
     for role in items(node, "roles") {
@@ -218,7 +218,7 @@ fn ordered(priorities: BTreeMap<&str, i64>) -> impl Iterator<Item = &str> {
     names.into_iter().map(|(name, _)| name)
 }
 
-/// The plugin finds keys in any case.
+/// Looks up a key case-insensitively, as the plugin does.
 fn member<'a>(node: &'a Node, key: &str) -> Option<&'a Node> {
     node.fields().iter().find(|(name, _)| name.text.eq_ignore_ascii_case(key)).map(|(_, value)| value)
 }
@@ -231,7 +231,7 @@ fn items<'a>(node: &'a Node, key: &str) -> &'a [Node] {
     member(node, key).map_or(&[], Node::items)
 }
 
-/// A number or boolean. In quotation marks it is none to the plugin.
+/// Parses an unquoted number or boolean. The plugin ignores quoted ones.
 fn bare<T: std::str::FromStr>(node: &Node, key: &str) -> Option<T> {
     member(node, key).filter(|value| matches!(value.content, Content::Word(_)))?.as_text()?.parse().ok()
 }

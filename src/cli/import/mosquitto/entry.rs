@@ -1,11 +1,11 @@
-//! Entries of access lists. Mosquitto goes through those of a user in order, and the first that matches decides.
+//! Evaluates Mosquitto ACL entries. A user's entries are checked in order, and the first match wins.
 
 use crate::import::rights::topics::{SourceFilter, TopicSet};
 
-/// What stands for the user name in a pattern.
+/// The username placeholder.
 const USER: &str = "%u";
 
-/// What stands for the client identifier.
+/// The client ID placeholder.
 const CLIENT: &str = "%c";
 
 const ANY_CLIENT: &str = "`%c` is the client ID, which any client can choose: use the device ID instead";
@@ -26,29 +26,28 @@ pub(super) struct AccessEntry {
 pub(super) enum Placeholders {
     Literal,
     Replaced,
-    /// It depends on the release of Mosquitto.
+    /// Depends on the Mosquitto version.
     Unknown,
 }
 
-/// For whom entries are read.
+/// The user for whom entries are evaluated.
 #[derive(Clone, Copy)]
 pub(super) struct MosquittoLogin<'a> {
-    /// The user name.
     pub(super) name: &'a str,
-    /// Whether that is also the id of the device.
+    /// Whether the username is also the imported device's ID.
     pub(super) is_id: bool,
-    /// The only client identifier that it may use, if there is one.
+    /// The client ID that the user is restricted to, if any.
     pub(super) client_id: Option<&'a str>,
 }
 
 impl AccessEntry {
-    /// Whether it has a placeholder, or may.
+    /// Whether the topic has a placeholder that Mosquitto may substitute.
     fn is_pattern(&self) -> bool {
         self.placeholders != Placeholders::Literal
             && (self.topic.contains(USER) || self.topic.contains(CLIENT))
     }
 
-    /// What it selects for a login: exactly, or else at most, with the reason.
+    /// The entry's filter for a user. If the filter is only an upper bound, also returns the reason.
     fn filter(&self, login: MosquittoLogin<'_>) -> (SourceFilter, Option<&'static str>) {
         let mut filter = SourceFilter::literal(&self.topic);
         let mut doubt = None;
@@ -57,7 +56,8 @@ impl AccessEntry {
             let client_id = login.client_id.filter(is_plain);
             if client_id.is_none() && self.topic.contains(CLIENT) {
                 doubt = Some(ANY_CLIENT);
-                // An identifier may have several levels. What is denied with such a one, another can avoid.
+                // A client ID can span several levels. A denial needs only one: a client could avoid the rest with
+                // another ID.
                 filter = match self.is_allow {
                     true => filter.cut(|level| level.contains(CLIENT), "+/#"),
                     false => {
@@ -86,7 +86,7 @@ impl AccessEntry {
     }
 }
 
-/// The topics for which the first entry that matches allows. `is_allowed` decides where none does.
+/// The topics whose first matching entry allows them. `is_allowed` is the default if no entry matches.
 pub(super) fn first_match<'a>(
     entries: impl IntoIterator<Item = &'a AccessEntry>,
     is_allowed: bool,

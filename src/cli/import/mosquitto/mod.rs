@@ -1,8 +1,8 @@
-//! `rookery import mosquitto`: each user becomes a device whose id is the user name, with the password that it has.
+//! `rookery import mosquitto`: converts each user to a device with the username as its ID and the same password.
 //!
-//! [`configuration`] finds the files. [`passwords`] and [`access_list`] read those of the broker itself, [`dynamic`]
-//! that of its plugin for dynamic security. Both kinds of lists give a user a row of [`entry`] items, which decide its
-//! rights. [`sessions`] takes the limits of persistent sessions.
+//! [`configuration`] finds the files. [`passwords`] and [`access_list`] parse the broker's own files, and [`dynamic`]
+//! parses the dynamic security plugin's. Both ACL formats become an ordered list that [`entry`] evaluates. [`sessions`]
+//! converts the persistent session limits.
 
 mod access_list;
 mod configuration;
@@ -35,7 +35,7 @@ use crate::arguments::import::MosquittoArguments;
 use crate::error::CliError;
 use crate::source::SourcePart;
 
-/// What all files of a broker say.
+/// The combined contents of the password, ACL and plugin files.
 #[derive(Default)]
 struct MosquittoUsers {
     /// The hashes of each user, one from each password file that has it.
@@ -44,10 +44,10 @@ struct MosquittoUsers {
     plugin: Option<DynamicSecurity>,
 }
 
-/// The fleet of a broker, and the report on it.
+/// Converts Mosquitto's files to a fleet and an import report.
 ///
 /// # Errors
-/// [`CliError`] with all mistakes of all files.
+/// [`CliError`] listing the errors in all files.
 pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportReport), CliError> {
     let mut registry = registry_of(&arguments.registry)?;
     registry.source = source_of(&arguments.source, &[SourcePart::Devices, SourcePart::Passwords])?;
@@ -144,7 +144,7 @@ impl MosquittoUsers {
             let description = client.map(|client| client.description.clone()).unwrap_or_default();
             let mut device =
                 ImportedDevice { name: id.clone(), id, description, ..ImportedDevice::default() };
-            // The plugin is asked first, and a password that it finds wrong is wrong.
+            // The plugin's password takes precedence: Mosquitto does not fall back to the password file on a mismatch.
             let of_plugin = client.and_then(|client| client.hash.as_ref()).map(std::slice::from_ref);
             for hash in of_plugin.or(self.hashes.get(name).map(Vec::as_slice)).unwrap_or_default() {
                 match StoredHash::parse(hash) {
@@ -164,7 +164,7 @@ impl MosquittoUsers {
         rights::grant(registry, rights, report);
     }
 
-    /// A message arrives if a subscription for it is allowed, and receiving it is.
+    /// A user's permissions. Reading a topic requires permission both to subscribe and to receive.
     fn rights(&self, login: MosquittoLogin<'_>) -> SourceRights {
         let [publish, received, subscribed] =
             [PluginAction::Send, PluginAction::Receive, PluginAction::Subscribe]
@@ -172,8 +172,8 @@ impl MosquittoUsers {
         SourceRights { publish, subscribe: received.intersect(&subscribed) }
     }
 
-    /// The plugin is asked first. What it neither allows nor denies is left to the access list, which lets everybody
-    /// subscribe to everything.
+    /// The topics allowed for an action. The plugin is checked first, then the ACL file, which allows all
+    /// subscriptions.
     fn topics(&self, login: MosquittoLogin<'_>, action: PluginAction) -> TopicSet {
         let of_plugin = self.plugin.as_ref().zip(self.client(login.name));
         let (mut entries, mut is_allowed) =

@@ -7,9 +7,9 @@ use zeroize::Zeroizing;
 use crate::import::mistakes::{FileLine, ImportMistakes};
 use crate::import::report::code;
 
-/// The hash of each user. Of several lines for one the last counts; the others are added to `replaced`.
+/// Returns each user's hash. If a user has several lines, the last wins and the duplicate is noted in `replaced`.
 ///
-/// No mistake repeats a line, because a password may be in it.
+/// Errors never quote a line, because it may contain a password.
 pub(super) fn read(
     text: &str,
     location: &FileLine,

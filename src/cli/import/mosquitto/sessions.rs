@@ -12,7 +12,7 @@ const DAY_S: u64 = 86_400;
 const TIME_UNITS: [(&str, u64); 6] =
     [("s", 1), ("h", 3600), ("d", DAY_S), ("w", 7 * DAY_S), ("m", 30 * DAY_S), ("y", 365 * DAY_S)];
 
-/// Those that a configuration has. For each of them 0 means no limit.
+/// The configured session limits. 0 means unlimited.
 #[derive(Default)]
 pub(super) struct SessionOptions {
     expiration_s: u64,
@@ -21,12 +21,12 @@ pub(super) struct SessionOptions {
 }
 
 impl SessionOptions {
-    /// Takes an option if it is one of these.
+    /// Parses an option if it concerns sessions, and ignores any other.
     ///
     /// # Errors
-    /// The rule that its value breaks.
+    /// The requirement that the value violates.
     pub(super) fn read(&mut self, option: &str, value: &str) -> Result<(), &'static str> {
-        // Mosquitto reads the first word, and takes a negative number for 0.
+        // Mosquitto reads only the first word, and treats negative numbers as 0.
         let value = value.split_whitespace().next().unwrap_or_default();
         let count = || match value.parse::<i64>() {
             Ok(count) => Ok(u64::try_from(count).unwrap_or(0)),
@@ -45,11 +45,11 @@ impl SessionOptions {
         Ok(())
     }
 
-    /// The settings of the registry. Mosquitto's own default of 1000 messages is not taken: nobody has chosen it.
+    /// The registry's session settings. Mosquitto's implicit default of 1000 queued messages is not carried over.
     pub(super) fn settings(&self, report: &mut ImportReport) -> GivenSessionSettings {
         let expiry_s = u32::try_from(self.expiration_s).ok().filter(|it| *it > 0).unwrap_or(FOREVER_S);
         let bytes = (self.bytes > 0).then_some(self.bytes);
-        // There a message waits for as long as its session lasts.
+        // In Mosquitto, a message stays queued for as long as its session exists.
         let limits = pb::QueueLimits { messages: self.messages, bytes, age_s: Some(expiry_s) };
         report.took(format!(
             "persistent sessions with `session_expiry: {}`, and the limits of their queues as `device_queue`. A full \

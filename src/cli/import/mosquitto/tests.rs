@@ -10,7 +10,7 @@ pump-1:$7$101$IgM73Ov+X2GyYJJm$D8/95J4Dq+4+IAT/EUCzufZAAJp3kcxqqUtHf+iiq+vlGEHHM
 old:$6$1RRsrNIGzCCkxSVw$utnanqxzVRDkt1z3WTwI2d7qxDweSk4G62HOzq4z3ZTSlhsJeLQ92qmBgbEg+5kE2Wcm3bIoXMDK8ZHVfRLQGg==
 ";
 
-/// Imports from a folder with these files. Without `mosquitto.conf`, the options name those that are there.
+/// Imports a directory with these files. Without `mosquitto.conf`, the files are passed as flags.
 fn imported(files: &[(&str, &str)]) -> Result<(ImportedRegistry, String), String> {
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir(folder.path().join("conf.d")).unwrap();
@@ -36,7 +36,7 @@ fn imported(files: &[(&str, &str)]) -> Result<(ImportedRegistry, String), String
     Ok((fleet.registries.remove(0), report.to_markdown()))
 }
 
-/// Each as `KEY: PUBLISH; SUBSCRIBE`, with the value in the place of the key `id`.
+/// Formats each rule as `SELECTOR: PUBLISH; SUBSCRIBE`. The selector is a device ID or a label key.
 fn rules(registry: &ImportedRegistry) -> Vec<String> {
     let text = |rule: &ImportedRule| {
         let whose = rule.devices.get("id").or(rule.devices.keys().next()).unwrap();
@@ -120,7 +120,7 @@ fn the_plugins_clients_groups_and_roles_are_read() {
     assert_eq!(rules(&registry), ["label.import-source: dt/{id}/#; cmd/#"], "{report}");
     assert!(report.contains("Disabled users: 1") && report.contains("- `pump-1`, `board-1`"), "{report}");
 
-    // To the plugin of Mosquitto 2.0, `%u` is a level like any other.
+    // In Mosquitto 2.0, the plugin treats `%u` as a literal.
     let (registry, report) = imported(&[("dynsec.json", &dynsec.replace("encoded_password", "x"))]).unwrap();
     assert_eq!(rules(&registry), ["label.import-source: ; cmd/#"]);
     assert!(report.contains("(from `dt/%u/#`) of `pump-1`, `pump-2`: the plugin supports"), "{report}");

@@ -1,4 +1,4 @@
-//! Decides which filters of a device can be patterns of rules, and reports all the rest with device and topic.
+//! Converts a device's allowed filters to rule patterns, and reports the permissions that rules cannot express.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -9,7 +9,7 @@ use super::topics::{DeniedTopics as _, LostTopics, SourceFilter, TopicSet};
 use crate::import::fleet::{ImportedDevice, ImportedRegistry};
 use crate::import::report::{ImportReport, code, codes};
 
-/// Up to this many devices are named even if they are all.
+/// If a loss affects all devices and there are more than this many, the report says "every device".
 const NAMED_MAX: usize = 20;
 
 const OF_THE_SERVER: &str = "topics that begin with `$` are reserved, and devices have only their built-in permissions there; `$SYS`, \
@@ -18,18 +18,18 @@ const BUILT_IN: &str = "these are built-in topics, on which a device talks only 
 const BRACKETS: &str = "braces are reserved for device placeholders in a rule";
 const NO_PATTERN: &str = "no rule can have this pattern";
 
-/// Template, the source's own words, reason, and whether it is about publishing.
+/// The pattern template, the text in the source, the reason, and whether the action is publish.
 type LossKey = (String, String, &'static str, bool);
 
-/// What the devices of one registry lose.
+/// The permissions that a registry's devices lose in the import.
 pub(super) struct Losses {
     registry_id: String,
     ids: HashSet<String>,
-    /// The built-in topics under their names without `$`.
+    /// Filters for the built-in topics in their form without `$`.
     taken: Vec<SourceFilter>,
-    /// Whether the server takes a pattern; most devices ask for the same few.
+    /// Caches pattern validity, because most devices use the same few patterns.
     patterns: HashMap<String, bool>,
-    /// The devices, by their position.
+    /// The indexes of the devices that each loss affects.
     found: BTreeMap<LossKey, Vec<usize>>,
 }
 
@@ -37,7 +37,7 @@ impl Losses {
     pub(super) fn new(registry: &ImportedRegistry) -> Self {
         let ids = registry.devices.iter().map(|device| device.id.clone());
         let ids: HashSet<String> = ids.filter(|id| !id.is_empty()).collect();
-        // An id that the server chooses is in no topic of the source.
+        // Server-generated device IDs cannot occur in the source's topics, so they cause no conflict.
         let kinds = Kind::ALL.iter().filter(|_| !ids.is_empty()).map(|kind| format!("devices/+/{kind}/#"));
         let taken =
             kinds.chain(["registries/#".to_owned()]).map(|text| SourceFilter::literal(&text)).collect();
@@ -50,7 +50,7 @@ impl Losses {
         }
     }
 
-    /// The patterns for one action of a device. What they do not give it is recorded.
+    /// Returns the rule patterns for one action of a device, and records the topics that they do not cover.
     pub(super) fn patterns(
         &mut self,
         (position, device): (usize, &ImportedDevice),
@@ -87,7 +87,7 @@ impl Losses {
         patterns
     }
 
-    /// Whether the server takes this in a rule.
+    /// Whether the server accepts this pattern in a rule.
     pub(super) fn is_pattern(&mut self, pattern: &str) -> bool {
         if let Some(known) = self.patterns.get(pattern) {
             return *known;

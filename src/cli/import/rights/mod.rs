@@ -1,8 +1,8 @@
-//! Converts the rights of each login of another broker into a few topic rules that each cover many devices.
+//! Converts another broker's per-user permissions to a few topic rules that each cover many devices.
 //!
-//! An importer works out for each device what the source allows it, as sets of [`topics`]. [`losses`] reports what no
-//! rule can say. Here devices with equal rights are given one rule. No rule is for all devices of the registry, which
-//! may have others: a rule names its device, or a label that only an import sets.
+//! An importer computes each device's permissions as sets of [`topics`], and [`losses`] reports those that rules cannot
+//! express. Devices with equal permissions share a rule. Every rule selects one device or an import label, because the
+//! registry may also hold devices from other sources.
 
 mod losses;
 pub mod topics;
@@ -18,35 +18,35 @@ use super::names::digest;
 use super::report::ImportReport;
 use crate::source::{RIGHTS_LABEL, SOURCE_LABEL};
 
-/// Digits of the label that stands for a set of rights.
+/// Length of the hash in the label that identifies a set of permissions.
 const RIGHTS_DIGITS: usize = 16;
 
-/// What the source allows one device.
+/// One device's permissions in the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SourceRights {
-    /// Where to publish.
+    /// The topics that the device may publish to.
     pub publish: TopicSet,
-    /// Which messages it can get, by any subscription.
+    /// The topics that the device can receive through any subscription.
     pub subscribe: TopicSet,
 }
 
-/// Patterns of rules, each with whether it is for reading.
+/// Rule patterns, each flagged true for subscribe or false for publish.
 type RulePatterns = BTreeSet<(bool, String)>;
 
 impl SourceRights {
-    /// Adds others.
+    /// Forms the union with `other`.
     pub fn add(&mut self, other: Self) {
         self.publish.add(other.publish);
         self.subscribe.add(other.subscribe);
     }
 
-    /// The same rights, of which none is certain.
+    /// Marks all permissions as uncertain, so that they are reported instead of granted.
     pub fn doubted(self, reason: &'static str) -> Self {
         Self { publish: self.publish.doubted(reason), subscribe: self.subscribe.doubted(reason) }
     }
 }
 
-/// Gives a registry the rules for the rights of its devices, which come in the order of these.
+/// Sets a registry's rules from `rights`, which has one entry for each device, in the same order.
 pub fn grant(registry: &mut ImportedRegistry, rights: Vec<SourceRights>, report: &mut ImportReport) {
     let mut losses = Losses::new(registry);
     let mut patterns: Vec<RulePatterns> = Vec::with_capacity(rights.len());
@@ -71,7 +71,8 @@ pub fn grant(registry: &mut ImportedRegistry, rights: Vec<SourceRights>, report:
     registry.rules = Some(rules);
 }
 
-/// One rule for what all devices have; of the rest, devices with equal rights share a rule and get a label for it.
+/// Builds one rule for the patterns common to all devices. Devices with the same remaining patterns share a label and a
+/// rule.
 fn rules(devices: &mut [ImportedDevice], patterns: Vec<RulePatterns>, source: &str) -> Vec<ImportedRule> {
     let mut common = patterns.first().cloned().unwrap_or_default();
     common.retain(|pattern| patterns.iter().all(|own| own.contains(pattern)));
@@ -81,7 +82,7 @@ fn rules(devices: &mut [ImportedDevice], patterns: Vec<RulePatterns>, source: &s
         groups.entry(own).or_default().push(position);
     }
     let mut groups: Vec<_> = groups.into_iter().filter(|(own, _)| !own.is_empty()).collect();
-    // Few rules may select by label, and the largest groups need them most.
+    // The number of label-based rules is limited, so the largest groups get them first.
     groups.sort_by_key(|(_, members)| (std::cmp::Reverse(members.len()), members[0]));
     let mut rules = Vec::new();
     add(&mut rules, &format!("label.{SOURCE_LABEL}"), source, &common);
@@ -90,7 +91,7 @@ fn rules(devices: &mut [ImportedDevice], patterns: Vec<RulePatterns>, source: &s
         let count = own.len().div_ceil(PATTERNS_PER_RULE_MAX);
         if members.len() > 1 && general_count + count <= GENERAL_RULES_MAX {
             general_count += count;
-            // The label is made of the rights, so it means the same in every import.
+            // The label is a hash of the permissions, so it is stable across imports.
             let text: String = own.iter().map(|(reads, pattern)| format!("{reads}\0{pattern}\0")).collect();
             let value = digest(&text, RIGHTS_DIGITS);
             for member in members {
@@ -107,7 +108,7 @@ fn rules(devices: &mut [ImportedDevice], patterns: Vec<RulePatterns>, source: &s
     rules
 }
 
-/// Puts a placeholder where devices have their own id or name in a pattern that is the same otherwise.
+/// Replaces a device's ID or name with a placeholder if that makes a pattern the same for several devices.
 fn generalize(devices: &[ImportedDevice], patterns: &mut [RulePatterns], losses: &mut Losses) {
     let template = |device: &ImportedDevice, pattern: &str| {
         let word = device.word();

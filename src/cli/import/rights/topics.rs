@@ -1,9 +1,9 @@
-//! Sets of topics, as far as rules can describe them.
+//! Conservative set operations on topics, for converting permissions to topic rules.
 //!
-//! Rules are lists of topic filters that allow. Other products also deny, and have other wildcards, so not each of
-//! their sets is such a list. A [`TopicSet`] therefore has two bounds: all of `sure` is in the real set, and all of the
-//! real set is in `sure` or `lost`. Every operation keeps this. Granting `sure` and reporting `lost` can then neither
-//! widen a right nor lose one in silence.
+//! Rules can only allow MQTT filters. Other products also have denials and other wildcards, so their permissions cannot
+//! always be expressed exactly. A [`TopicSet`] therefore keeps two bounds: `sure` is a subset of the real set, and
+//! `sure` plus `lost` is a superset. Every operation preserves this invariant. Granting `sure` and reporting `lost`
+//! thus never widens a permission or drops one silently.
 
 use rookery_engine::mqtt::topic::{has_wildcard, validate_topic_filter};
 
@@ -13,28 +13,28 @@ const DENIED: &str =
 /// A topic filter of one device.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SourceFilter {
-    /// With the values of the device in it. Only this decides what is selected.
+    /// The filter with the device's values substituted. Matching uses only this field.
     pub text: String,
-    /// The same levels, with `{id}`, `{name}` or `{label.KEY}` where a rule would put in exactly these values.
+    /// The same filter with the placeholders `{id}`, `{name}` and `{label.KEY}`, for use in a rule.
     pub template: String,
 }
 
-/// Topics that the source may allow and that no rule will.
+/// Topics that the source may allow, but that the imported rules do not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostTopics {
-    /// Selects all of them, and perhaps more.
+    /// An upper bound on the topics.
     pub filter: SourceFilter,
-    /// What the source says, if that helps to find it there; otherwise empty.
+    /// The original text in the source, if it helps to locate the entry; otherwise empty.
     pub written: String,
-    /// Why, for the report.
+    /// The explanation for the report.
     pub reason: &'static str,
 }
 
-/// What a denial is about. Each answer may be wrong in one direction only.
+/// The topics of a denial. Both checks may be conservative approximations.
 pub trait DeniedTopics {
     /// True only if every topic of the filter is denied.
     fn covers(&self, filter: &SourceFilter) -> bool;
-    /// False only if none is.
+    /// False only if no topic of the filter is denied.
     fn touches(&self, filter: &SourceFilter) -> bool;
 }
 
@@ -43,17 +43,17 @@ pub trait DeniedTopics {
 pub struct TopicSet {
     /// Filters of which every topic is allowed.
     pub sure: Vec<SourceFilter>,
-    /// What else may be allowed.
+    /// Further topics that may be allowed.
     pub lost: Vec<LostTopics>,
 }
 
 impl SourceFilter {
-    /// One that is the same for every device.
+    /// A filter without placeholders.
     pub fn literal(text: &str) -> Self {
         Self { text: text.to_owned(), template: text.to_owned() }
     }
 
-    /// Of levels as [`Self::levels`] gives them.
+    /// The inverse of [`Self::levels`].
     pub fn of_levels<'a>(levels: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         let (texts, templates): (Vec<&str>, Vec<&str>) = levels.into_iter().unzip();
         Self { text: texts.join("/"), template: templates.join("/") }
@@ -64,12 +64,12 @@ impl SourceFilter {
         self.text.split('/').zip(self.template.split('/'))
     }
 
-    /// Whether MQTT allows it.
+    /// Whether this is a valid MQTT topic filter.
     pub fn is_valid(&self) -> bool {
         validate_topic_filter(&self.text).is_ok()
     }
 
-    /// The levels before the first one that `is_open`, and then `end`. All levels if there is no such one.
+    /// Replaces everything from the first level that satisfies `is_open` with `end`. Unchanged if no level does.
     pub fn cut(&self, is_open: impl Fn(&str) -> bool, end: &str) -> Self {
         match self.text.split('/').position(is_open) {
             Some(0) => Self::literal("#"),
@@ -78,7 +78,7 @@ impl SourceFilter {
         }
     }
 
-    /// The topics of both. A leading wildcard selects topics with `$` here; those are never granted, only reported.
+    /// The intersection of two filters. A leading wildcard matches `$` topics here; they are reported, never granted.
     pub fn intersect(&self, other: &Self) -> Option<Self> {
         let (mut left, mut right) = (self.levels(), other.levels());
         let mut both = Vec::new();
@@ -138,7 +138,7 @@ impl TopicSet {
         Self::of(SourceFilter::literal("#"))
     }
 
-    /// Some unknown topics of a filter.
+    /// An unknown subset of a filter's topics.
     pub fn part_of(filter: SourceFilter, written: &str, reason: &'static str) -> Self {
         Self { sure: Vec::new(), lost: vec![LostTopics { filter, written: written.to_owned(), reason }] }
     }
@@ -149,22 +149,22 @@ impl TopicSet {
         self.lost.extend(other.lost);
     }
 
-    /// The same topics, of which none is known to be allowed.
+    /// Moves all `sure` filters to `lost`.
     pub fn doubted(mut self, reason: &'static str) -> Self {
         let lost = self.sure.drain(..).map(|filter| LostTopics { filter, written: String::new(), reason });
         self.lost.extend(lost);
         self
     }
 
-    /// Takes out what a denial is about. A filter cannot be granted in part, so one that it touches is lost. If it is
-    /// not certain that the denial holds, so is one that it covers.
+    /// Removes denied topics. A filter cannot be granted in part, so one that overlaps the denial moves to `lost`. A
+    /// fully covered filter is dropped if the denial is certain, and is otherwise `lost` too.
     pub fn subtract(&mut self, denied: &impl DeniedTopics, is_certain: bool) {
         let touched = self.sure.extract_if(.., |filter| denied.touches(filter));
         self.lost.extend(touched.map(|filter| LostTopics { filter, written: String::new(), reason: DENIED }));
         self.lost.retain(|lost| !(is_certain && denied.covers(&lost.filter)));
     }
 
-    /// Takes out all but `spared`, as [`Self::subtract`] does.
+    /// Like [`Self::subtract`], for a denial of everything except `spared`.
     pub fn subtract_all_but(&mut self, spared: &Self, is_certain: bool) {
         let before = std::mem::replace(self, self.intersect(spared));
         if !is_certain {
@@ -172,7 +172,7 @@ impl TopicSet {
         }
     }
 
-    /// The topics of both.
+    /// The intersection of two sets.
     pub fn intersect(&self, other: &Self) -> Self {
         let mut both = Self::default();
         for one in &self.sure {
@@ -187,9 +187,9 @@ impl TopicSet {
         both
     }
 
-    /// Removes filters that say nothing new.
+    /// Removes duplicate filters and filters that others cover.
     pub fn simplify(&mut self) {
-        // Of equal filters the one with placeholders stays: `{` sorts behind the characters of values.
+        // Among equal filters, keep the one with placeholders: `{` sorts after the characters of values.
         self.sure
             .sort_unstable_by(|one, other| one.text.cmp(&other.text).then(other.template.cmp(&one.template)));
         self.sure.dedup_by(|later, first| later.text == first.text);

@@ -1,11 +1,11 @@
-//! Which columns of a table are imported: those with known names, and those of `--map`.
+//! Selects the table columns to import, by standard name or by `--map`.
 
 use crate::error::CliError;
 use crate::import::labels;
 use crate::import::mistakes::{FileLine, ImportMistakes};
 use crate::table::{self, DeviceTable, Field, NoHeader, TableOptions};
 
-/// The columns that were asked for by name. One column may hold several fields.
+/// The `--map` arguments. One column may fill several fields.
 pub struct Mapping(Vec<(Field, String)>);
 
 impl Mapping {
@@ -33,7 +33,7 @@ impl Mapping {
     }
 }
 
-/// The fields that an import takes, with the keys of labels in the form that they have here.
+/// Filters out the fields that imports do not support, and normalizes label keys.
 fn imported(field: Field) -> Option<Field> {
     match field {
         Field::CertificateFingerprint | Field::PasswordEnv | Field::PasswordGenerate => None,
@@ -42,7 +42,7 @@ fn imported(field: Field) -> Option<Field> {
     }
 }
 
-/// Reads a table; without one there is a mistake.
+/// Parses a table. Reports an error and returns `None` if there is no usable header.
 pub fn read<'a>(
     text: &'a str,
     mapping: &Mapping,

@@ -1,4 +1,4 @@
-//! `rookery import csv`: a table with a device in each line. [`columns`] says which of its columns are taken.
+//! `rookery import csv`: imports one device per table row. [`columns`] selects the columns.
 
 mod columns;
 
@@ -27,13 +27,13 @@ use crate::arguments::import::CsvArguments;
 use crate::error::CliError;
 use crate::table::{DeviceTable, Field};
 
-/// Longest password that MQTT can carry. The limit for new ones does not hold for those that devices have already.
+/// MQTT's maximum password length. The stricter limit for new passwords does not apply to imported ones.
 const PASSWORD_BYTES_MAX: usize = u16::MAX as usize;
 
-/// The devices of a table, and the report on them.
+/// Converts a table to a fleet and an import report.
 ///
 /// # Errors
-/// [`CliError`] with all mistakes of the table.
+/// [`CliError`] listing all errors in the table.
 pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport), CliError> {
     let mapping = Mapping::parse(&arguments.map)?;
     let mut registry = registry_of(&arguments.registry)?;
@@ -79,16 +79,16 @@ fn names(table: &DeviceTable<'_>, field: &Field) -> NameMapper {
     NameMapper::among(cells.filter(|(other, _)| *other == field).map(|(_, cell)| cell))
 }
 
-/// What is known while lines become devices.
+/// State for converting rows to devices.
 struct RowReader<'a> {
-    /// Where the table is: files that it names are looked for from there.
+    /// The table's directory, against which file paths in cells are resolved.
     folder: &'a Path,
     ids: NameMapper,
     names: NameMapper,
     changed: Changed,
-    /// Passwords with the number of their device.
+    /// Plaintext passwords, each with its device's index.
     passwords: Vec<(usize, Zeroizing<String>)>,
-    /// Entries of the report.
+    /// This list and the next two collect entries for the report.
     foreign_hashes: Vec<String>,
     spaced_passwords: Vec<String>,
     unknown_times: Vec<String>,
@@ -141,7 +141,7 @@ impl RowReader<'_> {
                     }
                     Err(error) => hash_error = Some(error),
                 },
-                // No column has them: see `columns`.
+                // `columns` filters these fields out.
                 Field::CertificateFingerprint | Field::PasswordEnv | Field::PasswordGenerate => {}
             }
         }
@@ -266,8 +266,8 @@ fn check_unique(
     }
 }
 
-/// Hashes passwords on all cores: each takes some 20 ms, on purpose. An `earlier` hash of the device stays if it is of
-/// the same password; a new salt would make `rookery apply` replace the password, which ends its sessions.
+/// Hashes passwords on all cores; each deliberately takes about 20 ms. Reuses an `earlier` hash of the same password,
+/// because a new salt would make `rookery apply` replace the password and disconnect its clients.
 fn hashed(
     passwords: &[(usize, Zeroizing<String>)],
     earlier: &[Option<&Vec<String>>],
