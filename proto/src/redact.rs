@@ -1,5 +1,5 @@
-//! `Debug` for the messages that carry a password or a token's secret: the name only, so that a
-//! request that ends up in a log or an error betrays nothing. The list is the one in `proto/generate`.
+//! `Debug` for messages that carry secrets. It prints only the type name, so that logs and errors leak nothing. The
+//! list must match `MESSAGES_WITH_SECRETS` in `proto/generate`.
 
 use std::fmt;
 

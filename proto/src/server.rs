@@ -1,7 +1,7 @@
-//! What the generated servers share: one function for each kind of method, which hands a call to tonic.
+//! Support code for the generated servers: one function per kind of gRPC method, which passes the call to tonic.
 //!
-//! tonic's framing, limits and bodies are generic over the messages, and would be compiled again for each of a hundred
-//! unary methods. So for these tonic carries bytes, and only decoding and encoding know the types.
+//! tonic's framing, limits and bodies are generic over the message types, and would be monomorphized for each of about
+//! a hundred unary methods. So tonic handles unary messages as bytes, and only decoding and encoding are typed.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -22,7 +22,7 @@ pub type HttpAnswer = BoxFuture<http::Response<Body>, Infallible>;
 
 type EncodedAnswer = BoxFuture<Response<Bytes>, Status>;
 
-/// In bytes. `None`: tonic's default.
+/// Message size limits in bytes. `None` selects tonic's default.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct MessageLimits {
     pub decoding: Option<usize>,
@@ -47,7 +47,7 @@ impl<Input: Message + Default, Output: Message> UnaryCodec<Input, Output> {
     }
 }
 
-/// A call that has reached its service.
+/// A request together with the service that handles it.
 pub struct ServiceCall<Service> {
     pub service: Arc<Service>,
     pub limits: MessageLimits,
@@ -130,7 +130,7 @@ pub fn unknown_method() -> HttpAnswer {
     Box::pin(ready(Ok(Status::unimplemented("").into_http())))
 }
 
-/// A method that takes and gives encoded messages.
+/// A handler whose request and response are encoded bytes.
 struct EncodedMethod(Box<dyn Fn(Request<Bytes>) -> EncodedAnswer + Send>);
 
 impl UnaryService<Bytes> for EncodedMethod {
@@ -146,17 +146,17 @@ fn unary_of_bytes(limits: MessageLimits, request: http::Request<Body>, method: E
     Box::pin(async move { Ok(limits.with(BytesCodec).unary(method, request).await) })
 }
 
-/// INTERNAL, as gRPC prescribes.
+/// Reports an undecodable request as INTERNAL, as gRPC prescribes.
 fn unreadable(error: &prost::DecodeError) -> EncodedAnswer {
     Box::pin(ready(Err(Status::internal(error.to_string()))))
 }
 
-/// Leaves messages as they are on the wire.
+/// Passes messages through as raw bytes.
 struct BytesCodec;
 
 impl BytesCodec {
-    /// Most messages are small, and a buffer grows to the size of a larger one in one step. tonic would begin each
-    /// call with two buffers of 8 KiB. The second number is tonic's default.
+    /// Starts with small buffers instead of tonic's two 8 KiB buffers per call. Most messages are small, and a larger
+    /// one needs only one reallocation. The second argument is tonic's default.
     fn buffers() -> BufferSettings {
         BufferSettings::new(256, 32 * 1024)
     }

@@ -1,6 +1,6 @@
-//! The gRPC services of one server, found by name.
+//! Routes gRPC calls to services by name.
 //!
-//! tonic's own `Routes` does this with a web framework, which would be built and run for this lookup alone.
+//! Replaces tonic's `Routes`, which would pull in a web framework for this lookup alone.
 
 use std::collections::HashMap;
 use std::convert::Infallible;

@@ -1,6 +1,7 @@
-//! Runs tonic's server, for the API and between nodes alike.
+//! Runs tonic's server, for both the API and the peer protocol.
 //!
-//! HTTP/2 is generic over streams and services. Both are trait objects here, so it is compiled once, and for speed.
+//! The HTTP/2 stack is generic over streams and services. Both are trait objects here, so the stack is compiled only
+//! once, in this speed-optimized crate.
 
 use std::any::Any;
 use std::convert::Infallible;
@@ -20,7 +21,7 @@ use tonic::transport::server::Connected;
 use tonic::transport::{Error, Server};
 use tower::util::BoxCloneService;
 
-/// What answers all requests of a server.
+/// The type-erased service that handles all requests of a server.
 pub type HttpService = BoxCloneService<Request<Body>, Response<Body>, Infallible>;
 
 /// Serves connections until `incoming` ends or `shutdown` completes, and then until the calls in progress have ended.
@@ -33,12 +34,12 @@ pub fn serve(
     Box::pin(server.serve_with_incoming_shutdown(service, incoming.map(Ok::<_, Infallible>), shutdown))
 }
 
-/// What the listener knows about a connection. Each of its requests has it in its extensions.
+/// The listener's metadata about a connection, available in the extensions of each request.
 #[derive(Clone)]
 pub struct ConnectionInfo(Arc<dyn Any + Send + Sync>);
 
 impl ConnectionInfo {
-    /// Any value.
+    /// Wraps a value of any type.
     pub fn new(info: impl Any + Send + Sync) -> Self {
         Self(Arc::new(info))
     }
@@ -53,14 +54,14 @@ trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
 
-/// An accepted connection. TLS, if any, is already inside.
+/// An accepted connection, after any TLS handshake.
 pub struct Connection {
     stream: Box<dyn ByteStream>,
     info: ConnectionInfo,
 }
 
 impl Connection {
-    /// A stream, and what is known about its other end.
+    /// Pairs a stream with the metadata about its peer.
     pub fn new(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, info: ConnectionInfo) -> Self {
         Self { stream: Box::new(stream), info }
     }

@@ -1,7 +1,7 @@
 //! Writes `proto/src/generated` from every `.proto` file below `proto/`: `cargo run --package rookery-proto-generate`.
 //!
-//! The code lies in the repository, so that who builds the product builds no compiler for `.proto` files first. A test
-//! compares it with the files.
+//! The generated code is checked in, so that building Rookery does not require building a protobuf compiler. A test
+//! checks that the code is up to date.
 
 mod servers;
 
@@ -13,7 +13,7 @@ use anyhow::Context as _;
 use protox::prost_reflect::prost::Message as _;
 use protox::prost_reflect::{DescriptorPool, DynamicMessage, Value};
 
-/// These get a `Debug` that shows no field, in `proto/src/redact.rs`.
+/// Messages whose `Debug` hides all fields; see `proto/src/redact.rs`.
 const MESSAGES_WITH_SECRETS: &[&str] = &[
     ".yandex.cloud.iot.devices.v1.CreateDeviceRequest",
     ".yandex.cloud.iot.devices.v1.AddDevicePasswordRequest",
@@ -44,7 +44,7 @@ const MESSAGES_WITH_SECRETS: &[&str] = &[
     ".rookery.storage.v1.Password",
 ];
 
-/// The product uses no typed client of these packages.
+/// Packages whose typed clients only tests use. These clients are behind the `clients` feature.
 const CLIENTS_OF_TESTS: [&str; 10] = [
     "rookery.admin.v1",
     "rookery.devices.v1",
@@ -75,7 +75,7 @@ fn proto() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// All files by name.
+/// Returns the generated files, keyed by file name.
 fn generate() -> anyhow::Result<BTreeMap<String, Vec<u8>>> {
     let (root, directory) = (proto(), tempfile::tempdir()?);
     let mut protos = Vec::new();
@@ -105,9 +105,8 @@ fn generate() -> anyhow::Result<BTreeMap<String, Vec<u8>>> {
     read(directory.path())
 }
 
-/// The descriptors with their comments, for those who ask the server what it offers. The places of all other parts of a
-/// file are left out. Never decoded into the types of prost: these would drop the custom options, which
-/// carry the validation rules and the paths of REST.
+/// Encodes the descriptors for reflection and OpenAPI, keeping only the source locations that have comments. Uses
+/// dynamic messages, because prost's types would drop the custom options that hold validation rules and REST paths.
 fn descriptors(compiler: &protox::Compiler) -> anyhow::Result<Vec<u8>> {
     let mut pool = DescriptorPool::global();
     pool.add_file_descriptor_set(compiler.file_descriptor_set())?;
@@ -129,7 +128,7 @@ fn descriptors(compiler: &protox::Compiler) -> anyhow::Result<Vec<u8>> {
 fn client_descriptors(compiler: &protox::Compiler) -> Vec<u8> {
     const INTERNAL: [&str; 3] = ["rookery.cluster.v1", "rookery.node.v1", "rookery.storage.v1"];
     let mut set = compiler.file_descriptor_set();
-    // Each pool has the well-known types.
+    // Every descriptor pool already contains the well-known types.
     set.file.retain(|file| !INTERNAL.contains(&file.package()) && file.package() != "google.protobuf");
     for file in &mut set.file {
         file.source_code_info = None;

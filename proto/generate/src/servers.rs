@@ -1,14 +1,14 @@
-//! Writes the server of each service: its trait, and a table from paths to methods for `proto/src/server.rs`.
+//! Generates each service's server: a trait, and a dispatcher from paths to methods that uses `proto/src/server.rs`.
 //!
-//! They have the names that tonic would give them, but do without `async_trait`. Its bounds on lifetimes defeat the
-//! compiler's cache: it would prove for each service anew that the whole node is `Send`, which takes as long as all
-//! other checks of the program together.
+//! The names match tonic's, but the code avoids `async_trait`. That macro's lifetime bounds defeat the compiler's
+//! cache, so the compiler would prove again for each service that the whole node is `Send`. That takes as long as all
+//! other checks combined.
 
 use heck::ToSnakeCase as _;
 use prost_build::{Method, Service, ServiceGenerator};
 
 pub struct ClientsAndServers {
-    /// tonic's own.
+    /// tonic's client generator.
     pub clients: Box<dyn ServiceGenerator>,
 }
 
@@ -102,8 +102,8 @@ fn declaration(method: &Method) -> String {
     format!("{before} fn {name}(&self, request: Request<{input}>) -> {answer};\n")
 }
 
-/// A function that is not generic, so that the messages of a unary method are decoded and encoded by code of this
-/// package, which is optimized for speed.
+/// Generates a non-generic codec constructor for a unary method, so that decoding and encoding are compiled in the
+/// speed-optimized proto crate.
 fn codec(method: &Method) -> String {
     if method.client_streaming || method.server_streaming {
         return String::new();
