@@ -1,12 +1,11 @@
-//! Proof of possession for client certificates, and nothing else.
+//! Verifies that a TLS client holds the private key of its certificate.
 //!
-//! A client may present any certificate or none, and the original service takes them all: expired, not yet valid, X.509
-//! v1, without a SAN, `CA:TRUE`, signed by any CA. Identity is decided later, at CONNECT, by looking the whole
-//! certificate up. The handshake only has to prove that the peer holds the private key, so this module takes the public
-//! key out of the certificate and verifies the CertificateVerify signature with it. No chain is built and no name is
-//! read.
+//! A client may present any certificate or none. Like Yandex IoT Core, the handshake accepts all of them: expired, not
+//! yet valid, X.509 v1, without a SAN, `CA:TRUE`, signed by any CA. The client is identified later, at CONNECT, by
+//! looking up the whole certificate. So this module only extracts the public key and uses it to verify the
+//! CertificateVerify signature. It builds no chain and reads no name.
 //!
-//! What can be verified (U-A2):
+//! Supported keys and signatures (U-A2):
 //!
 //! | Key | TLS 1.2 | TLS 1.3 |
 //! | --- | --- | --- |
@@ -52,8 +51,7 @@ enum Protocol {
     Tls13,
 }
 
-/// The verifier: requests a certificate, never requires one, accepts every certificate whose owner
-/// signs with its key.
+/// Requests a client certificate without requiring one, and accepts any certificate whose key the client holds.
 #[derive(Debug)]
 pub struct AnyClientCertificate {
     schemes: Vec<SignatureScheme>,
@@ -109,8 +107,7 @@ impl ClientCertVerifier for AnyClientCertificate {
         &[]
     }
 
-    /// Checks sizes and that the leaf holds a key that can be verified at all; nothing else about
-    /// the certificate carries meaning.
+    /// Checks only the size limits, and that the leaf has a supported key type.
     fn verify_client_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -134,7 +131,7 @@ impl ClientCertVerifier for AnyClientCertificate {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        // The client has signed all messages so far.
+        // In TLS 1.2, the signature covers all handshake messages so far, including the unmodified ClientHello.
         self.verify(Protocol::Tls12, &as_sent(message), cert, dss)
     }
 
@@ -174,7 +171,7 @@ impl AnyClientCertificate {
     }
 }
 
-/// The one table of what is verified with what; `None` means the pair is refused.
+/// The verification algorithm for a key type and signature scheme; `None` if the pair is unsupported.
 fn algorithm_for(
     protocol: Protocol,
     kind: KeyKind,

@@ -1,13 +1,12 @@
-//! What a client's first TLS message says that the TLS library does not report, or does not accept.
+//! Inspects the ClientHello before rustls does, to support two things that embedded clients send.
 //!
-//! * **How large records may be** (`max_fragment_length`, RFC 6066 section 4). The library cannot agree to it, but a
-//!   client that asks has a small receive buffer: BearSSL (ESP8266) does whenever its buffer is smaller than 16 KiB.
-//!   Smaller records are always allowed, so it gets them.
-//! * **An invalid server name** (`server_name`), such as `host:8883`. Nothing here needs the name, but the library ends
-//!   the handshake. So the extension is renumbered to one that the library ignores. The client has signed and hashed
-//!   what it sent, see [`super::transcript`] for how that is restored. (A client that offers only keys of groups that
-//!   the server does not have is asked for a second ClientHello. The library reads that one itself, so an invalid name
-//!   ends the handshake there.)
+//! * **A record size limit** (`max_fragment_length`, RFC 6066 section 4). rustls cannot negotiate this extension, but a
+//!   client that sends it has a small receive buffer: BearSSL (ESP8266) sends it whenever its buffer is below 16 KiB.
+//!   Smaller records are always allowed, so the server honours the limit without confirming it.
+//! * **An invalid server name** (`server_name`), such as `host:8883`. The server does not need the name, but rustls
+//!   would abort the handshake. So the extension's type is changed to one that rustls ignores. The client hashes and
+//!   signs the original bytes, which [`super::transcript`] restores. This does not work after a HelloRetryRequest (the
+//!   client sent no supported key share), because rustls reads the second ClientHello directly.
 
 use std::borrow::Cow;
 use std::io;
@@ -36,17 +35,17 @@ const FIXED_BYTES: usize = 2 + 32;
 const SERVER_NAME: usize = 0;
 const MAX_FRAGMENT_LENGTH: usize = 1;
 
-/// From the range for private use. The library knows no extension of that number.
+/// An extension type from the private-use range, which rustls ignores.
 const HIDDEN_SERVER_NAME: usize = 0xff5e;
 
-/// The beginning of a client's bytes.
+/// The first TLS record of a connection, and the results of inspecting it.
 #[derive(Debug)]
 pub struct Opening {
-    /// What the TLS library is to be given before anything else.
+    /// The bytes that were read. They must be passed to rustls before the rest of the stream.
     pub bytes: Vec<u8>,
-    /// The largest record that the client has room for, in bytes, if it says so.
+    /// The client's `max_fragment_length`, in bytes.
     pub record_bytes_max: Option<usize>,
-    /// Whether the extension with the server's name is hidden from the library.
+    /// Whether an invalid `server_name` extension in `bytes` is hidden from rustls.
     pub hides_name: bool,
 }
 
@@ -54,13 +53,13 @@ impl Opening {
     /// Reads the first record, or as much as there is of one, and nothing after it.
     ///
     /// # Errors
-    /// Those of the stream.
+    /// If reading from the stream fails.
     pub async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Self> {
         let mut bytes = Vec::new();
         stream.take(RECORD_HEADER_BYTES as u64).read_to_end(&mut bytes).await?;
         let length = number(&bytes, 3, 2).filter(|length| *length <= RECORD_BYTES_MAX);
         if let Some(length) = length.filter(|_| bytes[0] == HANDSHAKE) {
-            // Grows with what arrives, not with what is announced.
+            // The buffer grows as bytes arrive, so announcing a long record allocates nothing.
             stream.take(length as u64).read_to_end(&mut bytes).await?;
         }
         Ok(Self::of(bytes))
@@ -82,7 +81,7 @@ impl Opening {
     }
 }
 
-/// What the client sent, given handshake messages that begin with a ClientHello as the library has it.
+/// Restores a hidden `server_name` extension in handshake messages that begin with the ClientHello.
 pub fn as_sent(messages: &[u8]) -> Cow<'_, [u8]> {
     let hidden = extensions(messages).find(|extension| extension.kind == HIDDEN_SERVER_NAME);
     let Some(at) = hidden.map(|hidden| hidden.at) else { return Cow::Borrowed(messages) };
@@ -95,7 +94,7 @@ fn set_kind(extension: &mut [u8], kind: usize) {
     extension[..2].copy_from_slice(&(kind as u16).to_be_bytes());
 }
 
-/// Whether the body of the extension holds one name that the TLS library takes, or an address, which it ignores.
+/// Whether the extension holds exactly one host name that rustls accepts, or an IP address, which rustls ignores.
 fn is_server_name(body: &[u8]) -> bool {
     // Length of the list, type of the name (0: host name), length of the name.
     let name = body.get(5..).unwrap_or_default();
@@ -106,7 +105,7 @@ fn is_server_name(body: &[u8]) -> bool {
 }
 
 struct Extension<'a> {
-    /// Where it begins in the message.
+    /// The offset of the extension in the ClientHello.
     at: usize,
     kind: usize,
     body: &'a [u8],
@@ -119,7 +118,7 @@ fn extensions(messages: &[u8]) -> impl Iterator<Item = Extension<'_>> {
     let length = number(messages, 1, 3).filter(|_| is_hello).unwrap_or(0);
     let hello = &messages[..messages.len().min(MESSAGE_HEADER_BYTES + length)];
     let after = |at: usize, size: usize| Some(at + size + number(hello, at, size)?);
-    // After session identifier, cipher suites, compression methods and the length of all extensions.
+    // Skip the session ID, cipher suites, compression methods and the total length of the extensions.
     let first = after(MESSAGE_HEADER_BYTES + FIXED_BYTES, 1).and_then(|at| after(after(at, 2)?, 1));
     let mut next = first.map_or(hello.len(), |at| at + 2);
     std::iter::from_fn(move || {
@@ -130,7 +129,7 @@ fn extensions(messages: &[u8]) -> impl Iterator<Item = Extension<'_>> {
     })
 }
 
-/// The number of `size` bytes at offset `at`.
+/// Reads a big-endian integer of `size` bytes at offset `at`.
 fn number(bytes: &[u8], at: usize, size: usize) -> Option<usize> {
     let digits = bytes.get(at..at + size)?;
     Some(digits.iter().fold(0, |number, byte| number << 8 | usize::from(*byte)))
@@ -179,7 +178,7 @@ mod tests {
             assert!(opening.hides_name && opening.bytes != sent, "{odd:?}");
             let (message, sent) = (&opening.bytes[RECORD_HEADER_BYTES..], &sent[RECORD_HEADER_BYTES..]);
             assert_eq!(as_sent(message), sent);
-            // With further messages behind it, and cut off as for the proof of an earlier session.
+            // Restoring also works if more messages follow, or if the message is truncated as for a PSK binder.
             let more = [message, &[2, 0, 0, 1, 0]].concat();
             assert_eq!(as_sent(&more)[..sent.len()], *sent);
             assert_eq!(as_sent(&message[..message.len() - 3])[..], sent[..sent.len() - 3]);

@@ -1,4 +1,4 @@
-//! The stream of an MQTT client as its actor gets it.
+//! Wraps an accepted stream in the [`Transport`] that a connection actor uses.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::actors::shard::buffer::Transport;
 use crate::domain::connection_event::Cause;
 
 /// Hides whether a client speaks over TCP, TLS or WebSocket.
-// Reading and writing are generic, so they are compiled where this is: in the package that is optimized for speed.
+// Not generic, so that the generic read and write code is instantiated in this package, which is optimized for speed.
 #[inline(never)]
 pub fn transport(stream: Stream, websockets: Arc<WebSockets>) -> Box<dyn Transport> {
     Box::new(ClientStream::new(stream, websockets))

@@ -32,7 +32,7 @@ use crate::observe::refusals;
 
 const LOG_TARGET: &str = "rookery::net::listener";
 
-/// The pauses after accept errors that will not pass by themselves (out of descriptors or memory).
+/// The backoff after persistent accept errors (out of file descriptors or memory).
 const ACCEPT_RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
 
 /// A connection that is ready to be served.
@@ -41,7 +41,7 @@ pub struct Accepted {
     /// The byte stream; attach it on the thread that will serve it. It holds the connection's slot in the limit of open
     /// connections until it is dropped.
     pub transport: ParkedStream,
-    /// The address of the peer, as its load balancer gives it if there is one.
+    /// The client's address. Behind a load balancer, it comes from the PROXY header.
     pub peer: SocketAddr,
     /// The address of this server that the peer connected to.
     pub local: SocketAddr,
@@ -49,7 +49,7 @@ pub struct Accepted {
     pub certificate: Option<CertificateDer<'static>>,
 }
 
-/// Takes over finished connections. Called from the listener's tasks: it must not block.
+/// Receives connections after their handshake. Runs on the listener's tasks, so it must not block.
 pub trait Accept: Send + Sync + 'static {
     /// Takes one connection; dropping it closes it.
     fn accepted(&self, connection: Accepted);
@@ -85,7 +85,7 @@ impl ConnectionLimit {
     }
 }
 
-/// What a listener needs beside its address.
+/// The settings of a listener, other than its address.
 #[derive(Clone, Debug)]
 pub struct ListenerSettings {
     /// The name in logs, `mqtts` or `mqtt`.
@@ -101,10 +101,9 @@ pub struct ListenerSettings {
     pub pending_timeout: Duration,
     /// Load balancers that send a PROXY header with the client's address. Default none.
     pub proxies: Arc<Proxies>,
-    /// Whether an IPv6 address serves IPv6 alone: another listener has the port for IPv4. Default false.
+    /// Whether an IPv6 socket excludes IPv4, because another listener uses the port for IPv4. Default false.
     pub is_only_v6: bool,
-    /// Whether clients whose handshake fails are listed as refused: those of MQTT, and not browsers at the API.
-    /// Default true.
+    /// Whether failed handshakes appear in the list of rejected clients. Default true; false for the API listener.
     pub lists_refused: bool,
     /// While this is true the port refuses connections, which sends load balancers to another node. Default never.
     pub is_closed: watch::Receiver<bool>,
@@ -140,7 +139,7 @@ pub struct ListenerCounters {
     pub handshakes_failed: AtomicU64,
     /// Handshakes that took too long.
     pub handshakes_timed_out: AtomicU64,
-    /// Slow handshakes closed for new connections.
+    /// Slow handshakes that were evicted to make room for new connections.
     pub handshakes_evicted: AtomicU64,
     /// Connections of load balancers closed because of their PROXY header.
     pub proxy_headers_refused: AtomicU64,
@@ -175,7 +174,7 @@ impl Listener {
         Ok(Self { socket, local, settings, tls, pending, counters: Arc::default() })
     }
 
-    /// The address really bound.
+    /// The bound address, with the port that the kernel chose for port 0.
     pub fn local_address(&self) -> SocketAddr {
         self.local
     }
@@ -190,8 +189,8 @@ impl Listener {
         Arc::clone(&self.pending)
     }
 
-    /// Accepts until the future is dropped, which closes the listening socket and the connections still in their
-    /// handshake, and nothing else.
+    /// Accepts until the future is dropped. That closes the listening socket and unfinished handshakes, but not
+    /// established connections.
     pub async fn run(mut self, accept: Arc<dyn Accept>) {
         let mut handshakes = JoinSet::new();
         let mut is_closed = self.settings.is_closed.clone();
@@ -281,14 +280,14 @@ impl Listener {
     }
 }
 
-/// Waits until the value is `wanted`; for ever if it cannot change any more.
+/// Waits until the value is `wanted`. Never returns if the sender is dropped first.
 async fn until(value: &mut watch::Receiver<bool>, wanted: bool) {
     if value.wait_for(|value| *value == wanted).await.is_err() {
         std::future::pending::<()>().await;
     }
 }
 
-/// Keeps the address of a listener that was closed, and listens there again when it is to be open.
+/// Reserves the port of a closed listener, and listens again when `is_closed` becomes false.
 async fn reopen(
     address: SocketAddr,
     settings: &ListenerSettings,
@@ -296,7 +295,7 @@ async fn reopen(
 ) -> TcpListener {
     let mut backoff = ACCEPT_RETRY;
     loop {
-        // Without the reservation the port is most likely still free; if not, listening says so.
+        // A failed reservation is ignored: the port is probably still free, and otherwise `listen` reports the error.
         let reserved = socket::reserve(address, settings.is_only_v6, &settings.socket);
         until(is_closed, false).await;
         drop(reserved);

@@ -1,15 +1,17 @@
-//! Listeners for TCP, TLS and WebSocket. This module yields a byte stream and the
-//! certificate of the peer; it knows neither the packets of MQTT nor who a certificate belongs to.
+//! Listeners for TCP, TLS and WebSocket. They produce a byte stream and the client's certificate.
 //!
-//! Reading order: [`listener`] accepts, [`socket`] sets options, [`pending`] bounds the connections still in their
-//! handshake, [`proxy_header`] learns from a load balancer who the client is, [`tls`] runs the handshake,
-//! [`client_hello`] and [`transcript`] help it with what small clients need and the TLS library does not offer,
-//! [`client_certificate`] checks that the peer holds its key, [`transport`] carries the finished stream to the thread
-//! that will serve it, [`websocket`] unwraps what browsers send, [`records`] splits output into TLS records,
-//! [`handover`] gives all that to an actor, and [`refusal`] says why a client was refused.
+//! Reading order:
 //!
-//! Invariants: nothing here reads more of MQTT than the fixed header, looks anything up in the catalog, or decides that
-//! a certificate is good or bad.
+//! - [`listener`] accepts connections, [`socket`] sets their options, and [`pending`] limits unfinished handshakes.
+//! - [`proxy_header`] reads the client's address from a load balancer.
+//! - [`tls`] runs the handshake. [`client_hello`] and [`transcript`] add workarounds for embedded clients, and
+//!   [`client_certificate`] checks that the client holds its key.
+//! - [`transport`] moves the stream to the thread that will serve it.
+//! - [`websocket`] handles WebSocket framing, and [`records`] splits output into TLS records.
+//! - [`handover`] wraps the stream for a connection actor, and [`refusal`] explains failed handshakes.
+//!
+//! Invariants: this module parses only the fixed header of MQTT packets, never reads the catalog, and does not decide
+//! who owns a certificate or whether it is trusted.
 
 pub mod client_certificate;
 pub mod client_hello;

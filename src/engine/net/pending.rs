@@ -98,8 +98,8 @@ impl PendingHandshakes {
 }
 
 impl HandshakeSlot {
-    /// The connection has arrived now: before that the slot was only kept ready, perhaps for long, and a fresh
-    /// connection must not pass for the oldest.
+    /// Resets the slot's age when its connection arrives. The slot may have been reserved long before, and the new
+    /// connection must not be evicted as the oldest.
     pub fn begin(self) -> Self {
         self.begin_at(clock::monotonic())
     }
@@ -155,8 +155,8 @@ mod tests {
 
     #[test]
     fn a4_waiting_for_a_connection_does_not_count_as_a_slow_handshake() {
-        // The accept loop takes a slot before it accepts. Its age was counted from there: on a quiet listener that was
-        // then flooded, the legitimate client that came first was closed before the clients that never finish.
+        // The accept loop reserves a slot before it accepts. If the age counted from the reservation, a flood on a
+        // quiet listener would evict the first legitimate client before the clients that never finish.
         let pending = PendingHandshakes::new(2, TIMEOUT);
         let start = Instant::now();
         let ready = pending.try_enter(start).unwrap();

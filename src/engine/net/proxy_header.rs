@@ -1,6 +1,6 @@
 //! The PROXY protocol, versions 1 and 2: a load balancer sends the client's address before anything else.
 //!
-//! Only the address counts. What a header says of TLS and certificates proves nothing here.
+//! Only the address is used. TLS and certificate information in a header is not trusted.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -42,21 +42,21 @@ pub const UNEXPECTED: Cause = Cause {
     code: Refusal::ProxyHeader.code(),
 };
 
-/// A load balancer sends none.
+/// A configured load balancer sends no header.
 const MISSING: Cause = Cause {
     problem: "its address is in listen.proxies, and it does not begin with a PROXY header",
     remedy: "switch the header on in the load balancer (HAProxy: send-proxy-v2), or take the address off the list",
     code: Refusal::ProxyHeader.code(),
 };
 
-/// A load balancer sends one that is of no use.
+/// A configured load balancer sends a malformed or oversized header.
 const UNREADABLE: Cause = Cause {
     problem: "its PROXY header is malformed or has more than 4 KiB",
     remedy: "have the load balancer send version 1 or 2 of the header; rookery::net=debug in log.filter shows the fault",
     code: Refusal::ProxyHeader.code(),
 };
 
-/// A load balancer keeps its connection open without one.
+/// A configured load balancer does not complete its header in time.
 const LATE: Cause = Cause {
     problem: "its address is in listen.proxies, and no complete PROXY header came within limits.handshake_timeout_s",
     remedy: "switch the header on in the load balancer (HAProxy: send-proxy-v2), or take the address off the list",
@@ -81,7 +81,7 @@ impl Default for Proxies {
 impl Proxies {
     /// Whether connections from this address begin with a header.
     pub fn include(&self, address: IpAddr) -> bool {
-        // A socket for both families shows IPv4 addresses within IPv6.
+        // A dual-stack socket reports IPv4 peers as IPv4-mapped IPv6 addresses.
         let address = address.to_canonical();
         self.networks.iter().any(|network| network.contains(&address))
     }
@@ -90,25 +90,21 @@ impl Proxies {
 /// Why a connection of a load balancer is closed.
 #[derive(Debug, Error)]
 pub enum HeaderError {
-    /// It ended or broke before the header was complete, as when the balancer only checks that the port is open.
+    /// The connection closed or failed before the header was complete, as in a TCP health check.
     #[error("connection lost before its PROXY header was complete: {0}")]
     Connection(#[from] io::Error),
-    /// Something else came.
     #[error("no PROXY header")]
     Missing,
-    /// It could not be read.
     #[error("PROXY header cannot be read: {0}")]
     Malformed(String),
-    /// It announces more than is read.
     #[error("PROXY header must have at most {HEADER_BYTES_MAX} bytes (got {0})")]
     TooLong(usize),
-    /// It did not come in time.
     #[error("no complete PROXY header within {} ms", .0.as_millis())]
     Timeout(Duration),
 }
 
 impl HeaderError {
-    /// Why the balancer was refused, if its owner can do something about it.
+    /// The problem and its fix, if the operator can act on this error.
     pub fn cause(&self) -> Option<Cause> {
         match self {
             Self::Connection(_) => None,
@@ -131,7 +127,7 @@ pub fn begins(bytes: &[u8]) -> bool {
 /// address.
 ///
 /// # Errors
-/// [`HeaderError`]; the connection is of no use then.
+/// [`HeaderError`]; the caller must close the connection.
 pub async fn read(stream: &mut TcpStream, timeout: Duration) -> Result<Option<SocketAddr>, HeaderError> {
     let reading = async {
         let mut header = vec![0; BEGINNING_BYTES];
@@ -189,7 +185,7 @@ fn client(header: &[u8]) -> Result<Option<SocketAddr>, HeaderError> {
             v1::Addresses::Unknown => None,
         });
     }
-    // The family and the addresses of such a header must be ignored, and the parser would check them.
+    // The address family and addresses of a LOCAL header must be ignored, but the parser would validate them.
     if header[BEGINNING_BYTES] == LOCAL_COMMAND {
         return Ok(None);
     }
@@ -210,7 +206,7 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(60);
 
-    /// What is read of a client that sends `parts` one after the other, and what the next one would read.
+    /// Sends `parts` in order. Returns the result of reading the header, and the bytes left in the stream.
     async fn read_of(parts: &[&[u8]]) -> (Result<Option<SocketAddr>, HeaderError>, Vec<u8>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

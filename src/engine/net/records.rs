@@ -1,8 +1,8 @@
-//! How application data is cut into TLS records.
+//! Splits application data into TLS records.
 //!
-//! Small clients are often built with a receive buffer of 4 KiB, so no record holds more. The TLS library could cut,
-//! but it would cut handshake messages too, and Mbed TLS before 3.6.3 (ESP32) reads no message that spans records: a
-//! certificate chain of 4 kB and more would keep such clients out.
+//! Embedded clients often have a 4 KiB receive buffer, so no record holds more. rustls can limit the record size, but
+//! would also fragment handshake messages, which Mbed TLS before 3.6.3 (ESP32) cannot reassemble. A certificate chain
+//! of 4 kB or more would then lock such clients out.
 //!
 //! Some clients, such as Home Assistant, read one packet each time their socket is readable, and never notice packets
 //! that their TLS library has already decrypted. Writers therefore put the last packet of a flush into a separate
@@ -21,8 +21,8 @@ pub const RECORD_BYTES_MAX: usize = 4096;
 /// Maximum number of pieces in a record; with more, it is sent before it is full.
 const PIECES_MAX: usize = 16;
 
-/// Writes what the TLS layer has room for, as [`AsyncWrite::poll_write_vectored`] does. All records that it takes at
-/// once leave in one system call. An empty piece ends the current record.
+/// Writes as much as the TLS layer can buffer, like [`AsyncWrite::poll_write_vectored`]. The buffered records are sent
+/// in one system call. An empty piece ends the current record.
 pub fn poll_write<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut TlsStream<S>,
     task: &mut Context<'_>,
@@ -40,14 +40,14 @@ pub fn poll_write<S: AsyncRead + AsyncWrite + Unpin>(
         match Pin::new(&mut *stream).poll_flush(task) {
             Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
             Poll::Pending if written == 0 => return Poll::Pending,
-            // It was full of earlier records, which have now been sent.
+            // The TLS buffer was full and has now been flushed, so retry.
             Poll::Ready(Ok(())) if written == 0 => {}
             _ => return Poll::Ready(Ok(written)),
         }
     }
 }
 
-/// Hands records to the TLS layer until it takes no more.
+/// Writes records to the TLS layer until its buffer is full. Returns the number of plaintext bytes written.
 fn fill<S>(stream: &mut TlsStream<S>, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
     let mut writer = stream.get_mut().1.writer();
     let (mut rest, mut skipped, mut written) = (pieces, 0, 0);

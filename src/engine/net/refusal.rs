@@ -1,4 +1,4 @@
-//! What went wrong in a TLS handshake, in words that help the owner of a first client.
+//! Explains failed TLS handshakes to a user who is setting up a client.
 
 use rustls::{AlertDescription, Error};
 
@@ -24,7 +24,7 @@ const BAD_CERTIFICATE: Cause = Cause {
     code: Refusal::BadServerCertificate.code(),
 };
 
-/// Why the client was refused or went away, if its owner can do something about it.
+/// The problem and its fix, if the user can act on this error.
 pub fn cause(error: &HandshakeError) -> Option<Cause> {
     match error {
         HandshakeError::NotTls => Some(NOT_TLS),

@@ -54,7 +54,7 @@ pub fn listen(
 /// Binds a socket that does not listen: connections are refused, and the kernel does not pick the port for others.
 pub fn reserve(address: SocketAddr, is_only_v6: bool, settings: &SocketSettings) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    // Without it a restart has to wait until old connections leave TIME_WAIT.
+    // Otherwise a restart has to wait until old connections leave TIME_WAIT.
     socket.set_reuse_address(true)?;
     if address.is_ipv6() {
         // Refused on systems without IPv4; then the listener serves IPv6 alone.
@@ -66,8 +66,8 @@ pub fn reserve(address: SocketAddr, is_only_v6: bool, settings: &SocketSettings)
     Ok(socket)
 }
 
-/// Ensures that an accepted connection has the options. Linux has copied those of the listening socket, so there one
-/// system call is enough instead of six.
+/// Sets the options of an accepted connection. On Linux they are inherited from the listening socket, so one system
+/// call to check that replaces six.
 pub fn configure(stream: &tokio::net::TcpStream, settings: &SocketSettings) -> io::Result<()> {
     let socket = SockRef::from(stream);
     let has_inherited = cfg!(target_os = "linux") && socket.tcp_keepalive_time()? == settings.keep_alive_idle;

@@ -1,12 +1,13 @@
 //! The TLS side of the MQTT listener: configuration and handshake.
 //!
-//! TLS 1.2 and 1.3 (U-A1), forward-secret AEAD suites only (what rustls offers: ECDHE with AES-GCM or
-//! ChaCha20-Poly1305, for ECDSA and RSA server keys), no renegotiation, no compression; the server name that a client
-//! wants is ignored, whatever it is. The client chooses the suite, except that AES-128 is chosen for clients that put
-//! AES-256 first and offer both; a client that requires AES-256 must offer nothing shorter. A client certificate is
-//! requested and never required, see [`super::client_certificate`]. Browsers of the Chromium family are not asked
-//! unless [`TlsSettings::asks_browsers`] is set: they open no WebSocket to a server that asks, until their user has
-//! chosen a certificate on a page of that server.
+//! Supports TLS 1.2 and 1.3 (U-A1) with the forward-secret AEAD suites of rustls: ECDHE with AES-GCM or
+//! ChaCha20-Poly1305, for ECDSA and RSA server keys. There is no renegotiation or compression, and SNI is ignored. The
+//! client's suite order applies, except that a client that lists AES-256 first gets AES-128 if it offers both. A client
+//! that requires AES-256 must therefore offer nothing shorter.
+//!
+//! A client certificate is requested but never required, see [`super::client_certificate`]. Chromium-based browsers get
+//! no request unless [`TlsSettings::asks_browsers`] is set, because they would cancel every WebSocket until the user
+//! has chosen a certificate on a page of the same server.
 //!
 //! **Resumption is on.** Session tickets (one per handshake, encrypted with keys that live in this process and rotate
 //! every 6 hours) save a device the costly asymmetric half of the handshake. A ticket carries the client's certificate,
@@ -45,20 +46,19 @@ const RECORD_HEADER_BYTES: usize = 5;
 /// The first byte of a client that speaks plain MQTT; no TLS client begins with it.
 const CONNECT: u8 = 0x10;
 
-/// The one version of clients that do not offer TLS 1.3: one entry per key exchange group of the provider.
+/// The protocol versions for clients that do not offer TLS 1.3.
 static TLS12_ONLY: &[&rustls::SupportedProtocolVersion] = &[&rustls::version::TLS12];
 
-/// What may be tuned about TLS.
 #[derive(Clone, Debug)]
 pub struct TlsSettings {
-    /// Whether TLS 1.3 is offered beside TLS 1.2. Default true. Off, every client negotiates TLS 1.2,
-    /// which lets devices with RSA keys of 1024 bits authenticate that would otherwise choose 1.3.
+    /// Whether TLS 1.3 is offered in addition to TLS 1.2. Default true. Disabling it lets devices with RSA-1024 keys
+    /// authenticate even if they prefer TLS 1.3.
     pub tls13: bool,
     /// Whether clients get session tickets. Default true.
     pub session_tickets: bool,
     /// Whether browsers of the Chromium family are asked for a client certificate, too. Default false.
     pub asks_browsers: bool,
-    /// Application protocols to negotiate (ALPN), most wanted first. Default none: MQTT clients do not use it.
+    /// ALPN protocols, in order of preference. Default none, because MQTT clients do not use ALPN.
     pub application_protocols: Vec<Vec<u8>>,
     /// Longest time from accept to a complete ClientHello. Default 5 s.
     pub hello_timeout: Duration,
@@ -117,7 +117,7 @@ pub enum HandshakeError {
 }
 
 impl HandshakeError {
-    /// A label for counters: a closed set.
+    /// The metric label of this error, from a fixed set.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::HelloTimeout(_) => "hello_timeout",
@@ -157,19 +157,18 @@ struct Configurations {
 /// Configurations that differ in who chooses the cipher suite.
 #[derive(Debug, Clone)]
 struct Ciphers {
-    /// The client chooses: it knows whether it has AES in hardware.
+    /// Uses the client's suite order, because the client knows whether it has AES hardware.
     of_client: Arc<ServerConfig>,
-    /// The server chooses, AES-128 first: for clients that list AES-256 first, which is a library default and not a
-    /// decision. The 128-bit suites hash with SHA-256, for which processors have instructions; SHA-384 was 5 to 6 % of
-    /// the time of a TLS connect.
+    /// Prefers AES-128. Used for clients that list AES-256 first, which is usually just a library default. The 128-bit
+    /// suites use SHA-256, which CPUs accelerate, while SHA-384 costs 5 to 6% of a TLS connect.
     of_server: Arc<ServerConfig>,
-    /// The client chooses, and its server name is invalid.
+    /// Uses the client's suite order, and restores a hidden invalid server name in the transcript.
     without_name: Arc<ServerConfig>,
-    /// The client chooses, and is not asked for a certificate.
+    /// Uses the client's suite order, and requests no client certificate.
     of_browser: Arc<ServerConfig>,
 }
 
-/// Which suites a configuration has, and who chooses.
+/// Selects one of the configurations in [`Ciphers`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Choice {
     OfClient,
@@ -192,7 +191,6 @@ impl ServerTls {
         Ok(())
     }
 
-    /// The settings given at the start.
     pub fn settings(&self) -> &TlsSettings {
         &self.settings
     }
@@ -247,8 +245,7 @@ impl Configurations {
         Ok(Self { modern, tls12, asks_browsers: settings.asks_browsers })
     }
 
-    /// The configuration for a client: by whether it offers a TLS 1.3 suite, without which TLS 1.3
-    /// cannot be negotiated, and by what else its first message says.
+    /// Selects the configuration for a ClientHello. A client that offers no TLS 1.3 suite gets one for TLS 1.2.
     fn for_client(
         &self,
         hello: &rustls::server::ClientHello<'_>,
@@ -278,8 +275,8 @@ impl Configurations {
     }
 }
 
-/// Whether the client is a browser of the Chromium family: it speaks HTTP, and offers first a suite that does not exist
-/// (RFC 8701). Paho and MQTT.js, which log in by certificate over WebSocket, do neither.
+/// Detects Chromium-based browsers: they offer HTTP in ALPN and list a GREASE suite first (RFC 8701). Paho and MQTT.js,
+/// which use client certificates over WebSocket, do neither.
 fn is_browser(hello: &rustls::server::ClientHello<'_>) -> bool {
     let is_reserved = |suite: &CipherSuite| {
         let [high, low] = u16::from(*suite).to_be_bytes();
@@ -350,12 +347,12 @@ where
     }
     match acceptor.accept() {
         Ok(Some(accepted)) => Ok(StartHandshake::from_parts(accepted, stream)),
-        // It continues in further records, or there is nothing more.
+        // The ClientHello is incomplete: it continues in further records, or the stream has ended.
         Ok(None) => Ok(LazyConfigAcceptor::new(acceptor, stream).await?),
         Err((error, mut alert)) => {
             let mut bytes = Vec::new();
             alert.write_all(&mut bytes)?;
-            // A client that has gone needs no reason.
+            // Sending the alert is best effort, because the client may have disconnected.
             let _ = stream.write_all(&bytes).await;
             Err(match opening {
                 [CONNECT, ..] => HandshakeError::NotTls,

@@ -12,7 +12,8 @@ use rustls::{CipherSuiteCommon, SupportedCipherSuite, Tls12CipherSuite, Tls13Cip
 
 use super::client_hello::as_sent;
 
-/// The usual suites in the usual order. They are made once and live as long as the process, as the library wants it.
+/// The default suites in the default order, with a wrapped hash function. They are created once and leaked, because
+/// rustls requires `'static` suites.
 pub fn cipher_suites() -> Vec<SupportedCipherSuite> {
     static SUITES: LazyLock<Vec<SupportedCipherSuite>> =
         LazyLock::new(|| ALL_CIPHER_SUITES.iter().map(hashing_as_sent).collect());
@@ -46,7 +47,8 @@ fn hashing_as_sent(suite: &SupportedCipherSuite) -> SupportedCipherSuite {
     }
 }
 
-/// A hash function, and the computation of one hash. The library hands over whole messages.
+/// Wraps a hash function or context so that it hashes the original ClientHello. Relies on rustls passing whole
+/// messages.
 struct AsSent<T>(T);
 
 impl Hash for AsSent<&'static dyn Hash> {

@@ -1,9 +1,8 @@
 //! A connection's byte stream, and its move from the listener's runtime to the thread that serves it.
 //!
-//! A tokio socket is bound to the runtime it was registered with. The listener and the handshakes
-//! run on one runtime, connections on the threads of another kind, so a finished stream travels as a
-//! [`ParkedStream`], which holds the bare socket, and becomes a [`Stream`] again where it is served.
-//! The TLS state travels inside: it knows nothing about runtimes.
+//! A tokio socket is bound to the runtime that registered it, but handshakes and established connections run on
+//! different runtimes. A stream therefore moves as a [`ParkedStream`], which holds the deregistered socket, and becomes
+//! a [`Stream`] on the serving thread. The TLS state does not depend on a runtime, and moves along unchanged.
 
 use std::io;
 use std::pin::Pin;

@@ -1,5 +1,5 @@
-//! Handshakes with a client that we did not write: `openssl s_client`, with certificates made by
-//! `openssl req` as the vendor's guide tells users to.
+//! Tests handshakes against an independent client, `openssl s_client`. Certificates come from `openssl req`, as in the
+//! Yandex IoT Core guide.
 
 use std::io::{Read, Write};
 use std::net::SocketAddr;
@@ -25,7 +25,7 @@ struct Echo {
     _runtime: tokio::runtime::Runtime,
 }
 
-/// A certificate for `localhost`, and the authority that clients trust, which is also written to `server-ca.pem`.
+/// A certificate for `localhost`, and the CA that clients trust, which is also written to `server-ca.pem`.
 fn chain(
     directory: &Path,
     extensions: Vec<rcgen::CustomExtension>,
@@ -232,7 +232,7 @@ fn rsa_1024_works_without_forcing_the_client_when_tls13_is_off() {
     assert_eq!(echo.round_trip(&files), Ok(Some(der(&certificate))));
 }
 
-/// The client's first choice counts, unless it is only the longer key of the same cipher.
+/// The client's preferred suite wins, except that AES-128 replaces AES-256.
 #[test]
 #[cfg_attr(not(feature = "openssl-tests"), ignore = "needs the openssl command; ./tests/run runs it")]
 fn aes_128_is_taken_unless_the_client_wants_another_cipher() {
@@ -407,7 +407,7 @@ fn answers(address: SocketAddr, suites: &[u16], protocol: &[u8]) -> Vec<u8> {
     types
 }
 
-/// Chromium cancelled every WebSocket: it asks its user for no certificate on behalf of a page's script.
+/// Chromium cancels a WebSocket if the server requests a certificate, because it does not prompt on behalf of a script.
 #[test]
 fn browsers_are_asked_for_no_certificate_unless_it_is_wanted() {
     const REQUEST: u8 = 13;

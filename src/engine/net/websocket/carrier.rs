@@ -1,4 +1,4 @@
-//! An open WebSocket, or one that is being opened: what is written to it, and in which order.
+//! The state machine of one WebSocket: the opening handshake, outgoing frames and the close.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -16,46 +16,46 @@ use super::request::{self, Opened};
 use crate::domain::connection_event::Cause;
 use crate::mqtt::frame::{FrameLimits, packet_bytes_needed};
 
-/// The most payload in one frame. A packet may be larger, and many clients take no message above 1 MiB.
+/// The maximum payload of an outgoing frame. Larger packets are split, because many clients reject messages above 1
+/// MiB.
 const FRAME_BYTES_MAX: usize = 512 * 1024;
 
 /// Frames are collected up to this size, so that many small packets leave in one write.
 const COLLECTED_BYTES_MAX: usize = 64 * 1024;
 
-/// The stage of a WebSocket.
 #[derive(Debug)]
 enum WebSocketStage {
-    /// The request is not complete.
+    /// The HTTP upgrade request is still incomplete.
     Requested {
         received: Vec<u8>,
         websockets: Arc<WebSockets>,
     },
     Open(Opened),
-    /// The client gets an answer and then the connection ends; `None` if the client asked for the close.
+    /// The final response or close frame is being sent. The cause is `None` if the client initiated the close.
     Ending(Option<Cause>),
-    /// The end was reported. Further input is read only to drain the socket, and ignored.
+    /// The reader has been given EOF or an error. Further input is read only to drain the socket.
     Ended(Option<Cause>),
 }
 
-/// The WebSocket between a connection and its stream.
+/// The WebSocket layer between an MQTT connection and its TCP or TLS stream.
 #[derive(Debug)]
 pub struct Carrier {
     stage: WebSocketStage,
     frames: Frames,
-    /// Goes out before anything else: a response, or frames. It has no memory while nothing is to be written.
+    /// Buffered output: the HTTP response, or frames. Deallocated while there is nothing to write.
     out: Vec<u8>,
     /// Where the last frame begins in `out`. That frame gets a separate TLS record.
     last_frame_at: usize,
-    /// How much payload the last header has announced that is not taken yet. Meanwhile no other frame may begin.
+    /// Payload bytes that the current frame still needs. No other frame may start until this is 0.
     announced: usize,
-    /// How much of the current packet is left for further frames.
+    /// Bytes of the current MQTT packet that belong in later frames.
     unannounced: usize,
     /// The payload of the last ping. Earlier ones that were not answered yet need no answer (RFC 6455, 5.5.3).
     ping: Option<Vec<u8>>,
     /// The close code, until it is sent.
     close: Option<CloseCode>,
     is_closed: bool,
-    /// The stream below may hold bytes back.
+    /// Whether the underlying stream needs a flush.
     is_unflushed: bool,
 }
 
@@ -95,7 +95,7 @@ impl Carrier {
         match self.stage {
             WebSocketStage::Ending(_) => return self.poll_end(stream, task),
             WebSocketStage::Ended(_) => return Pin::new(stream).poll_read(task, buffer),
-            // An answer that the client does not take must not keep its packets from being read.
+            // Ignore `Pending`: a blocked write must not stop the client's packets from being read.
             WebSocketStage::Requested { .. } | WebSocketStage::Open(_) => {
                 if let Poll::Ready(Err(error)) = self.poll_answers(stream, task) {
                     return Poll::Ready(Err(error));
@@ -110,7 +110,7 @@ impl Carrier {
         self.received(stream, task, buffer, start)
     }
 
-    /// Handles what was read into the buffer after `start`, and leaves only payload there.
+    /// Decodes the bytes after `start` in place, leaving only payload in the buffer.
     pub fn received(
         &mut self,
         stream: &mut (impl AsyncWrite + Unpin),
@@ -129,24 +129,24 @@ impl Carrier {
         if let Poll::Ready(Err(error)) = self.poll_answers(stream, task) {
             return Poll::Ready(Err(error));
         }
-        // There may be more, but a client that sends nothing but pings must not hold up the thread.
+        // Yield before reading more, so that a client that sends only pings cannot monopolize the thread.
         task.waker().wake_by_ref();
         Poll::Pending
     }
 
-    /// Returns how much payload is now at the front of `bytes`.
+    /// Processes request or frame bytes. Moves their payload to the front of `bytes`, and returns its length.
     fn take_in(&mut self, bytes: &mut [u8]) -> usize {
         let WebSocketStage::Requested { received, websockets } = &mut self.stage else {
             return self.payload(bytes);
         };
-        // Parsing starts over each time, so a long line that trickles in is not parsed again for each piece.
+        // The parser restarts from the beginning each time, so run it only when another line is complete.
         let has_new_line = received.is_empty() || bytes.contains(&b'\n');
         received.extend_from_slice(bytes);
         if !has_new_line && received.len() < request::REQUEST_BYTES_MAX {
             return 0;
         }
         let Some(answer) = request::answer(received, &websockets.origins) else { return 0 };
-        // Frames may follow at once, and lie within these bytes: before them the request was not complete.
+        // Any frames that follow the request are within `bytes`, because the request was incomplete until now.
         let rest = received.len() - answer.length;
         self.out = answer.bytes;
         match answer.outcome {
@@ -193,8 +193,8 @@ impl Carrier {
         )
     }
 
-    /// Takes packets, each into a frame of its own. They are written by the next call, or by [`Self::poll_answers`]. No
-    /// fixed header may be split between pieces.
+    /// Buffers each MQTT packet in its own frame. The next call or [`Self::poll_answers`] writes the frames. A packet's
+    /// fixed header must not be split between pieces.
     pub fn poll_write(
         &mut self,
         stream: &mut (impl AsyncWrite + Unpin),
@@ -209,7 +209,7 @@ impl Carrier {
         ready!(self.poll_out(stream, task))?;
         let large = &pieces[0][..pieces[0].len().min(self.announced)];
         if large.len() >= COLLECTED_BYTES_MAX {
-            // Enough for a write of its own, so it is not copied.
+            // Write a large payload directly, without copying it.
             let written = ready!(Pin::new(stream).poll_write(task, large))?;
             self.announced -= written;
             return Poll::Ready(Ok(written));
@@ -224,7 +224,7 @@ impl Carrier {
         Poll::Ready(Ok(taken))
     }
 
-    /// Puts as much of `bytes` into frames as there is room for, and returns how much that is.
+    /// Frames as much of `bytes` as fits into the output buffer, and returns the number of bytes consumed.
     fn collect(&mut self, bytes: &[u8]) -> usize {
         let mut rest = bytes;
         while !rest.is_empty() && self.out.len() < COLLECTED_BYTES_MAX {
@@ -239,7 +239,7 @@ impl Carrier {
         bytes.len() - rest.len()
     }
 
-    /// At least one byte follows a frame header, so that each write makes progress.
+    /// The free space in the output buffer; at least 1, so that each write makes progress after a frame header.
     fn room(&self) -> usize {
         COLLECTED_BYTES_MAX.saturating_sub(self.out.len()).max(1)
     }
@@ -256,13 +256,13 @@ impl Carrier {
         self.put_head(OpCode::Data(Data::Binary), self.announced);
     }
 
-    /// Writes what was collected, and then control frames, as far as that is possible between two frames.
+    /// Writes the buffered output, and then any pong or close frame unless a data frame is unfinished.
     pub fn poll_answers(
         &mut self,
         stream: &mut (impl AsyncWrite + Unpin),
         task: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
-        // First, so that pongs do not pile up for a client that does not read.
+        // Drain the buffer first, so that pongs do not pile up for a client that does not read.
         ready!(self.poll_out(stream, task))?;
         if self.announced == 0 && !self.is_closed {
             self.put_pong();
@@ -305,7 +305,7 @@ impl Carrier {
         task: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         match self.stage {
-            // Nothing was answered yet that could be closed.
+            // The WebSocket was never opened, so it needs no close frame.
             WebSocketStage::Requested { .. } => return Poll::Ready(Ok(())),
             _ => self.close = self.close.or(Some(CloseCode::Normal)),
         }

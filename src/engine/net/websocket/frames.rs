@@ -1,4 +1,4 @@
-//! Frames of a client, decoded in place: only their payload remains in the buffer.
+//! Decodes a client's WebSocket frames in place, so that only their payload remains in the buffer.
 
 use std::io::Cursor;
 
@@ -13,10 +13,10 @@ const HEAD_BYTES_MAX: usize = 14;
 /// The longest payload of a control frame (RFC 6455, 5.5).
 const CONTROL_BYTES_MAX: u64 = 125;
 
-/// What a client did that MQTT over WebSocket does not permit.
+/// A client's violation of the rules for MQTT over WebSocket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Misuse {
-    /// For the log.
+    /// The explanation that is logged.
     pub cause: Cause,
     /// The close code for the client.
     pub code: CloseCode,
@@ -31,14 +31,14 @@ const fn broken(problem: &'static str) -> Misuse {
     misuse(problem, CloseCode::Protocol)
 }
 
-/// What arrived other than payload.
+/// A control frame or error that the decoder has found.
 #[derive(Debug, PartialEq, Eq)]
 pub enum FrameEvent {
-    /// A ping, which is to be answered with its payload.
+    /// A ping, with the payload that the pong must echo.
     Ping(Vec<u8>),
     /// The client ends the connection. Everything after it is ignored.
     Close,
-    /// The connection ends because of the client's misuse.
+    /// A protocol violation, which closes the connection.
     Misuse(Misuse),
 }
 
@@ -48,12 +48,12 @@ struct PartialFrame {
     kind: OpCode,
     /// Bytes of the payload that are still to come.
     left: u64,
-    /// Begins with the part for the next byte.
+    /// The masking key, rotated so that its first byte applies to the next payload byte.
     mask: [u8; 4],
 }
 
-/// Decodes frames, regardless of frame and read boundaries. It keeps no payload, so that a client that announces a
-/// large frame costs nothing; how large a packet may be is decided where packets are known.
+/// A streaming frame decoder. It buffers no data payload, so announcing a large frame costs no memory. The MQTT layer
+/// enforces the packet size limit.
 #[derive(Debug, Default)]
 pub struct Frames {
     /// The beginning of a header that is not complete yet.
@@ -67,7 +67,7 @@ pub struct Frames {
 }
 
 impl Frames {
-    /// Moves the payload of data frames to the front of `bytes` and returns its length. `note` gets everything else.
+    /// Moves the payload of data frames to the front of `bytes` and returns its length. Calls `note` for each event.
     pub fn payload(&mut self, bytes: &mut [u8], mut note: impl FnMut(FrameEvent)) -> usize {
         let (mut at, mut end) = (0, 0);
         loop {
@@ -112,7 +112,7 @@ impl Frames {
         }
     }
 
-    /// Reads the header of a frame; the number says how many of the bytes belong to it.
+    /// Parses a frame header. Returns the number of bytes consumed, and the frame if its header is complete.
     fn begin(&mut self, bytes: &[u8]) -> Result<(usize, Option<PartialFrame>), Misuse> {
         let kept = self.head_bytes;
         let more = bytes.len().min(HEAD_BYTES_MAX - kept);
@@ -160,7 +160,7 @@ impl Frames {
     }
 }
 
-/// Unmasks `bytes` and rotates the mask, so that it begins with the part for the next byte.
+/// Unmasks `bytes`, and rotates the mask so that it lines up with the next byte.
 fn unmask(bytes: &mut [u8], mask: &mut [u8; 4]) {
     let mut groups = bytes.chunks_exact_mut(4);
     for group in &mut groups {

@@ -1,16 +1,17 @@
-//! MQTT over WebSocket, on the ports of plain MQTT: browsers can speak nothing else.
+//! MQTT over WebSocket, which browsers need. It shares its ports with plain MQTT.
 //!
-//! The first byte tells them apart: a WebSocket begins with `GET`, and no packet of MQTT with a `G`. From then on a
-//! [`ClientStream`] is either the stream below it or the payload of binary frames. The boundaries of those that come
-//! mean nothing (MQTT-6.0.0-2). Those that go carry one packet each: Paho C leaves the rest of a frame until more
-//! arrives.
+//! The first byte identifies the protocol: a WebSocket starts with `GET`, and no MQTT packet starts with `G`. A
+//! [`ClientStream`] then either passes bytes through or carries them in binary frames. Incoming frame boundaries are
+//! ignored (MQTT-6.0.0-2). Each outgoing frame has at most one packet, because Paho C leaves the rest of a frame unread
+//! until more data arrives.
 //!
-//! Reading order: [`request`] opens a WebSocket, [`frames`] reads what comes, `carrier` writes and keeps both apart.
+//! Reading order: [`request`] handles the HTTP upgrade, [`frames`] decodes incoming frames, and `carrier` drives both
+//! and writes outgoing frames.
 //!
-//! The library reads requests and the frame headers. Its own type for connections is not used: it reserves as many
-//! bytes as a frame announces, before any login, and keeps buffers for idle connections. Here payload is handed on as
-//! it arrives, and all but 64 KiB of what is written stays in the outbox of the connection until the socket takes it.
-//! So a WebSocket meets the same limits as plain MQTT, and an idle one costs 250 bytes more.
+//! tungstenite parses requests and frame headers. Its connection type is not used, because it allocates a frame's
+//! announced size before authentication and keeps buffers for idle connections. This module passes payload on as it
+//! arrives, and buffers only 64 KiB of output; the rest stays in the connection's outbox. So a WebSocket has the same
+//! limits as plain MQTT, and an idle one costs 250 bytes more.
 
 mod carrier;
 pub mod frames;
@@ -32,17 +33,16 @@ use crate::domain::connection_event::Cause;
 /// The first byte of an HTTP request that opens a WebSocket.
 const GET: u8 = b'G';
 
-/// What all WebSockets of a node share.
+/// The settings and counters that all WebSockets of a node share.
 #[derive(Debug, Default)]
 pub struct WebSockets {
-    /// Web pages whose visitors may log in by nothing but the certificate that their browser presents, by origin; `*`:
-    /// all.
+    /// The origins whose pages may authenticate with only the browser's client certificate. `*` allows all origins.
     pub origins: Vec<String>,
-    /// How many were opened.
+    /// The total number of WebSockets opened.
     pub opened: AtomicU64,
 }
 
-/// The bytes of a client, whether it sends them as they are or in WebSocket frames.
+/// A client's MQTT byte stream, with or without WebSocket framing.
 #[derive(Debug)]
 pub struct ClientStream<S> {
     stream: S,
@@ -54,14 +54,14 @@ enum Framing {
     /// Nothing was read yet.
     Undecided(Arc<WebSockets>),
     Plain,
-    /// Boxed: other connections must not pay for it.
+    /// Boxed, so that plain connections stay small.
     WebSocket(Box<Carrier>),
-    /// It began with a PROXY header, which would have been read before if it came from a load balancer.
+    /// The stream began with an unexpected PROXY header. The listener consumes the headers of configured load
+    /// balancers.
     ProxyHeader,
 }
 
 impl WebSockets {
-    /// None yet.
     pub fn new(origins: Vec<String>) -> Self {
         Self { origins, opened: AtomicU64::new(0) }
     }
@@ -73,17 +73,17 @@ impl<S> ClientStream<S> {
         Self { stream, framing: Framing::Undecided(websockets) }
     }
 
-    /// The stream below.
+    /// The underlying stream.
     pub fn stream(&self) -> &S {
         &self.stream
     }
 
-    /// Whether the client is a web page that is not trusted with the certificates of its visitors.
+    /// Whether the client is a web page whose origin is not in [`WebSockets::origins`].
     pub fn is_of_foreign_page(&self) -> bool {
         matches!(&self.framing, Framing::WebSocket(carrier) if carrier.is_of_foreign_page())
     }
 
-    /// After an error: why the client was refused, if that is the reason.
+    /// After a read error, the client's protocol violation that caused it, if any.
     pub fn refusal(&self) -> Option<Cause> {
         match &self.framing {
             Framing::WebSocket(carrier) => carrier.refusal(),

@@ -1,4 +1,4 @@
-//! The HTTP request with which a WebSocket begins, and the answer to it.
+//! Parses the HTTP upgrade request of a WebSocket, and builds the response.
 
 use tungstenite::handshake::derive_accept_key;
 use tungstenite::handshake::machine::TryParse as _;
@@ -16,28 +16,28 @@ const WELL_FORMED_KEY: &str = "AAAAAAAAAAAAAAAAAAAAAA==";
 /// The names of MQTT as a sub-protocol: the registered one (MQTT-6.0.0-3), and the only one that old clients know.
 const PROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
 
-/// What is answered.
+/// The response to an upgrade request.
 #[derive(Debug)]
 pub struct HttpAnswer {
-    /// How many bytes the request had.
+    /// The length of the request, in bytes.
     pub length: usize,
     /// The response.
     pub bytes: Vec<u8>,
-    /// What the connection becomes; an error says what is wrong with the request.
+    /// The opened WebSocket, or the reason why the request is rejected.
     pub outcome: Result<Opened, Cause>,
 }
 
 /// A WebSocket that was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Opened {
-    /// Whether a web page opened it that is not trusted with the certificates of its visitors.
+    /// Whether the request came from a web page whose origin may not authenticate with a client certificate alone.
     pub is_of_foreign_page: bool,
 }
 
-/// An error as the client reads it.
+/// An HTTP error response.
 struct HttpRefusal {
     status: &'static str,
-    /// For the log of the server too.
+    /// Sent in the response body, and also logged.
     cause: Cause,
 }
 
@@ -107,9 +107,9 @@ pub fn answer(received: &[u8], origins: &[String]) -> Option<HttpAnswer> {
     }
 }
 
-/// Any path will do: the port serves nothing else, and each library has a default of its own.
+/// Builds the 101 response. Any path is accepted: the port serves nothing else, and each library has its own default.
 fn open(request: &mut Request) -> Result<Vec<u8>, &'static HttpRefusal> {
-    // So will any key, which is only hashed and sent back. The library insists on 16 bytes, and Paho for Android sends
+    // Accept any key, because it is only hashed and echoed. tungstenite requires 16 bytes, but Paho for Android sends
     // 15.
     let key =
         request.headers_mut().insert(header::SEC_WEBSOCKET_KEY, HeaderValue::from_static(WELL_FORMED_KEY));
@@ -131,8 +131,8 @@ fn open(request: &mut Request) -> Result<Vec<u8>, &'static HttpRefusal> {
     Ok(bytes)
 }
 
-/// Browsers name the origin of the page, and no page can change that. An origin with the requested host is not foreign:
-/// this server has no pages, and non-browser clients (Paho) send such an origin.
+/// Whether the request has an untrusted `Origin`, which browsers set and pages cannot forge. An origin that equals
+/// `Host` is trusted: this port serves no pages, and non-browser clients (Paho) send such an origin.
 fn is_of_foreign_page(headers: &HeaderMap, origins: &[String]) -> bool {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
     headers.get_all(header::ORIGIN).iter().any(|origin| {

@@ -1,4 +1,4 @@
-//! The stream of a client against frames written by hand.
+//! Tests [`ClientStream`] with raw WebSocket frames.
 
 use proptest::prelude::{any, prop, prop_assert_eq, proptest};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
@@ -21,7 +21,7 @@ fn frame(first_byte: u8, payload: &[u8], mask: [u8; 4]) -> Vec<u8> {
     bytes
 }
 
-/// A client and its stream in the server, which takes `room` bytes at a time.
+/// The client and server ends of an in-memory stream that buffers `room` bytes.
 fn pair(room: usize) -> (DuplexStream, ClientStream<DuplexStream>) {
     let (near, far) = duplex(room);
     (near, ClientStream::new(far, Arc::default()))
@@ -83,7 +83,7 @@ async fn each_packet_has_a_frame_and_all_leave_in_one_write() {
     assert_eq!(writes.0, [b"\x82\x04\x40\x02\0\x01\x82\x02\xd0\0\x82\x07\x30\x05\0\x01txy\x82\x02\xd0\0"]);
 }
 
-/// Takes everything, and remembers each write.
+/// A writer that accepts and records every write.
 #[derive(Default)]
 struct Writes(Vec<Vec<u8>>);
 

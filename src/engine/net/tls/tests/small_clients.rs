@@ -1,5 +1,4 @@
-//! What the server puts into TLS records, and which server names it takes: small clients are particular about the
-//! former and careless about the latter.
+//! Tests the workarounds for embedded clients, which need small TLS records and often send invalid server names.
 
 use std::net::TcpStream;
 
@@ -10,10 +9,10 @@ use crate::net::records::RECORD_BYTES_MAX;
 const HANDSHAKE: u8 = 22;
 const APPLICATION_DATA: u8 = 23;
 
-/// What encryption adds to a record of TLS 1.2.
+/// The encryption overhead of a TLS 1.2 record.
 const ENCRYPTION_BYTES_MAX: usize = 24;
 
-/// A certificate whose chain is larger than a small record, and the authority that clients trust.
+/// A certificate whose chain is larger than a small record, and the CA that clients trust.
 fn large_chain(directory: &Path) -> (Arc<CertifiedKey>, CertificateDer<'static>) {
     // An OCTET STRING of a private extension.
     let content = [&[0x04, 0x82, 0x13, 0x88][..], &[7; 5000]].concat();
@@ -51,8 +50,7 @@ fn records(address: SocketAddr, authority: CertificateDer<'static>, data: &[u8])
     records
 }
 
-/// Mbed TLS before 3.6.3 (ESP32) reads no handshake message that spans records, and many a client has a buffer of 4
-/// KiB.
+/// Mbed TLS before 3.6.3 (ESP32) cannot reassemble handshake messages, and many clients have a 4 KiB buffer.
 #[test]
 fn handshake_messages_are_whole_and_application_data_comes_in_small_records() {
     let directory = tempfile::tempdir().unwrap();
@@ -113,7 +111,7 @@ fn whoever_asks_for_small_records_gets_them() {
     assert!(lengths.len() > 5 && lengths.iter().all(|length| *length <= 1024), "{lengths:?} in {text}");
 }
 
-/// Devices give the server's name as they have it in their settings.
+/// Devices send their configured server address as SNI, even if it is not a valid host name.
 #[test]
 #[cfg_attr(not(feature = "openssl-tests"), ignore = "needs the openssl command; ./tests/run runs it")]
 fn a_server_name_that_is_none_refuses_nobody() {
