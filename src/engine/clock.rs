@@ -1,4 +1,4 @@
-//! The clock: the only module that reads the time, but for the monotonic clock of leases (`store::now_ns`).
+//! The only source of time, except for the monotonic lease clock (`store::now_ns`).
 //!
 //! In a node, [`now`] is the cluster time: the machine's uptime plus a *boot time* on which the voters' clocks agree
 //! (`domain::cluster_time`). So a step of the system clock does not move it. In other processes, and until a node has
@@ -16,12 +16,12 @@ const UNKNOWN: i64 = i64::MIN;
 /// The cluster time at which the uptime was zero.
 static BOOT_TIME_NS: AtomicI64 = AtomicI64::new(UNKNOWN);
 
-/// The time by which everything is stamped and expired. Costs one atomic load and one read of a clock.
+/// The time for all timestamps and expiry. Costs one atomic load and one clock read.
 pub fn now() -> Timestamp {
     Timestamp::from_nanoseconds(cluster_ns().unwrap_or_else(system_ns).max(0).cast_unsigned())
 }
 
-/// [`now`] as the system's own type, for certificates.
+/// [`now`] as a [`SystemTime`], for certificates.
 pub fn system_time() -> SystemTime {
     UNIX_EPOCH + Duration::from_nanos(now().nanoseconds)
 }

@@ -1,10 +1,10 @@
-//! The engine of Rookery: all that a connection or a message passes through. It knows no configuration file, no API and
-//! no command line.
+//! Rookery's engine: all code that a connection or message passes through. It does not depend on configuration files,
+//! the API or the CLI.
 //!
 //! The modules are in reading order; each imports modules of lower rank only (see ARCHITECTURE.md).
 //!
-//! Log events name their target, `rookery::<module>`: the filters of operators must not depend on how the code is
-//! divided into packages.
+//! Log events set an explicit target, `rookery::<module>`, so that operators' log filters do not depend on how the code
+//! is divided into packages.
 
 pub mod mqtt;
 

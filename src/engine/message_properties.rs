@@ -1,5 +1,4 @@
-//! The properties of MQTT 5 as fields of the API's `Message`. The API and the command line both take and show them in
-//! this form.
+//! Converts MQTT 5 properties to and from the fields of the API's `Message`, which the API and the CLI both use.
 
 use bytes::Bytes;
 use rookery_proto::rookery::messages::v1 as pb;
@@ -12,11 +11,11 @@ use crate::mqtt::properties::{Properties, Property};
 pub struct InvalidProperty {
     /// Name of the field.
     pub field: &'static str,
-    /// The rule that it breaks.
+    /// The rule that the field violates.
     pub rule: String,
 }
 
-/// The properties of a message in the encoding of MQTT 5.
+/// Encodes a message's fields as MQTT 5 properties.
 ///
 /// # Errors
 /// The first field that cannot be sent.
@@ -52,7 +51,7 @@ pub fn encode(message: &pb::Message) -> Result<Bytes, InvalidProperty> {
     Ok(bytes.into())
 }
 
-/// The message with its properties; whatever else it has is up to the caller.
+/// Decodes properties into an otherwise empty message.
 pub fn decode(properties: Properties<'_>) -> pb::Message {
     let mut message = pb::Message::default();
     for property in properties.iter() {

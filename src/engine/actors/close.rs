@@ -1,4 +1,4 @@
-//! Why a connection ends, and the texts of the connection log.
+//! The reasons why a connection closes, with their texts in the connection log.
 
 use crate::actors::refusal::MessageRefusal;
 use crate::domain::connection_event::{Cause, End};
@@ -16,13 +16,13 @@ pub enum CloseReason {
     /// DISCONNECT received, and the will is to be published (MQTT5-3.14.4-3).
     #[error("client disconnected")]
     DisconnectedWithWill,
-    /// The client closed its stream without DISCONNECT. The connection log has the same text for both.
+    /// The client closed its stream without DISCONNECT. Logged with the same text as a normal disconnect.
     #[error("client disconnected")]
     StreamEnded,
     /// The stream failed.
     #[error("connection lost")]
     ConnectionLost,
-    /// A publish that the permission table refuses, or that names no topic.
+    /// The client may not publish to the topic, or the topic does not resolve.
     #[error("publish to topic \"{topic}\" not allowed")]
     PublishNotAllowed {
         /// The topic as the client wrote it.
@@ -31,28 +31,28 @@ pub enum CloseReason {
     /// A publish that is refused for another reason.
     #[error("message {0}")]
     MessageRefused(Box<MessageRefusal>),
-    /// U-M10.
+    /// A packet or payload exceeds the size limit (U-M10).
     #[error("message is too large")]
     MessageTooLarge,
-    /// MQTT5-3.1.2-24.
+    /// A SUBACK or UNSUBACK exceeds the client's Maximum Packet Size (MQTT5-3.1.2-24).
     #[error("answer is larger than the packets that the client takes")]
     AnswerTooLarge,
-    /// U-M13.
+    /// The client violated the MQTT protocol (U-M13).
     #[error("protocol violation: {0}")]
     Violation(Violation),
-    /// The client misuses the transport below MQTT.
+    /// The client violated the WebSocket protocol, or sent an unexpected PROXY header.
     #[error("{}", .0.problem)]
     Misused(Cause),
-    /// U-M8.
+    /// The client sent nothing for 1.5 times its keep-alive (U-M8).
     #[error("keepalive timeout")]
     KeepAliveTimeout,
     /// No complete CONNECT in time.
     #[error("no CONNECT in time")]
     ConnectTimeout,
-    /// U-M6.
+    /// A newer connection has the same username and client ID (U-M6).
     #[error("taken over by another connection")]
     TakenOver,
-    /// U-A11.
+    /// The client's credential or access was revoked (U-A11).
     #[error("credentials revoked")]
     CredentialsRevoked,
     /// The JWT of the connection has reached its `exp`.
@@ -64,13 +64,13 @@ pub enum CloseReason {
         /// The return code of the CONNACK.
         code: u8,
     },
-    /// The subscriber does not take its QoS 1 messages: its queue is full.
+    /// The subscriber does not keep up with its messages, and its queue is full.
     #[error("too many undelivered messages")]
     SlowSubscriber,
     /// The client never acknowledged a queued message, and that message's packet identifier is needed again.
     #[error("the client never acknowledged a message whose packet identifier is needed again")]
     AcknowledgementSkipped,
-    /// A permanent message could not be stored, so its PUBACK cannot be given.
+    /// A message could not be stored, so it cannot be acknowledged.
     #[error("message could not be stored: {0}")]
     NotStored(String),
     /// The node stops or drains.
@@ -79,17 +79,17 @@ pub enum CloseReason {
     /// The cluster has evicted this node, ending all its sessions.
     #[error("server was evicted by its cluster")]
     NodeGone,
-    /// The node has not heard from a quorum for too long.
+    /// The node has had no contact with a quorum for too long.
     #[error("server has lost its cluster")]
     Fenced,
     /// The node was so far behind its cluster that it was sent a snapshot, and the session may have missed messages or
     /// been ended meanwhile.
     #[error("server was behind its cluster")]
     Behind,
-    /// Whether a change of subscriptions has taken effect is not known, so neither answer would be true.
+    /// The outcome of a subscription change is unknown, so neither success nor failure can be reported.
     #[error("subscription could not be confirmed")]
     NotConfirmed,
-    /// Most replicas of the queue of its persistent session are gone for good.
+    /// The persistent session's queue has permanently lost a majority of its replicas.
     #[error("the queue of the session has lost its replicas")]
     QueueLost,
     /// An operator ended the session.
@@ -101,8 +101,8 @@ pub enum CloseReason {
 }
 
 impl CloseReason {
-    /// The reason code of the DISCONNECT for an MQTT 5 client; `None` if it gets no DISCONNECT, because it has left by
-    /// itself or already has its answer.
+    /// The reason code of the DISCONNECT for an MQTT 5 client. `None` if no DISCONNECT is sent, because the client has
+    /// disconnected or already received a response.
     pub fn reason(&self) -> Option<Reason> {
         Some(match self {
             Self::Disconnected
@@ -174,25 +174,26 @@ impl CloseReason {
         )
     }
 
-    /// Whether a client without a session yet is refused so that it tries another node: its CONNECT came in time.
+    /// Whether a client whose CONNECT is still being processed gets "server unavailable", so that it tries another
+    /// node.
     pub fn sends_away(&self) -> bool {
         matches!(self, Self::ConnectTimeout | Self::ShuttingDown | Self::NodeGone | Self::Fenced)
     }
 
-    /// Whether a live connection delays closing until the node has a lease: only then may its will be published. A
-    /// lease runs out whenever the election of a leader takes a little longer. A stopping node does not wait.
+    /// Whether an established connection delays closing until the node has a lease, which it needs to publish the last
+    /// will. Any slow leader election can make the lease expire. A stopping node does not wait.
     pub fn waits_for_lease(&self) -> bool {
         self.fires_will() && !matches!(self, Self::ShuttingDown)
     }
 
-    /// Whether the connection publishes a will that the catalog does not keep. A node without a lease publishes none
-    /// (MQTT-3.1.2-8 permits it for a failure of the server).
+    /// Whether the connection itself publishes its last will, if the catalog does not hold that will. A node without a
+    /// lease publishes none (MQTT-3.1.2-8 permits this for a server failure).
     pub fn fires_will(&self) -> bool {
         self.leaves_will() && !matches!(self, Self::NodeGone | Self::Fenced)
     }
 
-    /// Whether the will is to be published: on every end but the client's DISCONNECT (MQTT-3.1.2-8, MQTT-3.14.4-3), and
-    /// not for a client whose access was revoked.
+    /// Whether the last will is due. It is for every accepted client, except after a normal DISCONNECT (MQTT-3.1.2-8,
+    /// MQTT-3.14.4-3) or when access was revoked.
     pub fn leaves_will(&self) -> bool {
         !matches!(
             self,

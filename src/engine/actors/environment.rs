@@ -1,7 +1,6 @@
-//! The message path of a node, put together.
+//! Assembles the components of a node's message path.
 //!
-//! Connections and the rest of the node are given all of it, the [`Environment`]. Parts below a connection are given
-//! only what they work with.
+//! Connections and the rest of the node get the whole [`Environment`]. Lower layers get only the parts that they use.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -34,10 +33,10 @@ use crate::observe::histogram::Histogram;
 use crate::store::queues::{QueueSignals, Queues};
 use crate::store::{Barrier, CatalogHandle, Effects, Lease, OpenError, Store};
 
-/// What connections have to know of the configuration.
+/// The settings that apply to each connection.
 #[derive(Debug, Clone)]
 pub struct ConnectionSettings {
-    /// Time from the transport's being ready to a complete CONNECT.
+    /// The time allowed for CONNECT, counted from when the transport is ready.
     pub connect_timeout: Duration,
     /// Largest CONNECT packet, in bytes.
     pub connect_bytes_max: usize,
@@ -55,25 +54,23 @@ pub struct ConnectionSettings {
     pub partitions: u16,
 }
 
-/// The parts that exist before the storage is opened: opening it applies entries, which the [`Observer`] follows.
+/// The components that must exist before the store opens, because opening applies entries and calls the [`Observer`].
 #[derive(Clone)]
 pub struct Foundation {
-    /// Which node this is.
     pub own_node: OwnNode,
-    /// The shards.
     pub shards: Shards,
-    /// What the shards share to reach other nodes.
+    /// Sends messages to other nodes.
     pub forwarding: Arc<Forwarding>,
     /// The topic spaces in use.
     pub spaces: Arc<Spaces>,
-    /// The actors that run for them.
+    /// The actor of each active topic space.
     pub space_actors: Arc<SpaceActors>,
-    /// Tells the partitions what has changed in the catalog.
+    /// Notifies the partitions of catalog changes.
     pub queue_signals: QueueSignals,
 }
 
 impl Foundation {
-    /// For a node with these shards, whose actors of topic spaces run on `arbiters`, at least one.
+    /// Space actors run on `arbiters`, which must not be empty.
     pub fn new(shards: Shards, forwarding: Arc<Forwarding>, arbiters: Vec<ArbiterHandle>) -> Self {
         let own_node = OwnNode::default();
         let spaces = Arc::new(Spaces::new(own_node.clone()));
@@ -94,10 +91,10 @@ impl Foundation {
         }
     }
 
-    /// Starts this node's part in the partitions, once the storage is open.
+    /// Starts this node's queue partitions, once the store is open.
     ///
     /// # Errors
-    /// When the system refuses a thread.
+    /// If a thread cannot be spawned.
     pub fn start_queues(&self, store: &Store, settings: &SubscriptionSettings) -> Result<(), OpenError> {
         let directory = NodeDirectory {
             own_node: self.own_node.clone(),
@@ -114,9 +111,8 @@ impl Foundation {
     }
 }
 
-/// What the storage gives to the message path.
+/// The handles to the store that the message path uses.
 pub struct StorageHandles {
-    /// The catalog.
     pub catalog: CatalogHandle,
     /// Whether this node may serve.
     pub lease: Lease,
@@ -126,50 +122,45 @@ pub struct StorageHandles {
     pub queues: Queues,
 }
 
-/// The message path.
+/// All components of the message path.
 pub struct Environment {
-    /// Which node this is.
     pub own_node: OwnNode,
-    /// The shards.
     pub shards: Shards,
-    /// What the shards share to reach other nodes.
+    /// Sends messages to other nodes.
     pub forwarding: Arc<Forwarding>,
-    /// The catalog.
     pub catalog: CatalogHandle,
     /// The queues of persistent sessions.
     pub queues: Queues,
     /// The topic spaces in use.
     pub spaces: Arc<Spaces>,
-    /// The actors that run for them.
+    /// The actor of each active topic space.
     pub space_actors: Arc<SpaceActors>,
-    /// The services that these actors use.
+    /// The services that space actors use.
     pub space_services: Arc<SpaceServices>,
     /// Sends messages from any thread.
     pub dispatcher: Arc<Dispatcher>,
-    /// Decides on CONNECT.
+    /// Authenticates CONNECT requests.
     pub authenticator: Authenticator,
-    /// What connections have to know of the configuration.
     pub settings: ConnectionSettings,
     /// Whether this node may serve.
     pub lease: Lease,
-    /// The beginning and end of sessions in the log.
+    /// Opens and closes sessions through the Raft log.
     pub session_leases: Arc<SessionLeases>,
     /// The messages over a quota that have already closed a connection.
     pub quota_disconnects: Arc<QuotaDisconnects>,
     /// Backpressure for publishers of commands.
     pub mailbox_pacing: Arc<MailboxPacing>,
-    /// From SUBSCRIBE to SUBACK.
+    /// The latency from SUBSCRIBE to SUBACK.
     pub subscribe_times: Histogram,
-    /// What happens to connections, for the owners of their entities.
+    /// Writes the connection log.
     pub event_log: Arc<EventLog>,
-    /// Whether clients are let in.
+    /// Decides whether the node admits clients.
     pub gate: Arc<ConnectGate>,
-    /// Names the messages that outputs take.
+    /// Generates the IDs of messages for outputs.
     ids: IdMint,
 }
 
 impl Environment {
-    /// Puts the parts together.
     pub fn new(
         foundation: Foundation,
         storage: StorageHandles,
@@ -231,7 +222,7 @@ impl Environment {
         }
     }
 
-    /// Makes a message that this node has accepted fit for outputs.
+    /// Adds the metadata that outputs need: a message ID and the publishing device.
     pub fn enveloped(&self, message: QueuedMessage, publisher: &Principal) -> QueuedMessage {
         message.enveloped(
             &self.ids,

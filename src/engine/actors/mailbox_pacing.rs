@@ -20,11 +20,11 @@ pub const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// Counts the commands that this node has proposed and the catalog does not show yet.
 #[derive(Default)]
 pub struct MailboxPacing {
-    /// Has no zeros, so the log's queue bounds its size.
+    /// Entries are removed at zero, so the proposal queue bounds the size of this map.
     proposed: Mutex<HashMap<DeviceId, u64>>,
 }
 
-/// Room for one command. Drop it when the log has answered.
+/// Reserves room for one command. Drop it when the proposal has completed.
 pub struct MailboxReservation {
     pacing: Arc<MailboxPacing>,
     device: DeviceId,

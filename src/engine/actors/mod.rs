@@ -1,22 +1,25 @@
-//! The message path: every connection is an actor, every topic space is an actor, and messages flow between them
-//! through shards.
+//! The message path. Each connection and each topic space is an actor, and MQTT messages flow through *shards*: the
+//! delivery state of each connection thread.
 //!
-//! On the path of a publish: [`connection`] decodes and checks, [`routing`] finds the subscribers of the [`message`]
-//! and sends it, [`shard`] carries it to the outboxes of this node and [`forward`] to other nodes, whose own messages
-//! [`peer`] receives.
+//! For a publish, [`connection`] decodes and validates the packet, and [`routing`] finds the subscribers of the
+//! [`message`]. [`shard`] delivers it on this node, and [`forward`] sends it to other nodes, where [`peer`] receives
+//! it.
 //!
-//! Beside it: [`session`] decides on a CONNECT and keeps sessions in the log, [`space_actor`] opens sessions and
-//! changes subscriptions of one topic [`space`], and [`observer`] follows the catalog, which [`queues`] shows
-//! to the partitions. [`environment`] puts all of it
-//! together.
+//! [`session`] authenticates clients and records sessions in the Raft log. [`space_actor`] opens the sessions and
+//! changes the subscriptions of one topic [`space`]. [`observer`] reacts to catalog changes, and [`queues`] gives the
+//! partitions access to the catalog. [`environment`] assembles all components.
 //!
-//! [`publisher`] is the API's way into the same path, [`refusal`] says what a refused message means for its publisher,
-//! and [`close`] names why connections end. [`mailbox_pacing`] slows publishers down to the speed of a device.
+//! [`publisher`] publishes on behalf of the API. [`refusal`] and [`close`] define why messages are rejected and
+//! connections closed. [`mailbox_pacing`] slows publishers of commands down to the speed of the device.
 //!
-//! Invariants: no lock is held across an await; nothing here knows listeners, TLS or the public API; mailboxes carry
-//! control only, and through [`address::post`]; a module imports only modules that are declared above it.
+//! Invariants:
+//!
+//! - No lock is held across an await.
+//! - Nothing here depends on listeners, TLS or the public API.
+//! - Actor mailboxes carry only control messages, sent through [`address::post`].
+//! - A module imports only modules that are declared above it.
 
-// What all other modules use.
+// Used by all other modules.
 pub mod address;
 pub mod close;
 

@@ -1,17 +1,16 @@
-//! What happens on this node when a command has been applied to the catalog, wherever it came from.
+//! Performs this node's side effects for each command that is applied to the catalog, whichever node proposed it.
 //!
-//! Called under the catalog's write lock, in the order of the log. That is what makes a stored message reach a
-//! subscriber exactly once (see `space_actor::subscriptions`).
+//! The observer runs under the catalog's write lock, in Raft log order. This makes a stored message reach a subscriber
+//! exactly once (see `space_actor::subscriptions`).
 //!
-//! The observer keeps the subscription indices. The content of an index is not stored a second time: the patterns of a
-//! subscription are computed from its principal, its filter and the options of this process when it is added and again
-//! when it is removed. These three never change while it lasts, and nothing else affects the result
-//! ([`resolve::granted`]), so both times give the same patterns. Nodes with different options differ in the permanent
-//! kinds of wildcards at most, and messages of these are never sent from node to node.
+//! It also maintains the subscription indices. A subscription's index patterns are computed when it is added, and again
+//! when it is removed. Both results are equal, because they depend only on the principal, the filter and this process's
+//! topic options ([`resolve::granted`]), which never change. Different options on other nodes affect only whether
+//! wildcards match permanent topics, whose messages are never forwarded between nodes.
 //!
-//! What a device may read of the free topics of its registry does change, with the rules. So the index remembers these
-//! patterns ([`Space::select_free`]), and those of all sessions concerned are recomputed in the entry that changes
-//! their rights, or in the background if they are many ([`crate::actors::space::reindex`]).
+//! A device's access to custom topics does change with the topic rules (ACL), so the index stores those patterns
+//! ([`Space::select_free`]). They are recomputed when the entry that changes the permissions is applied, or in the
+//! background if many sessions are affected ([`crate::actors::space::reindex`]).
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -51,25 +50,21 @@ use crate::store::Effects;
 use crate::store::queues::QueueSignals;
 use crate::store::replica::ApplyObserver;
 
-/// Up to this many sessions are updated to new rules under the lock of the catalog: about a millisecond of work.
+/// Up to this many sessions are updated to new rules under the catalog's lock: about a millisecond of work.
 const INLINE_SESSIONS_MAX: u64 = 128;
 
-/// Keeps the indices, delivers stored messages and wills to the connections of this node, and closes those whose
-/// session has ended.
+/// Maintains the subscription indices, delivers stored messages and last wills on this node, and closes connections
+/// whose session has ended.
 pub struct Observer {
-    /// Which node this is.
     pub own_node: OwnNode,
-    /// The shards.
     pub shards: Shards,
-    /// The spaces.
     pub spaces: Arc<Spaces>,
-    /// Their actors.
     pub space_actors: Arc<SpaceActors>,
-    /// Holds an entry back until the connections that it ends are closed.
+    /// Keeps an entry from counting as in effect until the connections that it ends are closed.
     pub effects: Arc<Effects>,
-    /// The partitions.
+    /// Notifies the partitions of catalog changes.
     pub queues: QueueSignals,
-    /// Switches of the topic rules.
+    /// The options for resolving topics.
     pub topics: TopicOptions,
 }
 
@@ -93,7 +88,7 @@ impl ApplyObserver for Observer {
             Event::RightsChanged { registry, device } => {
                 self.rights_changed(catalog, registry, device.as_ref());
             }
-            // Routes remember whether RETAIN counts.
+            // Routes cache whether retained messages are enabled.
             Event::RetainedChanged { broker } => self.forget_routes(&SpaceId::Broker(broker.clone())),
             Event::SubscriptionsChanged { session, added, removed } => {
                 self.subscriptions_changed(catalog, session, added, removed);
@@ -118,7 +113,7 @@ impl ApplyObserver for Observer {
             Event::AttachmentChanged { session } => self.attachment_changed(session),
             Event::GroupChanged { session } => {
                 self.group_changed(catalog, QueueId::of(session.id));
-                // Routes remember the members.
+                // Routes cache the members, so invalidate them.
                 self.spaces.space(&session.principal.space()).names_changed();
             }
             Event::PersistentSessionEnded { session } => {
@@ -134,7 +129,7 @@ impl ApplyObserver for Observer {
             }
             Event::WillEnded { will, fate } => self.will_ended(catalog, will, fate),
             Event::OutputChanged { output } => {
-                // Routes remember the outputs.
+                // Routes cache the outputs, so invalidate them.
                 self.spaces.space(&output.space).names_changed();
                 self.queues.output_changed(output);
             }
@@ -142,7 +137,7 @@ impl ApplyObserver for Observer {
             Event::PlacementChanged => self.queues.placement_changed(),
             Event::Spooled => self.queues.spool_grew(),
             Event::SessionSettingsChanged { space } => {
-                // Routes remember the mailbox.
+                // Routes cache the mailbox setting, so invalidate them.
                 self.spaces.space(space).names_changed();
                 self.queues.limits_changed();
             }
@@ -166,7 +161,8 @@ impl ApplyObserver for Observer {
     }
 }
 
-/// Updates the subscriptions of one device, or of all devices of a registry, to the current rights.
+/// Reindexes the custom topic subscriptions of one device, or of all devices of a registry, for the current
+/// permissions.
 fn select_free(space: &Space, catalog: &Catalog, registry: &RegistryId, device: Option<&DeviceId>) {
     for session in catalog.device_sessions(registry, device) {
         space.select_free(session.id, catalog.free_selection(session));
@@ -182,7 +178,7 @@ impl Observer {
         Some(session.node) == self.own_node.get()
     }
 
-    /// Delivers what the catalog has published to the connections of this node. Queues get it from the spool.
+    /// Delivers a message from the catalog to this node's connections. Queues get it separately, through the spool.
     fn deliver(
         &self,
         catalog: &Catalog,
@@ -194,7 +190,7 @@ impl Observer {
         let Some(route) = lookup::matching_here(&space, topic, catalog) else { return };
         let route = if is_stored { route.without_queues() } else { route.direct(message.qos) };
         fan_out::deliver_on_this_node(&self.shards, route, message);
-        // Every node picks the same member, and the one that has it delivers.
+        // Every node picks the same member of a shared subscription, and only that member's node delivers.
         let turn = catalog.applied_index() as usize
             + usize::from(home_of_topic(topic.as_str().as_bytes(), u16::MAX));
         for GroupTarget { name, group, .. } in &route.groups {
@@ -239,7 +235,7 @@ impl Observer {
     }
 
     fn will_ended(&self, catalog: &Catalog, pending: &Arc<PendingWill>, fate: &WillFate) {
-        // One node reports: that of the connection, or the first that serves if that one is gone.
+        // Exactly one node counts and logs the will: the connection's node or, if that is gone, the first serving node.
         let (connection, epoch) = pending.key;
         let has_lasted = catalog.epoch_of_node(connection.node) == Some(epoch);
         let reporter =
@@ -305,7 +301,7 @@ impl Observer {
         }
     }
 
-    /// Routes remember the connection of a persistent session.
+    /// Invalidates routes, which cache the connection of a persistent session.
     fn attachment_changed(&self, session: &Session) {
         if let Some(space) = self.space_of_subscriber(session) {
             space.names_changed();
@@ -321,7 +317,7 @@ impl Observer {
         } else {
             select_free(&space, catalog, registry, device);
         }
-        // Routes remember who may publish.
+        // Routes cache the permission to publish, so invalidate them.
         space.names_changed();
     }
 
@@ -349,7 +345,7 @@ impl Observer {
             self.spaces.note_end(index);
         }
         let reason = match cause {
-            // The connection has ended: that is why the session did.
+            // The session ended because its connection closed, so there is nothing to close.
             CloseCause::Closed => return,
             CloseCause::TakenOver { .. } => CloseReason::TakenOver,
             CloseCause::Revoked => CloseReason::CredentialsRevoked,
@@ -394,9 +390,9 @@ impl Observer {
         }
     }
 
-    /// Closes connections of this node whose session is not in the new state. Also closes those whose session remains
-    /// and receives messages through the log: the entries that the snapshot replaces may have carried messages that
-    /// they missed, and a session must get everything while it lasts.
+    /// After a snapshot is installed, closes the connections whose session is not in it. Also closes sessions that
+    /// receive messages through the Raft log: the skipped entries may have carried messages, and a connected session
+    /// must not miss any.
     fn close_what_has_ended(&self, catalog: &Catalog) {
         let Some(own_node) = self.own_node.get() else { return };
         // A will may go to any topic.

@@ -32,7 +32,8 @@ use crate::store::Urgency;
 use crate::store::queues::PartitionLoad;
 use crate::store::{StoreError, now_ns};
 
-/// How long a call waits for room in a mailbox. After that the quota decides.
+/// How long a call waits for room in a device's mailbox. After that, the command is proposed anyway and may hit the
+/// quota.
 const MAILBOX_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A message from outside of MQTT.
@@ -40,22 +41,21 @@ const MAILBOX_WAIT_MAX: Duration = Duration::from_secs(5);
 pub struct ExternalMessage<'a> {
     /// The topic as the publisher names it.
     pub topic: &'a str,
-    /// The payload.
     pub payload: Bytes,
-    /// Its properties, in the encoding of MQTT 5.
+    /// The properties, in MQTT 5 encoding.
     pub properties: Bytes,
     /// 0 or 1.
     pub qos: QoS,
-    /// Whether it is to be stored if the topic is a free one.
+    /// Whether to retain the message. Applies only to custom topics.
     pub retain: bool,
 }
 
-/// What became of a message that was accepted.
+/// The result of an accepted publish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PublishReceipt {
-    /// Whether any session was subscribed to it.
+    /// Whether the message had any subscriber.
     pub is_delivered: bool,
-    /// Whether it was stored or, if it is empty, cleared what was.
+    /// Whether the message was stored or, with an empty payload, deleted the stored one.
     pub is_stored: bool,
 }
 
@@ -68,7 +68,7 @@ pub enum PublisherError {
     /// The topic is permanent and the message could not be stored.
     #[error("message could not be stored: {0}")]
     NotStored(StoreError),
-    /// It would become a command, and is too large for one.
+    /// The message would become a device command, but exceeds the size limit of commands.
     #[error("a command must have at most {PAYLOAD_BYTES_MAX} bytes (got {0})")]
     CommandTooLarge(usize),
     /// Too much is already in flight to another node with subscribers, or the broker exceeds its rate.
@@ -87,7 +87,6 @@ pub enum PublisherError {
     /// The queues of the space have reached their fair share of the disk, or the quota of their folder.
     #[error(transparent)]
     OverAllowance(Rejection),
-    /// The node stops.
     #[error("the node is shutting down")]
     Closing,
 }
@@ -99,8 +98,8 @@ const TAKEN_WITHIN: Duration = Duration::from_secs(15);
 /// How long the API waits while the node has no lease.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
 
-/// Publishes on behalf of an existing principal: answers when the message has reached its subscribers' sessions on all
-/// nodes, and on disk if it is stored. With QoS 0 a node with too much in flight does not get it.
+/// Publishes on behalf of an existing principal. Returns once the message has reached the subscribers' sessions on all
+/// nodes, or is on disk if it is stored. A QoS 0 message is dropped for congested nodes.
 ///
 /// # Errors
 /// [`PublisherError`]; nothing was delivered then, unless the error says so.
@@ -127,7 +126,7 @@ pub async fn publish(
     let is_stored = route.is_stored(retain);
     let is_queued =
         route.queued.as_ref().is_some_and(|it| is_stored || qos != QoS::AtMostOnce || it.has_outputs());
-    // Who only watches the commands of a device has not received them for it.
+    // A command that only live views receive does not count as delivered.
     let is_only_watched = |catalog: &Catalog| {
         let found = space.matches(&route.topic, catalog);
         let mut sessions = found.groups.iter().flat_map(|group| &group.targets);
@@ -140,7 +139,7 @@ pub async fn publish(
     if !receipt.is_stored {
         let message = OutgoingMessage::new(&payload, Properties::from_checked(&properties), qos);
         deliver(environment, principal, route, &message, epoch).await?;
-        // As with PUBACK: only a node that was a part of the cluster all along knows all subscribers.
+        // As for PUBACK, the route is known to be complete only if the node stayed in the same epoch.
         let is_same = self::epoch(environment).await == Some(epoch);
         return if is_same { Ok(receipt) } else { Err(PublisherError::Fenced) };
     }
@@ -157,7 +156,7 @@ pub async fn publish(
     }
 }
 
-/// The command that a publish to the `commands` of a device becomes. Its Message Expiry may shorten its life.
+/// Builds the command for a publish to a device's `commands` topic. Message Expiry can shorten its lifetime.
 pub(super) fn command_of(
     topic: &CanonicalTopic,
     payload: &[u8],
@@ -178,7 +177,7 @@ pub(super) fn command_of(
     Some(MailboxChange::send(topic.device()?.clone(), command))
 }
 
-/// Makes a command of a message, or records a reply. `None` if the message takes the ordinary way now.
+/// Stores a message as a device command, or records it as a reply. `None` if the caller must publish it normally.
 async fn to_mailbox(
     environment: &Environment,
     (topic, used): (&CanonicalTopic, Option<MailboxUse>),
@@ -225,7 +224,7 @@ async fn to_mailbox(
 
 /// The epoch in which the node serves. While a leader is being replaced it waits for the next one.
 async fn epoch(environment: &Environment) -> Option<u64> {
-    // After the timeout the result is that there is no epoch.
+    // After a timeout the node still has no lease, so this returns `None`.
     let _ = tokio::time::timeout(LEADER_WAIT, environment.gate.until_decided()).await;
     environment.lease.epoch()
 }
@@ -254,7 +253,8 @@ async fn deliver(
     tokio::time::timeout(TAKEN_WITHIN, taken).await.map_err(|_| PublisherError::NotTaken)?
 }
 
-/// Adds a message to the queues of its route. Each partition answers when it has it, unless the QoS is 0.
+/// Appends a message to the queues of its route. Except for QoS 0, returns one receiver per partition, which completes
+/// on commit.
 fn append(
     environment: &Environment,
     principal: &Principal,

@@ -1,4 +1,4 @@
-//! The node as its partitions see it: the catalog, and the subscribers in the indices of the spaces.
+//! Gives the queue partitions access to this node's catalog and subscription indices.
 
 use std::sync::Arc;
 

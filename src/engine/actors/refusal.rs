@@ -1,4 +1,4 @@
-//! A message that is refused, and what that means for its publisher.
+//! The reasons for rejecting a message, and how its publisher is notified.
 
 use std::fmt;
 
@@ -16,31 +16,30 @@ use crate::store::StoreError;
 /// Bytes of a topic that a Reason String quotes. Small clients have small receive buffers.
 const QUOTED_TOPIC_BYTES_MAX: usize = 128;
 
-/// Why a message is not taken, now or if it is sent again.
+/// Why a message is rejected. An immediate retry would be rejected too.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MessageRefusal {
     /// The topic resolves to nothing, or the publisher may not use it.
     NotAllowed,
-    /// The topic has a character at which subscribers hang up.
+    /// The topic contains a character that makes subscribers disconnect.
     BadTopic,
-    /// A property has.
+    /// A property contains a character that makes subscribers disconnect.
     BadProperty,
-    /// A part of a packet that is not too large as a whole is above its limit.
+    /// The payload or the properties exceed their size limit.
     OverLimit {
         /// The key of the limit in the configuration.
         key: &'static str,
-        /// Its value, in bytes.
+        /// The limit, in bytes.
         max: usize,
     },
-    /// The catalog does not keep it.
+    /// The catalog has rejected the message.
     NotStored(StoreError),
-    /// A node that holds one of its queues has no room on its disk.
+    /// The disk is full on a node that holds one of the destination queues.
     QueuesFull,
 }
 
 impl MessageRefusal {
-    /// The refusal that an error of the store is. `None` for trouble that passes: the client should send the message
-    /// again, which it does on a new connection.
+    /// Converts a store error. `None` for a transient error: the client should reconnect and retransmit the message.
     pub fn of_store(error: &StoreError) -> Option<Self> {
         let lasts =
             matches!(error, StoreError::Rejected(Rejection::TooMany { .. }) | StoreError::OldFormat { .. });
@@ -56,7 +55,7 @@ impl MessageRefusal {
         )
     }
 
-    /// Its code in MQTT 5.
+    /// The MQTT 5 reason code.
     pub fn reason(&self) -> Reason {
         match self.fault() {
             MessageFault::NotAllowed => Reason::NotAuthorized,
@@ -73,7 +72,7 @@ impl MessageRefusal {
         sendable(&format!("publish to topic \"{quoted}{ellipsis}\" {self}"))
     }
 
-    /// Its kind in the connection log.
+    /// The category in the connection log.
     pub fn fault(&self) -> MessageFault {
         match self {
             Self::NotAllowed => MessageFault::NotAllowed,
@@ -90,7 +89,7 @@ impl From<PublishRefusal> for MessageRefusal {
     }
 }
 
-/// The rest of a sentence that begins with the publish.
+/// Completes a sentence such as `publish to topic "a/b" …`.
 impl fmt::Display for MessageRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -104,8 +103,8 @@ impl fmt::Display for MessageRefusal {
     }
 }
 
-/// Whether the publisher of a refused message stays connected: if it can be told the reason, or its registry or broker
-/// wants the message dropped. Libraries send an unanswered message again on every new connection.
+/// Whether the publisher of a rejected message stays connected: if the acknowledgement can carry the reason, or if its
+/// registry or broker is set to drop such messages. Libraries resend an unacknowledged message on every reconnect.
 pub fn keeps_connection(version: Version, qos: QoS, choice: impl FnOnce() -> Option<RefusedPublish>) -> bool {
     version.has_properties() && qos != QoS::AtMostOnce || choice() == Some(RefusedPublish::Drop)
 }

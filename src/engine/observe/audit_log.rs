@@ -1,5 +1,4 @@
-//! The audit log: which calls of the API changed something on this node or were refused, for administrators to read.
-//! How it is kept: [`RecordLog`].
+//! The audit log: this node's API calls that changed something or were rejected. Stored in a [`RecordLog`].
 
 use std::io;
 use std::path::Path;
@@ -8,20 +7,20 @@ use serde::{Deserialize, Serialize};
 
 use super::record_log::RecordLog;
 
-/// One call. Nothing in it is secret.
+/// One API call. Contains no secrets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AuditRecord {
-    /// When it was answered, in nanoseconds since 1970.
+    /// When the call completed, in nanoseconds since 1970.
     #[serde(rename = "t")]
     pub at_ns: u64,
-    /// What was called, such as `yandex.cloud.audit.iot.devices.CreateDevice`.
+    /// The kind of call, such as `yandex.cloud.audit.iot.devices.CreateDevice`.
     #[serde(rename = "e")]
     pub event_type: String,
-    /// Id of the token that called; empty if it was not known.
+    /// The ID of the caller's token; empty if the token is unknown.
     #[serde(rename = "s", skip_serializing_if = "String::is_empty")]
     pub subject_id: String,
-    /// What the token is called.
+    /// The name of the caller's token.
     #[serde(rename = "n", skip_serializing_if = "String::is_empty")]
     pub subject_name: String,
     /// The issuer at which the person behind the token signed in; empty without single sign-on.
@@ -33,28 +32,28 @@ pub struct AuditRecord {
     /// The person's e-mail address.
     #[serde(rename = "pe", skip_serializing_if = "String::is_empty")]
     pub person_email: String,
-    /// Where the call came from, without the port.
+    /// The caller's IP address.
     #[serde(rename = "a", skip_serializing_if = "String::is_empty")]
     pub address: String,
-    /// What it was about.
+    /// The ID of the affected resource.
     #[serde(rename = "r", skip_serializing_if = "String::is_empty")]
     pub resource_id: String,
-    /// What that resource was called.
+    /// The name of that resource.
     #[serde(rename = "o", skip_serializing_if = "String::is_empty")]
     pub resource_name: String,
     /// The folder of that resource.
     #[serde(rename = "f", skip_serializing_if = "String::is_empty")]
     pub folder_id: String,
-    /// Status code of gRPC.
+    /// The gRPC status code.
     #[serde(rename = "c", skip_serializing_if = "is_zero")]
     pub code: i32,
-    /// Why it was refused.
+    /// The error message of a failed call.
     #[serde(rename = "m", skip_serializing_if = "String::is_empty")]
     pub error: String,
-    /// Refused calls before this one that have no record.
+    /// The number of earlier rejected calls that were not recorded.
     #[serde(rename = "l", skip_serializing_if = "is_zero")]
     pub left_out: u64,
-    /// The id of the call, as its answer had it.
+    /// The request ID, as returned in the response.
     #[serde(rename = "q", skip_serializing_if = "String::is_empty")]
     pub request_id: String,
 }
@@ -63,20 +62,19 @@ fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
     *number == T::default()
 }
 
-/// Which records to read. All conditions must hold.
+/// Selects records. All conditions must hold, and an empty string matches every record.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AuditQuery {
-    /// Not before, in nanoseconds since 1970.
+    /// The inclusive start time, in nanoseconds since 1970.
     pub since_ns: u64,
-    /// Before; `None`: to the end.
+    /// The exclusive end time, if any.
     pub until_ns: Option<u64>,
-    /// Of the tokens with this id or name, or of the person with this subject or e-mail address; empty: of all.
+    /// Matches a token's ID or name, or a person's subject or email address.
     pub subject_id: String,
-    /// About the resources with this id or name; empty: about all.
+    /// Matches a resource's ID or name.
     pub resource_id: String,
-    /// Of the calls with this id; empty: of all.
     pub request_id: String,
-    /// Whose event type has this in it, in upper or lower case.
+    /// Matches a substring of the event type, ignoring case.
     pub event_type: String,
     /// Whether calls that succeeded are left out.
     pub only_failed: bool,
@@ -91,7 +89,7 @@ impl AuditLog {
     /// Opens and continues the log in a directory.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// If the directory or the writer thread cannot be created.
     pub fn open(directory: &Path) -> io::Result<Self> {
         Self::open_named(directory, "audit log")
     }
@@ -99,7 +97,7 @@ impl AuditLog {
     /// The records that a query asks for, oldest first. Blocks on disk.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// If the files cannot be read.
     pub fn read(&self, query: &AuditQuery) -> io::Result<Vec<AuditRecord>> {
         let wanted = [&query.request_id, &query.resource_id, &query.subject_id];
         let part = wanted.into_iter().find(|text| !text.is_empty());
@@ -127,7 +125,7 @@ impl AuditLog {
     }
 }
 
-/// What the line of a failed call has.
+/// The JSON key that only failed calls have.
 const CODE_KEY: &str = "\"c\":";
 
 /// The time of a record is the first field of its line.
@@ -167,7 +165,7 @@ mod tests {
     fn the_newest_by_their_time_are_found_by_type_and_outcome() {
         let directory = tempfile::tempdir().unwrap();
         let log = AuditLog::open(directory.path()).unwrap();
-        // The clock was set back after the first.
+        // The clock is set back after the first record.
         for (at_ns, event_type, code) in
             [(9, "a.DeleteDevice", 0), (2, "a.DeleteDevice", 5), (3, "a.Create", 7)]
         {

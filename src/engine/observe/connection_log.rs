@@ -1,5 +1,5 @@
-//! The connection log of registries, devices and brokers: what happened to their connections on this node, for their
-//! owners to read. How it is kept: [`RecordLog`].
+//! The connection log: connection events on this node, which users query by registry, device or broker. Stored in a
+//! [`RecordLog`].
 
 use std::borrow::Cow;
 use std::io;
@@ -9,39 +9,38 @@ use serde::{Deserialize, Serialize};
 
 use super::record_log::RecordLog;
 
-/// How serious an event is.
+/// The severity of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Level {
     /// A normal event.
     Info,
-    /// A client was refused something, or cut off.
+    /// A request was rejected, or a connection closed abnormally.
     Warn,
-    /// A client was cut off for what it did.
+    /// A client was disconnected for a forbidden action.
     Error,
 }
 
 /// One event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectionRecord {
-    /// When, in nanoseconds since 1970.
+    /// The time of the event, in nanoseconds since 1970.
     #[serde(rename = "t")]
     pub at_ns: u64,
-    /// How serious.
     #[serde(rename = "l")]
     pub level: Level,
-    /// Id of the registry, device or broker.
+    /// ID of the registry, device or broker.
     #[serde(rename = "e")]
     pub entity: String,
     /// The entity's folder at that time; empty if the entity was already deleted. Releases before 0.4.0 wrote none.
     #[serde(rename = "f", default, skip_serializing_if = "Option::is_none")]
     pub folder: Option<String>,
-    /// What happened, for people.
+    /// The human-readable text.
     #[serde(rename = "m")]
     pub message: String,
-    /// The event as a stable code, for programs; empty if it has none, and in records of earlier releases.
+    /// A stable, machine-readable code. Empty for events without one, and in records from earlier releases.
     #[serde(rename = "c", default, skip_serializing_if = "str::is_empty")]
     pub code: Cow<'static, str>,
-    /// What it concerns, such as a topic.
+    /// The subject of the event, such as a topic.
     #[serde(rename = "s", default, skip_serializing_if = "String::is_empty")]
     pub subject: String,
 }
@@ -49,7 +48,6 @@ pub struct ConnectionRecord {
 /// Selects the records of one folder. An ID can be reused in another folder after its entity is deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FolderFilter {
-    /// The folder.
     pub folder: String,
     /// When an entity with the ID was last deleted, or 0. Records without a folder are selected only after this time.
     pub deleted_at_ns: u64,
@@ -64,15 +62,15 @@ impl FolderFilter {
 /// Which records to read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Query {
-    /// Of this registry, device or broker.
+    /// The ID of the registry, device or broker.
     pub entity: String,
     /// `None` selects all folders.
     pub folder: Option<FolderFilter>,
-    /// Not before, in nanoseconds since 1970.
+    /// The inclusive start time, in nanoseconds since 1970.
     pub since_ns: u64,
-    /// Before; `None`: to the end.
+    /// The exclusive end time, if any.
     pub until_ns: Option<u64>,
-    /// Of these levels; empty: of all.
+    /// An empty list selects all levels.
     pub levels: Vec<Level>,
     /// Maximum number of records: the newest are kept.
     pub limit: usize,
@@ -85,7 +83,7 @@ impl ConnectionLog {
     /// Opens and continues the log in a directory.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// If the directory or the writer thread cannot be created.
     pub fn open(directory: &Path) -> io::Result<Self> {
         Self::open_named(directory, "connection log")
     }
@@ -93,7 +91,7 @@ impl ConnectionLog {
     /// The records that a query asks for, oldest first. Blocks on disk.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// If the files cannot be read.
     pub fn read(&self, query: &Query) -> io::Result<Vec<ConnectionRecord>> {
         let part = format!("\"e\":{}", serde_json::Value::from(query.entity.as_str()));
         self.find(query.limit, &part, |record| {
@@ -164,7 +162,7 @@ mod tests {
         assert_eq!(log.lost(), 0);
     }
 
-    /// A device that reused a deleted device's ID showed the log of the other folder.
+    /// A device that reuses a deleted device's ID must not see the records of another folder.
     #[test]
     fn a_folder_sees_its_own_records_and_old_records_since_the_last_deletion() {
         let dir = tempfile::tempdir().unwrap();

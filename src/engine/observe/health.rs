@@ -1,4 +1,4 @@
-//! Is the node alive, and is it ready: named checks with a reason when they fail.
+//! The named checks behind the liveness and readiness probes.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -6,9 +6,9 @@ use std::sync::Arc;
 /// A named check.
 #[derive(Clone)]
 pub struct Check {
-    /// Its name, as printed.
+    /// The name in the report.
     pub name: &'static str,
-    /// Runs it. `Err` says why it fails, `Ok` what is wrong although it passes, or nothing.
+    /// Returns `Err` with the reason if the check fails, and `Ok(Some(_))` if it passes with a warning.
     pub run: Arc<dyn Fn() -> Result<Option<String>, String> + Send + Sync>,
 }
 

@@ -1,9 +1,9 @@
-//! How long things take, counted in buckets without a lock.
+//! A lock-free histogram of durations.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Upper bounds of the buckets in microseconds; what takes longer counts in one more.
+/// The inclusive upper bounds of the buckets, in microseconds. Longer durations go into an overflow bucket.
 pub const BOUNDS_US: [u64; 14] = [
     100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     5_000_000,
@@ -12,17 +12,17 @@ pub const BOUNDS_US: [u64; 14] = [
 /// Counts durations.
 #[derive(Debug, Default)]
 pub struct Histogram {
-    /// One for each bound, and one for what is above all.
+    /// One count per bound, followed by the overflow bucket.
     counts: [AtomicU64; BOUNDS_US.len() + 1],
     sum_us: AtomicU64,
 }
 
-/// What a histogram has counted.
+/// A snapshot of a [`Histogram`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Distribution {
-    /// For each bound of [`BOUNDS_US`], and above all of them.
+    /// One count per bound in [`BOUNDS_US`], followed by the overflow bucket.
     pub counts: [u64; BOUNDS_US.len() + 1],
-    /// Of all durations, in microseconds.
+    /// The sum of all durations, in microseconds.
     pub sum_us: u64,
 }
 
@@ -35,7 +35,7 @@ impl Histogram {
         self.sum_us.fetch_add(us, Ordering::Relaxed);
     }
 
-    /// What was counted so far.
+    /// A snapshot of the counts.
     pub fn distribution(&self) -> Distribution {
         let counts = std::array::from_fn(|bucket| self.counts[bucket].load(Ordering::Relaxed));
         Distribution { counts, sum_us: self.sum_us.load(Ordering::Relaxed) }
@@ -43,7 +43,7 @@ impl Histogram {
 }
 
 impl Distribution {
-    /// The sum of both.
+    /// Merges two distributions.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {

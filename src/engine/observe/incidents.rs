@@ -1,5 +1,5 @@
-//! The latest events that have cost a client messages on this node, for status warnings. Unlike the connection log,
-//! this table is in memory, can be listed for all clients at once, and ignores the log options.
+//! Recent events in which clients of this node lost messages, for status warnings. Unlike the connection log, this
+//! table is in memory, can be listed for all clients at once, and ignores the log options.
 
 use std::collections::HashMap;
 use std::mem::discriminant;
@@ -19,14 +19,13 @@ const PER_ENTITY_MAX: usize = 3;
 /// Longer topics and filters are truncated.
 const TOPIC_BYTES_MAX: usize = 200;
 
-/// What happened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IncidentKind {
     /// A topic filter was rejected.
     SubscriptionRejected {
         /// The connection that sent the filter.
         connection: SessionId,
-        /// Why, in English.
+        /// The reason, as English text.
         reason: &'static str,
     },
     /// A publish was refused at a quota or limit.
@@ -38,15 +37,13 @@ pub enum IncidentKind {
 /// The last occurrence of one event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Incident {
-    /// Who is affected.
+    /// The affected device, registry or broker.
     pub principal: Principal,
     /// The principal's folder at that time.
     pub folder: SmolStr,
-    /// What happened.
     pub kind: IncidentKind,
     /// The topic or filter, if there is one.
     pub topic: SmolStr,
-    /// When.
     pub at: Timestamp,
 }
 

@@ -1,7 +1,7 @@
 //! Metrics in the text format of Prometheus.
 //!
-//! The numbers live where they are counted; sources read them on request. No label is ever controlled by a
-//! client.
+//! Each component keeps its own counters, and a source callback reads them at each scrape. Clients never control a
+//! label.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -17,35 +17,29 @@ use prometheus_client::registry::Registry;
 
 use super::histogram::Distribution;
 
-/// One number.
+/// The current value of a metric without labels.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sample {
     /// The name without the prefix `rookery_` and, for counters, without the suffix `_total`.
     pub name: &'static str,
-    /// What it means.
     pub help: &'static str,
-    /// The number now.
     pub value: SampleValue,
 }
 
 /// A value and its metric type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SampleValue {
-    /// Only grows.
     Counter(u64),
-    /// Goes up and down.
     Gauge(u64),
-    /// How long things took.
+    /// A distribution of durations.
     Histogram(Distribution),
 }
 
 impl Sample {
-    /// A counter.
     pub fn counter(name: &'static str, help: &'static str, value: u64) -> Self {
         Self { name, help, value: SampleValue::Counter(value) }
     }
 
-    /// A gauge.
     pub fn gauge(name: &'static str, help: &'static str, value: u64) -> Self {
         Self { name, help, value: SampleValue::Gauge(value) }
     }
@@ -56,33 +50,32 @@ impl Sample {
     }
 }
 
-/// One number for each of many resources, told apart by labels. Their values are identifiers that this server has made.
+/// A metric with one labelled value per resource. The label values are IDs that the server has generated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Family {
-    /// The whole name but, for counters, without the suffix `_total`.
+    /// The full name, except for the `_total` suffix of a counter.
     pub name: &'static str,
-    /// What it means.
     pub help: &'static str,
-    /// For each resource its labels and its number. All numbers of one family have the same metric type.
+    /// The labels and value of each resource. All values have the same metric type.
     pub values: Vec<(Vec<(&'static str, String)>, SampleValue)>,
 }
 
-/// Reads families when asked.
+/// A callback that reads metric families at each scrape.
 pub type FamilySource = Arc<dyn Fn() -> Vec<Family> + Send + Sync>;
 
-/// Reads numbers when asked.
+/// A callback that reads samples at each scrape.
 pub type Source = Arc<dyn Fn() -> Vec<Sample> + Send + Sync>;
 
 /// All metrics of the node.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
-    /// With names that do not begin with `rookery_`.
+    /// The registry for families, which adds no `rookery_` prefix.
     foreign: Registry,
 }
 
 impl Metrics {
-    /// Metrics from `sources`, and `families`, which have names of their own.
+    /// Names from `sources` get the prefix `rookery_`, while names from `families` are used as they are.
     pub fn new(sources: Vec<Source>, families: Vec<FamilySource>) -> Self {
         let mut registry = Registry::with_prefix("rookery");
         for source in sources {
@@ -95,7 +88,7 @@ impl Metrics {
         Self { registry, foreign }
     }
 
-    /// The text to answer a scrape with.
+    /// Encodes all metrics in the OpenMetrics text format.
     ///
     /// # Errors
     /// [`fmt::Error`] if a sample cannot be written.
@@ -108,8 +101,8 @@ impl Metrics {
     }
 }
 
-/// The text of [`Metrics::encode`] in the older format, which describes a counter under its name with `_total` and has
-/// no end mark.
+/// Converts OpenMetrics text to the older Prometheus format, in which a counter's HELP and TYPE lines include `_total`
+/// and there is no `# EOF`.
 pub fn in_prometheus_text(open_metrics: &str) -> String {
     let counters: HashSet<&str> = open_metrics
         .lines()

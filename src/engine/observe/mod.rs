@@ -1,10 +1,10 @@
-//! What the node says about itself and its clients: records, metrics, health.
+//! Observability: health checks, metrics, logs and traces.
 //!
-//! Reading order: [`health`]; [`metrics`] with [`histogram`]; [`record_log`], on which [`connection_log`] and
-//! [`audit_log`] are built; [`refusals`] logs and [`refused_clients`] remembers who did not get in; [`traces`] makes
-//! spans and `otlp` exports them. [`incidents`] remembers which clients have missed messages.
+//! Reading order: [`health`], then [`metrics`] with [`histogram`]. [`record_log`] stores the [`connection_log`] and the
+//! [`audit_log`]. [`refusals`] logs rejected clients, and [`refused_clients`] lists them. [`traces`] creates spans, and
+//! `otlp` exports them. [`incidents`] tracks the clients that have missed messages.
 //!
-//! Invariant: this module knows no other. Whatever has something to report registers a source.
+//! Invariant: this module does not depend on the code that it measures, which registers callbacks instead.
 
 pub mod audit_log;
 pub mod connection_log;

@@ -24,7 +24,7 @@ const LOG_TARGET: &str = "rookery::observe::otlp";
 /// The name of the service unless the environment gives another.
 const SERVICE: &str = "rookery";
 
-/// What the SDK calls a service without a name.
+/// The prefix of the SDK's default service name.
 const NAMELESS: &str = "unknown_service";
 
 static PROVIDER: OnceLock<SdkTracerProvider> = OnceLock::new();
@@ -33,7 +33,7 @@ static PROVIDER: OnceLock<SdkTracerProvider> = OnceLock::new();
 /// runtime, which carries the connection.
 ///
 /// # Errors
-/// If the variables of the environment make no sense.
+/// If the `OTEL_*` environment variables are invalid.
 pub fn layer<S>() -> Result<impl Layer<S>, ExporterBuildError>
 where
     S: Subscriber + for<'span> LookupSpan<'span>,
@@ -52,8 +52,8 @@ where
     Ok(tracing_opentelemetry::layer().with_tracer(provider.tracer(SERVICE)).with_filter(is_span))
 }
 
-/// Exports what waits, 5 s at most, and then nothing more. Blocks; the runtime of [`layer`] must keep running
-/// meanwhile.
+/// Flushes pending spans and stops exporting. Blocks for up to 5 s, during which the runtime of [`layer`] must keep
+/// running.
 pub fn shutdown() {
     if let Some(Err(error)) = PROVIDER.get().map(SdkTracerProvider::shutdown) {
         tracing::warn!(target: LOG_TARGET, %error, "the last traces could not be exported");

@@ -1,9 +1,9 @@
-//! Records on disk, bounded, for people to query: one line of JSON each.
+//! A size-bounded, queryable log on disk, with one JSON record per line.
 //!
-//! A thread of its own writes what it is handed, a few times per second: to wake it for each record would cost a
-//! connect more than all of the record. Where it cannot keep up, or the disk takes no more, records are lost and
-//! counted: no caller waits for a log. A reader first flushes the pending records, then scans the files; there is no
-//! index, because queries are rare and the files are few.
+//! A dedicated thread writes the records in batches, because waking it for each record would cost a CONNECT more than
+//! the record itself. Callers never wait: if the thread falls behind or the disk is full, records are dropped and
+//! counted. A query flushes the pending records and then scans the files. There is no index, because queries are rare
+//! and the files are few.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -21,10 +21,10 @@ use serde::de::DeserializeOwned;
 
 const LOG_TARGET: &str = "rookery::observe::record_log";
 
-/// Records that wait for the thread; further ones are lost.
+/// The capacity of the writer's queue. Further records are dropped.
 const WAITING_MAX: usize = 16_384;
 
-/// While there are records, they are gathered for this long and then written together.
+/// The batching interval while records keep arriving.
 const GATHERED_FOR: Duration = Duration::from_millis(50);
 
 /// The longest that a reader waits for a writer that is stalled on the disk.
@@ -36,7 +36,7 @@ const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// This many files are kept: 64 MiB, some 400,000 records.
 const FILES_MAX: usize = 4;
 
-/// Writes the log; clones write to the same log. Without a directory it keeps nothing.
+/// A handle to a log, which clones share. The default handle has no directory and discards all records.
 #[derive(Debug, Clone)]
 pub struct RecordLog<R> {
     kept: Option<Kept<R>>,
@@ -49,7 +49,7 @@ impl<R> Default for RecordLog<R> {
     }
 }
 
-/// A log that is kept.
+/// The writer thread and directory of an open log.
 #[derive(Debug, Clone)]
 struct Kept<R> {
     sender: SyncSender<WriterInput<R>>,
@@ -59,7 +59,7 @@ struct Kept<R> {
     reopens: Arc<AtomicBool>,
 }
 
-/// What the writer is handed.
+/// A request to the writer thread.
 #[derive(Debug)]
 enum WriterInput<R> {
     Record(R),
@@ -68,11 +68,11 @@ enum WriterInput<R> {
 }
 
 impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
-    /// Opens and continues the log in a directory, which is made if it does not exist, for its owner only. `name` is
-    /// for people: `connection log`.
+    /// Opens the log in a directory for appending, and creates the directory with mode 0700 if necessary. `name`, such
+    /// as `connection log`, appears in error messages and the thread name.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// If the directory or the writer thread cannot be created.
     pub fn open_named(directory: &Path, name: &'static str) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         let lost = Arc::new(AtomicU64::new(0));
@@ -105,7 +105,7 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
         let (done, is_done) = sync_channel(1);
         if kept.sender.try_send(WriterInput::Flush(done)).is_ok() {
             kept.writer.unpark();
-            // Late or never, there is nothing more to be done.
+            // Flushing is best effort, so a timeout is ignored.
             let _ = is_done.recv_timeout(FLUSH_MAX);
         }
     }
@@ -115,21 +115,21 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
     pub fn reopen(&self) {
         let Some(kept) = &self.kept else { return };
         kept.reopens.store(true, Ordering::Relaxed);
-        // Wakes the writer. While its queue is full it is awake.
+        // Wake the writer. If its queue is full, it is already awake.
         let (done, _) = sync_channel(1);
         let _ = kept.sender.try_send(WriterInput::Flush(done));
     }
 
-    /// Records that were not written, since the start.
+    /// The number of records dropped since the log was opened.
     pub fn lost(&self) -> u64 {
         self.lost.load(Ordering::Relaxed)
     }
 
-    /// The newest `limit` records that match, oldest first. Blocks on disk. Only lines that contain `part` are parsed,
-    /// which takes far longer than the search.
+    /// The newest `limit` matching records, oldest first. Blocks on disk. Only lines that contain `part` are parsed,
+    /// because parsing is much slower than a substring search.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// If the files cannot be read.
     pub fn find(&self, limit: usize, part: &str, fits: impl Fn(&R) -> bool) -> io::Result<Vec<R>> {
         let Some(Kept { directory, .. }) = &self.kept else { return Ok(Vec::new()) };
         self.flush();
@@ -151,12 +151,12 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
         Ok(found)
     }
 
-    /// As [`Self::find`], but the newest by their time, which is not quite the order of the files: threads overtake
-    /// each other, and clocks are set back. Pages that go by time would have gaps otherwise. `time_of` reads the time
-    /// from a line, or passes over it. All files are searched, but `parse` gets only the lines that are new enough.
+    /// As [`Self::find`], but orders by timestamp, so that time-based pagination has no gaps. File order can differ,
+    /// because threads race and clocks are set back. `time_of` returns a line's time, or `None` to skip the line. All
+    /// files are scanned, but `parse` gets only the lines that are new enough.
     ///
     /// # Errors
-    /// Those of the file system.
+    /// If the files cannot be read.
     pub fn find_latest(
         &self,
         limit: usize,
@@ -182,7 +182,7 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
     }
 }
 
-/// The text of a file; empty if it was removed for a new one meanwhile. A crash may have cut a character in two.
+/// Reads a file, which counts as empty if rotation has deleted it. Tolerates a character that a crash has truncated.
 fn text_of(path: &Path) -> io::Result<String> {
     match fs::read(path) {
         Ok(bytes) => Ok(String::from_utf8(bytes)
@@ -207,7 +207,7 @@ fn files(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 }
 
 struct RecordWriter {
-    /// Of the log, for people.
+    /// The log's name in error messages.
     name: &'static str,
     directory: PathBuf,
     lost: Arc<AtomicU64>,
@@ -262,7 +262,7 @@ impl RecordWriter {
     /// is still failing.
     fn note(&mut self, write: impl FnOnce(&mut Self) -> io::Result<()>, failed_before: bool) -> bool {
         let Err(error) = write(self) else { return failed_before && self.file.is_none() };
-        // What a buffer holds that cannot be written is lost with it.
+        // The buffered records are lost with the file.
         self.file = None;
         self.lost.fetch_add(std::mem::take(&mut self.unwritten), Ordering::Relaxed);
         if !failed_before {
@@ -278,7 +278,7 @@ impl RecordWriter {
         serde_json::to_writer(&mut line, record)?;
         line.push(b'\n');
         if self.file.as_ref().is_none_or(|(_, bytes)| *bytes >= FILE_BYTES_MAX) {
-            // Not the record that goes into the next file.
+            // After the flush, only the current record is unwritten.
             if let Some((mut full, _)) = self.file.take() {
                 full.flush()?;
                 self.unwritten = 1;
@@ -290,7 +290,7 @@ impl RecordWriter {
         file.write_all(&line)
     }
 
-    /// The newest file if it has room, or a new one; the oldest make room for it.
+    /// Opens the newest file if it has room, or else a new one. Deletes the oldest files beyond [`FILES_MAX`].
     fn next_file(&self) -> io::Result<(BufWriter<File>, u64)> {
         let mut files = files(&self.directory)?;
         let has_room = |path: &PathBuf| fs::metadata(path).map(|file| file.len() < FILE_BYTES_MAX);
@@ -334,7 +334,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         let log = open(&path);
-        // As useless as a full disk.
+        // Makes writes fail, as a full disk would.
         fs::remove_dir(&path).unwrap();
         log.write("lost".to_owned());
         log.write("lost, too".to_owned());

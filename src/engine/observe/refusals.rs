@@ -1,6 +1,6 @@
-//! Why clients were refused: a user who connects a first one finds it in the log without any setting.
+//! Logs why clients are rejected, at a level that is visible by default, to help users who are setting up a client.
 //!
-//! Clients that are refused try again for ever, so each address is logged once a minute for each cause.
+//! Rejected clients retry forever, so each address is logged once a minute per cause.
 
 use std::collections::HashSet;
 use std::hash::Hash;
@@ -21,7 +21,7 @@ const PERIOD: Duration = Duration::from_secs(60);
 /// At most this many lines in a period; further refusals are only counted.
 const LINES_MAX: usize = 100;
 
-/// What was logged in the current period, keyed by what distinguishes refusals.
+/// Limits logging to one line per distinct `Line` key and period.
 pub struct LogThrottle<Line> {
     since: Option<Instant>,
     lines: HashSet<Line>,
@@ -41,7 +41,7 @@ impl<Line: Eq + Hash> LogThrottle<Line> {
         self.since.is_none_or(|since| now.saturating_duration_since(since) >= PERIOD)
     }
 
-    /// Whether this refusal is to be logged, and if so, how many were left out before.
+    /// `None` if the line must be suppressed; otherwise the number of lines suppressed since the last logged one.
     pub fn note(&mut self, now: Instant, line: Line) -> Option<u64> {
         if self.is_over(now) {
             (self.since, self.lines) = (Some(now), HashSet::new());
@@ -54,7 +54,7 @@ impl<Line: Eq + Hash> LogThrottle<Line> {
     }
 }
 
-/// Whether a line about a client at this address is due for this cause, and if so, how many were left out before it.
+/// Applies the process-wide [`LogThrottle`] to an address and cause. See [`LogThrottle::note`] for the result.
 pub fn is_due(now: Instant, address: IpAddr, cause: Cause) -> Option<u64> {
     static TOLD: Mutex<Option<LogThrottle<(IpAddr, Cause)>>> = Mutex::new(None);
     TOLD.lock().get_or_insert_default().note(now, (address, cause))
@@ -65,7 +65,7 @@ pub fn tell(now: Instant, peer: SocketAddr, cause: Cause) {
     log_for_client(now, peer, &Attempt::new(peer.ip(), cause));
 }
 
-/// As [`tell`], with what the client has presented.
+/// As [`tell`], with the credentials that the client presented.
 pub fn log_for_client(now: Instant, peer: SocketAddr, attempt: &Attempt<'_>) {
     refused_clients::remember(now, attempt);
     let cause = attempt.cause;

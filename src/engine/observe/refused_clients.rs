@@ -1,8 +1,8 @@
 //! The clients that this process has refused recently, to explain why one cannot connect.
 //!
-//! Clients that are refused try again for ever, so attempts that differ only in their time are one entry. The newest
-//! [`CLIENTS_MAX`] are kept, each with texts of limited length: a flood takes 10 MB at most, and only refused clients
-//! pay for it. Passwords never come here.
+//! Rejected clients retry forever, so repeated attempts are merged into one entry. Only the newest [`CLIENTS_MAX`]
+//! entries are kept and their texts are truncated, so a flood uses at most 10 MB. Accepted clients cost nothing here,
+//! and passwords are never recorded.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher as _, RandomState};
@@ -17,25 +17,23 @@ use crate::domain::connection_event::Cause;
 /// At most this many clients are remembered; the one with the oldest last attempt is dropped first.
 pub const CLIENTS_MAX: usize = 1000;
 
-/// Longest text of a client that is kept, in characters.
+/// Usernames and client IDs are truncated to this many characters.
 const TEXT_CHARACTERS_MAX: usize = 256;
 
-/// One attempt of a client, with what it has presented. Missing fields are empty.
+/// One rejected connection attempt. Fields that the client did not send are empty.
 #[derive(Debug, Clone, Copy)]
 pub struct Attempt<'a> {
-    /// Where it comes from.
     pub address: IpAddr,
-    /// Its user name.
+    /// The username.
     pub login: &'a str,
-    /// Its client identifier. Some clients make a new one each time, so it is not used to distinguish clients.
+    /// Not used to distinguish clients, because some generate a new client ID for each attempt.
     pub client_id: &'a str,
-    /// Its certificate, in DER.
+    /// The client certificate, in DER.
     pub certificate: &'a [u8],
-    /// The id of the registry, device or broker that it is, as far as that is known.
+    /// The ID of the client's registry, device or broker, if known.
     pub entity: &'a str,
     /// The folder of that entity.
     pub folder: &'a str,
-    /// Why it was refused.
     pub cause: Cause,
 }
 
@@ -52,34 +50,31 @@ impl<'a> Attempt<'a> {
     }
 }
 
-/// A client that was refused, once or again and again.
+/// A client that was rejected one or more times.
 #[derive(Debug, Clone)]
 pub struct RefusedClient {
-    /// Where it comes from.
     pub address: IpAddr,
-    /// Its user name, shortened.
+    /// The username, truncated.
     pub login: String,
-    /// Its last client identifier, shortened.
+    /// The client ID of the last attempt, truncated.
     pub client_id: String,
-    /// Its certificate, in DER.
+    /// The client certificate, in DER.
     pub certificate: Arc<[u8]>,
-    /// The id of the registry, device or broker that it is, as far as that is known.
+    /// The ID of the client's registry, device or broker, if known.
     pub entity: String,
     /// The folder of that entity.
     pub folder: String,
-    /// Why it was refused.
     pub cause: Cause,
-    /// The first attempt.
+    /// The time of the first attempt.
     pub first_at: Instant,
-    /// The last one.
+    /// The time of the last attempt.
     pub last_at: Instant,
-    /// How many there were.
     pub attempts: u64,
 }
 
 #[derive(Default)]
 struct RefusedClients {
-    /// With the sequence number of the last attempt.
+    /// The clients by [`Attempt::key`], each with the sequence number of its last attempt.
     clients: HashMap<u64, (u64, RefusedClient)>,
     /// Keys by sequence number, so that the oldest is found at once.
     turns: BTreeMap<u64, u64>,
@@ -139,7 +134,7 @@ pub fn remember(now: Instant, attempt: &Attempt<'_>) {
     refused.lock().note(key, now, attempt);
 }
 
-/// The clients that `select` selects, the last one first, `count` at most.
+/// Up to `count` clients that match `select`, most recent first.
 pub fn newest(count: usize, select: impl Fn(&RefusedClient) -> bool) -> Vec<RefusedClient> {
     REFUSED.1.lock().newest(count, select)
 }

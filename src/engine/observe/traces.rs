@@ -1,14 +1,14 @@
-//! Spans of what a node does for others: calls of its API, CONNECT, SUBSCRIBE, and the commits that they wait for. They
-//! go to an OpenTelemetry collector if the program was built with the feature `otlp` and given its address
-//! (`OTEL_EXPORTER_OTLP_ENDPOINT` and the other variables of that standard); otherwise they are not made, and cost
-//! nothing. They never appear in the log. No message is traced: there are too many.
+//! Trace spans for API calls, CONNECT, SUBSCRIBE, and the commits that they wait for.
+//!
+//! Spans go to an OpenTelemetry collector if the `otlp` feature is built in and a collector is configured
+//! (`OTEL_EXPORTER_OTLP_ENDPOINT` and the other standard variables). Otherwise they are disabled and cost nothing. They
+//! never appear in the log. MQTT messages are too numerous to trace.
 
 use tracing::{Span, field};
 
 use super::SPANS;
 
-/// A call of the API by an admitted caller. It continues the trace that its headers name; `header` looks one up by
-/// name.
+/// The span of an authorized API call. It continues the trace in the request's headers, which `header` looks up.
 pub fn call<'a>(path: &str, header: &impl Fn(&str) -> Option<&'a str>) -> Span {
     let name = path.trim_start_matches('/');
     let (service, method) = name.rsplit_once('/').unwrap_or((name, ""));
@@ -30,7 +30,7 @@ pub fn call<'a>(path: &str, header: &impl Fn(&str) -> Option<&'a str>) -> Span {
     span
 }
 
-/// How a call ended: the status code of gRPC.
+/// Records the gRPC status code of a call.
 pub fn answered(span: &Span, code: i64) {
     span.record("rpc.grpc.status_code", code);
     if code != 0 {
@@ -38,7 +38,7 @@ pub fn answered(span: &Span, code: i64) {
     }
 }
 
-/// From CONNECT to CONNACK.
+/// The span from CONNECT to CONNACK.
 pub fn connect() -> Span {
     tracing::info_span!(
         target: SPANS,
@@ -49,7 +49,7 @@ pub fn connect() -> Span {
     )
 }
 
-/// The return code of CONNACK.
+/// Records the return code of the CONNACK.
 pub fn connected(span: &Span, return_code: u8) {
     span.record("mqtt.return_code", return_code);
     if return_code != 0 {
@@ -57,12 +57,12 @@ pub fn connected(span: &Span, return_code: u8) {
     }
 }
 
-/// From SUBSCRIBE to SUBACK.
+/// The span from SUBSCRIBE to SUBACK.
 pub fn subscribe(filters: usize) -> Span {
     tracing::info_span!(target: SPANS, "SUBSCRIBE", otel.kind = "server", mqtt.filters = filters)
 }
 
-/// From the proposal of a command until it is applied on this node.
+/// The span from proposing a command until it is applied on this node.
 pub fn commit() -> Span {
     tracing::info_span!(target: SPANS, "commit")
 }

@@ -1,5 +1,5 @@
-//! How a node, a connection or an actor is named and reached: [`own_node`] is this node, a [`slot`] is where the outbox
-//! of a connection is, and [`post`] is the one way into a mailbox.
+//! Addresses of nodes, connections and actors. [`own_node`] holds this node's ID, a [`slot`] locates a connection's
+//! outbox, and [`post`] is the only way to send to an actor's mailbox.
 
 pub mod own_node;
 pub mod post;

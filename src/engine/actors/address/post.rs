@@ -1,4 +1,4 @@
-//! The one way to put a message into an actor's mailbox.
+//! The only way to send a message to an actor's mailbox.
 //!
 //! actix's own `do_send` ignores the capacity of a mailbox and loses the message silently when the actor is gone, so it
 //! is banned by lint. A mailbox carries control only; MQTT messages go through shards.
@@ -9,7 +9,7 @@ use actix::prelude::{Actor, Addr, Handler, Message, Recipient, SendError};
 /// Why a message was not accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PostError {
-    /// The mailbox is full; worth another try later.
+    /// The mailbox is full; the caller may retry later.
     #[error("mailbox is full")]
     Overloaded,
     /// The actor has ended.
@@ -57,11 +57,11 @@ where
     M: Message + Send + 'static,
     M::Result: Send,
 {
-    // An actor that has ended needs no messages any more; its successor starts from nothing.
+    // Ignore the error: a stopped actor needs no messages, and its replacement starts with empty state.
     let _ = post(&address.clone(), message);
 }
 
-/// Posts the one message that `recipient` was made for. As with [`post_always`] it finds room in any mailbox.
+/// Posts a response to a fresh, single-use `recipient`. Like [`post_always`], this works even if the mailbox is full.
 pub fn answer<M>(recipient: &Recipient<M>, message: M)
 where
     M: Message + Send + 'static,

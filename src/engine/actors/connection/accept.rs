@@ -1,4 +1,4 @@
-//! How a connection begins.
+//! Starts the actor of an accepted connection.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -16,8 +16,8 @@ use crate::actors::shard::wheel::TICK_MS;
 use crate::domain::catalog::Catalog;
 use crate::verify::jwt::JWT_BYTES_MAX;
 
-/// Starts the actor of a connection on the current thread, which must be a shard. While the node stops the connection
-/// is closed instead: nothing would end it later.
+/// Starts a connection's actor on the current thread, which must be a shard. During shutdown the connection is dropped
+/// instead, because nothing would close it later.
 pub fn start(
     environment: &Arc<Environment>,
     transport: Box<dyn Transport>,

@@ -1,4 +1,4 @@
-//! How a connection ends: exactly once, whatever triggers it, and even if its actor panics.
+//! Closes a connection exactly once, whatever the cause, and even if its actor panics.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
@@ -34,16 +34,15 @@ const GOODBYE: Duration = Duration::from_secs(1);
 const GOODBYE_BYTES_MAX: u64 = 64 * 1024;
 
 impl ConnectionActor {
-    /// Ends the connection.
     pub(super) fn close(&mut self, reason: &CloseReason, context: &mut Context<Self>) {
         let found = self.finish_received(reason);
         self.end(found.as_ref().unwrap_or(reason));
         context.stop();
     }
 
-    /// Publishes the complete packets that arrived before the client left: some clients send CONNECT, SUBSCRIBE and
-    /// PUBLISH in one go and leave before the SUBACK, which the PUBLISH waited for. Returns the close reason if these
-    /// packets also ended the connection.
+    /// Publishes the packets that were still buffered when the client disconnected. Some clients pipeline CONNECT,
+    /// SUBSCRIBE and PUBLISH, and disconnect while the PUBLISH still waits for the SUBACK. Returns a new close reason
+    /// if one of these packets ends the connection.
     fn finish_received(&mut self, reason: &CloseReason) -> Option<CloseReason> {
         let Phase::Live(session) = &mut self.phase else { return None };
         if !matches!(reason, CloseReason::StreamEnded | CloseReason::ConnectionLost) {
@@ -53,7 +52,7 @@ impl ConnectionActor {
         if !shard.borrow_mut().check_lease() {
             return None;
         }
-        // The client cannot wait, and out of order is better than lost.
+        // Stop enforcing the order of retained and live messages: reordering is better than losing them.
         session.logged.forget();
         let tail = self.link.tail.take();
         let limits = FrameLimits { packet_bytes_max: self.packet_bytes_max };
@@ -65,7 +64,7 @@ impl ConnectionActor {
                     let mut shard = shard.borrow_mut();
                     match session.publish(&self.environment, &mut shard, self.slot, &packet, None) {
                         Flow::Close(reason) => return Some(reason),
-                        // The client is gone and cannot wait for room: the rest is lost, as if it had not arrived.
+                        // A disconnected client cannot wait out backpressure, so its remaining packets are lost.
                         Flow::Later | Flow::Unnumbered => break,
                         Flow::Continue | Flow::Pause => {}
                     }
@@ -86,7 +85,7 @@ impl ConnectionActor {
         match std::mem::replace(&mut self.phase, Phase::Closed) {
             Phase::Closed => return,
             Phase::Live(mut session) => {
-                // Even if publishing the will panics, the session must leave the log and the shard.
+                // Even if publishing the last will panics, the session must be removed from the catalog and the shard.
                 let will = AssertUnwindSafe(|| self.fire_will(&mut session, &mut shard, reason));
                 let sent = catch_unwind(will).unwrap_or_else(|_panic| {
                     shard.handle().counters.connection_panics.add(1);
@@ -152,12 +151,13 @@ impl ConnectionActor {
         self.environment.catalog.read(waits)
     }
 
-    /// Whether the log has to hear of the end: it may have ended the session itself.
+    /// Whether the disconnect needs a Raft entry. It does not if the catalog has already ended the session and holds no
+    /// last will for it.
     fn has_to_report(&self, session_lease: &SessionLease) -> bool {
         !self.link.is_ended.get() || self.has_will_in_log(session_lease)
     }
 
-    /// Ends the session in the log.
+    /// Proposes the end of the session to the Raft log, if necessary.
     fn leave(&self, session_lease: &SessionLease, parting: Parting) {
         if self.has_to_report(session_lease) {
             self.environment.session_leases.leave(session_lease, parting);
@@ -172,7 +172,7 @@ impl ConnectionActor {
         Box::new(self.environment.session_leases.leave_later(session_lease, parting))
     }
 
-    /// Publishes a will that the catalog does not keep.
+    /// Publishes a last will that the connection holds instead of the catalog (before data format 3).
     fn fire_will(
         &self,
         session: &mut LiveSession,
@@ -191,7 +191,7 @@ impl ConnectionActor {
     }
 }
 
-/// The reason that a client gives with its DISCONNECT.
+/// Records the session expiry of a client's DISCONNECT, and returns the close reason.
 pub(super) fn by_client(packet: &DisconnectRef, session: &mut LiveSession) -> CloseReason {
     session.parting_expiry_s =
         packet.session_expiry_s.filter(|_| session.persistent.is_some() && session.is_to_be_kept);

@@ -1,10 +1,11 @@
-//! CONNECT: from the packet to CONNACK.
+//! Processes a CONNECT packet, up to its CONNACK.
 //!
-//! The decision has four stages: the authenticator (who is the client), the actor of its topic space (does it take over
-//! too often), the log (the session begins or is resumed, and an older one may end), and the answer, which follows the
-//! client's earlier will. Nothing is read from the client meanwhile; packets that it has sent ahead wait. While the
-//! node has no lease, the decision waits before each stage. If waiting is pointless or the time is up, the answer is
-//! code 3, so that the client tries another node.
+//! There are four stages. The authenticator identifies the client. The topic space's actor limits the takeover rate. A
+//! Raft entry opens or resumes the session, and may end an older one. Finally CONNACK is sent, after any earlier last
+//! will of the client is delivered. The socket is not read meanwhile, so pipelined packets wait.
+//!
+//! While the node has no lease, the CONNECT waits before each stage. If the node does not expect a lease or the CONNECT
+//! times out, the client gets return code 3 so that it tries another node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,10 +54,10 @@ use crate::mqtt::violation::ConnectError;
 use crate::observe::traces;
 use crate::store::isolation;
 
-/// What an accepted CONNECT asked for, kept while it is decided.
+/// The state of a CONNECT that is being processed.
 pub struct Connecting {
     client_id: SmolStr,
-    /// The user name, to explain a refusal.
+    /// The username, to explain a refusal.
     login: SmolStr,
     keep_alive_s: u16,
     clean_start: bool,
@@ -65,20 +66,20 @@ pub struct Connecting {
     /// The queue that a new persistent session gets.
     queue: QueueId,
     will: Option<Will>,
-    /// Whether the log was given the will and the wish for a persistent session; it takes them from format 3 on.
+    /// Whether the last will and the request for a persistent session go to the Raft log. Requires data format 3.
     is_all_logged: bool,
     is_bridge: bool,
     /// The size of the CONNECT packet.
     bytes: usize,
     identity: Option<ClientIdentity>,
     span: Span,
-    /// The session that was asked for; it must end if the connection ends before it is answered.
+    /// The requested session, which must be closed if the connection ends before CONNACK.
     pub(super) session_lease: Option<Arc<SessionLease>>,
     /// The actor that was asked for the session.
     space_actor: Option<Addr<SpaceActor>>,
 }
 
-/// What the log has given a connection.
+/// The session that the catalog has granted to a connection.
 struct Granted {
     client_id: SmolStr,
     persistent: Option<PersistentAttachment>,
@@ -86,7 +87,7 @@ struct Granted {
 }
 
 impl Granted {
-    /// `None` if the session has ended again.
+    /// `None` if the session has already ended.
     fn find(catalog: &Catalog, lease: &SessionLease) -> Option<Self> {
         let connection = catalog.session(lease.id).filter(|session| session.epoch == lease.epoch)?;
         let found =
@@ -101,33 +102,33 @@ impl Granted {
 
 /// The next stage of a CONNECT, run as soon as the node serves.
 enum ConnectStage {
-    /// Make sure that the log can hold what the client may ask for.
+    /// Check that the cluster's data format supports MQTT 5 subscription options.
     Format(LoginAttempt),
     /// Authenticate the client.
     Verify(LoginAttempt),
-    /// Ask for a session.
+    /// Request a session.
     Open(ClientIdentity),
-    /// The session is open, and begins.
+    /// The session is open: send CONNACK.
     Begin(Arc<Space>),
 }
 
 /// Size in bytes of an MQTT 5 CONNACK with the properties that every client gets.
 const CONNACK_BYTES: u32 = 18;
 
-/// Extra bytes for a client that wants its session to be kept: it may be granted less.
+/// Extra CONNACK bytes for a client that requests a session expiry, because it may be granted a shorter one.
 const SESSION_EXPIRY_BYTES: u32 = 5;
 
-/// Extra bytes for a client without an identifier: the longest that is assigned, and the property header.
+/// Extra CONNACK bytes for an assigned client ID: the longest ID and its property header.
 const ASSIGNED_CLIENT_ID_BYTES: u32 = 31;
 
-/// Bytes of a packet beside its payload, topic and properties, at most (U-M10: packet limit = payload limit + topic +
+/// Bytes of a packet besides its payload, topic and properties, at most (U-M10: packet limit = payload limit + topic +
 /// 16).
 const PACKET_OVERHEAD_BYTES: usize = 16;
 
 /// Longest topic in bytes: its subtopic has at most 1024 characters of up to 4 bytes (U-T3), plus its first levels.
 const TOPIC_BYTES_MAX: usize = 5 * 1024;
 
-/// Delay before a session is requested again after the log had no leader.
+/// Delay before a session is requested again after the Raft log had no leader.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 
 impl ConnectionActor {
@@ -221,7 +222,7 @@ impl ConnectionActor {
         self.proceed(shard, stage, context)
     }
 
-    /// Waits briefly until the log has options of subscriptions. Only a node that serves knows what its cluster writes.
+    /// Waits briefly until the data format supports subscription options. Only a serving node knows the current format.
     fn await_format(&mut self, attempt: LoginAttempt, context: &mut Context<Self>) -> Flow {
         let catalog = self.environment.catalog.clone();
         let until = async move { catalog.until_mqtt_5().await }.into_actor(self);
@@ -344,7 +345,7 @@ impl ConnectionActor {
         connecting.is_all_logged = environment.catalog.writes_sessions();
         let request = connecting.request(environment);
         if request.is_some() {
-            // QoS 0 finds the connection of a resumed session before its CONNACK is written.
+            // QoS 0 messages for a resumed session can arrive before the CONNACK is written, so hold them back.
             shard.hold(self.slot.into());
         }
         let will =
@@ -370,7 +371,7 @@ impl ConnectionActor {
         Flow::Pause
     }
 
-    /// The session is open, or refused.
+    /// Handles the space actor's response to the session request.
     pub(super) fn attached(&mut self, message: Attached, context: &mut Context<Self>) {
         let Attached { result } = message;
         let Phase::Connecting(connecting) = &mut self.phase else { return };
@@ -407,7 +408,7 @@ impl ConnectionActor {
         self.finish_stage(flow, context);
     }
 
-    /// The session begins.
+    /// Sends CONNACK and starts the live session.
     fn begin(&mut self, shard: &mut ShardState, epoch: u64, space: Arc<Space>) -> Flow {
         let mut connecting = match std::mem::replace(&mut self.phase, Phase::Closed) {
             Phase::Connecting(connecting) => connecting,
@@ -474,7 +475,7 @@ impl ConnectionActor {
 
     /// Sends CONNACK 0, which announces the server's capabilities (MQTT5-3.2.2.3).
     fn accept(&self, shard: &mut ShardState, connecting: &Connecting, session: SessionId, granted: &Granted) {
-        // Without an identifier the client is known by that of its session, unless the log has assigned one.
+        // An empty client ID is replaced by the session ID, or by the ID that the catalog gave a persistent session.
         let assigned = connecting.client_id.is_empty().then(|| match granted.persistent {
             Some(_) => granted.client_id.to_string(),
             None => session.to_string(),
@@ -490,14 +491,14 @@ impl ConnectionActor {
         };
         let version = self.link.version.get();
         let queue = granted.persistent.and_then(|it| QueueAddress::of(it.session));
-        // MQTT 3.1 has no flag for it.
+        // MQTT 3.1 has no Session Present flag.
         let is_present = version != Version::V3_1 && queue.is_some_and(|it| it.queue != connecting.queue);
         shard.send_control(self.slot, |out| {
             encode_connack(out, version, is_present, Reason::Success, &properties);
         });
     }
 
-    /// An undeliverable will would only be noticed when the client is lost, so it is reported to its owner now.
+    /// Logs a forbidden last will topic at CONNECT. Otherwise the user would notice only when the last will is due.
     fn check_will(&self, identity: &ClientIdentity, topic: &str) {
         let decide = |catalog: &Catalog| resolve::publish(&identity.principal, topic, catalog);
         if self.environment.catalog.read(decide).is_err() {
@@ -517,7 +518,8 @@ impl ConnectionActor {
         self.refuse(shard, refusal.code, Some(refusal.public_reason()))
     }
 
-    /// The cause is on the node's side. The client's log still gets a record, or it would seem never to have tried.
+    /// Rejects a CONNECT because the node is unavailable. Also writes to the client's connection log, which would
+    /// otherwise show no attempt.
     fn refuse_unavailable(&self, shard: &mut ShardState, why: &str) -> Flow {
         if let Phase::Connecting(connecting) = &self.phase {
             let claimed = self.environment.catalog.read(|catalog| {
@@ -544,7 +546,7 @@ impl ConnectionActor {
 }
 
 impl Connecting {
-    /// What the log is told, if the client may resume or get a persistent session.
+    /// The request to resume or create a persistent session, if the client may do either.
     fn request(&mut self, environment: &Environment) -> Option<SessionRequest> {
         let (clean_start, expiry_s) = (self.clean_start, self.session_expiry_s);
         (self.is_all_logged && (!clean_start || expiry_s > 0)).then(|| {
@@ -556,7 +558,7 @@ impl Connecting {
         })
     }
 
-    /// The decision takes too long, or the node ends before it.
+    /// Sends "server unavailable", because the CONNECT has timed out or the node has stopped serving.
     pub(super) fn send_away(&self, shard: &mut ShardState, slot: OutboxSlot) {
         let reason = Reason::ServerUnavailable;
         traces::connected(&self.span, reason.return_code() as u8);

@@ -1,4 +1,4 @@
-//! What the fields of a CONNECT packet mean to the server.
+//! Interprets the fields of a CONNECT packet.
 
 use bytes::Bytes;
 
@@ -7,10 +7,10 @@ use crate::mqtt::packet::connect::{ConnectRef, WillRef};
 use crate::mqtt::reason::Reason;
 use crate::mqtt::violation::Violation;
 
-/// The name of the client identifier in violations.
+/// The field name that a [`Violation`] uses for the client ID.
 const CLIENT_IDENTIFIER: &str = "client identifier";
 
-/// Before MQTT 5, a session that is not clean is to be kept for as long as the server allows.
+/// The requested session expiry. Before MQTT 5, Clean Session 0 requests the longest expiry that the server allows.
 pub(super) fn asked_expiry_s(packet: &ConnectRef<'_>) -> u32 {
     let is_for_ever = !packet.version.has_properties() && !packet.clean_session;
     if is_for_ever { u32::MAX } else { packet.properties.session_expiry_s }
@@ -23,12 +23,12 @@ pub(super) fn will_of(will: &WillRef<'_>) -> Will {
     Will { topic, payload, properties, qos: will.qos, retain: will.retain, delay_s: will.delay_s }
 }
 
-/// The device SDKs of AWS append `?SDK=…&Version=…` to the user name by default. No id has a question mark.
+/// Strips the `?SDK=…&Version=…` that AWS device SDKs append to the username by default. IDs contain no question mark.
 pub(super) fn without_query(username: &str) -> &str {
     username.split_once('?').filter(|(_, query)| query.contains('=')).map_or(username, |(login, _)| login)
 }
 
-/// The answer to a CONNECT that breaks a rule. A malformed login gets none, so that guessing reveals nothing.
+/// The CONNACK reason for an invalid CONNECT. Malformed credentials get no CONNACK, so that guessing reveals nothing.
 pub(super) fn reason(violation: Violation) -> Option<Reason> {
     Some(match violation {
         Violation::Truncated { field: "user name" | "password" }

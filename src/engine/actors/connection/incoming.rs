@@ -1,11 +1,11 @@
-//! Messages that a client publishes with QoS 2: each is accepted once, however often it is sent (MQTT-4.3.3-2).
+//! Deduplicates the QoS 2 messages that a client publishes (MQTT-4.3.3-2).
 //!
-//! A message is delivered when it comes; from then on its identifier is remembered, until PUBREL says that the client
-//! will not send it again. For a persistent session that goes on across connections ([`crate::domain::queue::once`]).
+//! A message is delivered on arrival, and its packet ID is remembered until PUBREL. For a persistent session,
+//! deduplication also works across connections ([`crate::domain::queue::once`]).
 
 use std::collections::BTreeMap;
 
-/// The identifiers of the messages that the client may still repeat.
+/// The packet IDs of the QoS 2 messages that the client may still retransmit.
 #[derive(Debug, Default)]
 pub struct UnreleasedIdentifiers {
     /// One bit per identifier, in words of 64 keyed by the upper ten bits. Clients count upwards, so there are usually
@@ -15,7 +15,7 @@ pub struct UnreleasedIdentifiers {
     len: usize,
 }
 
-/// Where the bit of an identifier is.
+/// The word key and bit mask of a packet ID.
 fn position(packet_identifier: u16) -> (u16, u64) {
     (packet_identifier / 64, 1 << (packet_identifier % 64))
 }
@@ -27,7 +27,6 @@ impl UnreleasedIdentifiers {
         self.identifiers.get(&key).is_some_and(|bits| bits & bit != 0)
     }
 
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.len
     }
@@ -40,7 +39,7 @@ impl UnreleasedIdentifiers {
         *bits |= bit;
     }
 
-    /// The identifier is free again.
+    /// Frees a packet ID for a new message.
     pub fn release(&mut self, packet_identifier: u16) {
         let (key, bit) = position(packet_identifier);
         let Some(bits) = self.identifiers.get_mut(&key).filter(|bits| **bits & bit != 0) else { return };

@@ -1,4 +1,4 @@
-//! Publishes that concern commands: those that become one, and replies.
+//! Handles publishes that become device commands, and replies to such commands.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::mqtt::qos::QoS;
 use crate::mqtt::reason::Reason;
 
 impl LiveSession {
-    /// `None` if the message takes the ordinary way now.
+    /// Stores a publish as a command, or records it as a reply. `None` if the caller must publish the message normally.
     #[cold]
     pub(super) fn publish_to_mailbox(
         &mut self,
@@ -42,9 +42,8 @@ impl LiveSession {
             }
             MailboxUse::Reply(id, has_failed) => (id, has_failed),
         };
-        // The reply is handled again when the log has it, and is then an ordinary event. So its PUBACK means that the
-        // status is on disk.
-        // This node may not know of the command yet, if the device got it through another.
+        // Once the reply is committed, the packet is handled again as an ordinary event, so its PUBACK means that the
+        // command's status is on disk. This node may not know the command yet if another node delivered it.
         let is_reported = std::mem::take(&mut self.has_reported_reply);
         let is_news = environment.catalog.read(|catalog| match catalog.require_command(device, id) {
             Ok(command) if command.attempts > 0 || command.is_done() => command.awaits_reply(),

@@ -1,16 +1,18 @@
-//! One MQTT connection: an actor that lives from the accepted stream to its end, on one arbiter thread.
+//! The actor of one MQTT connection. It runs on one arbiter thread from accept to close.
 //!
-//! Its read stream drives it: every complete packet of a chunk is handled before the next is read, in order and
-//! without waiting. What has to wait (authentication, the actor of its topic space, the disk) pauses the stream or
-//! leaves an acknowledgement pending, and comes back as a message.
+//! The read stream drives the actor, which handles all complete packets of one read in order and without blocking.
+//! Asynchronous work (authentication, requests to the space actor, disk writes) either pauses the stream or leaves an
+//! acknowledgement pending, and its result arrives as a message.
 //!
-//! Reading order, as a connection lives: [`accept`] begins it, [`stream`] reads, [`connect`] opens its [`session`]
-//! as the [`connect_fields`] ask.
-//! [`publish`] handles messages, with [`topic_aliases`], [`incoming`] (QoS 2) and [`order`] (retained before others);
-//! [`refuse`] answers those that are not taken, [`mailbox`] takes commands and replies, and [`queued`] serves
-//! persistent sessions.
-//! [`subscribe`] handles filters, [`retained`] sends what they find
-//! stored, and [`close`] ends it all, at the latest at a token's [`expiry`].
+//! Reading order:
+//!
+//! - [`accept`] starts the actor, and [`stream`] reads the socket.
+//! - [`connect`] interprets the [`connect_fields`] and opens the [`session`].
+//! - [`publish`] handles messages, with [`topic_aliases`], [`incoming`] (QoS 2) and [`order`] (of retained and live
+//!   messages). [`refuse`] rejects messages, and [`mailbox`] handles device commands and replies.
+//! - [`queued`] publishes to queues and delivers from them.
+//! - [`subscribe`] changes subscriptions, and [`retained`] sends the matching retained messages.
+//! - [`close`] ends the connection, and [`expiry`] does so when a JWT expires.
 //!
 //! Invariants: the actor writes to sockets through its shard only; its topic space is fixed when CONNECT is accepted.
 
@@ -61,7 +63,7 @@ use crate::mqtt::packet_type::PacketType;
 use crate::mqtt::version::Version;
 use crate::mqtt::violation::Violation;
 
-/// Where a connection is in its life.
+/// The lifecycle phase of a connection.
 enum Phase {
     /// Waiting for CONNECT.
     Opened,
@@ -78,11 +80,11 @@ enum Phase {
 enum Flow {
     /// Handle the next packet.
     Continue,
-    /// Stop reading until something comes back.
+    /// Stop reading until an asynchronous result resumes the connection.
     Pause,
     /// As [`Self::Pause`]; the packet was not handled, and is handled after the pause.
     Later,
-    /// As [`Self::Later`], for a message with QoS 2 whose serial has to be recorded first.
+    /// As [`Self::Later`], for a QoS 2 message whose serial (deduplication key) must be committed first.
     Unnumbered,
     /// End the connection.
     Close(CloseReason),
@@ -97,7 +99,7 @@ pub struct ConnectionActor {
     certificate: Option<PeerCertificate>,
     token: Option<TokenLogin>,
     packet_bytes_max: usize,
-    /// What is still to come of a packet that is too large to be read.
+    /// The remaining bytes of an oversized packet that is being discarded.
     skipped_bytes: usize,
     phase: Phase,
 }
@@ -153,7 +155,7 @@ impl ConnectionActor {
         }
     }
 
-    /// Handles what was kept of earlier chunks.
+    /// Handles the bytes that are buffered from earlier reads.
     fn handle_tail(&mut self, context: &mut Context<Self>) {
         let tail = self.link.tail.take();
         let shard = shard::current();
@@ -178,13 +180,13 @@ impl ConnectionActor {
         }
     }
 
-    /// Handles all complete packets; returns how many bytes they took. A reason to close is left in the link, because
-    /// closing needs the shard that is borrowed here. While the node must not serve, nothing of a live client is
-    /// handled: the bytes were read before this check, and everything they act on comes after it.
+    /// Handles all complete packets, and returns the number of bytes consumed. A close reason is stored in the link,
+    /// because closing needs the shard that is borrowed here. An established client's packets are handled only if the
+    /// node has a lease, which is checked after they were read and before they have any effect.
     fn handle_packets(&mut self, shard: &mut ShardState, bytes: &[u8], context: &mut Context<Self>) -> usize {
         let before = shard.handle().counters.messages_received.get();
         let consumed = self.handle_each(shard, bytes, context);
-        // Once for each chunk: the counter of a space is shared between threads.
+        // Update the space's counter only once per read, because threads share it.
         if let (Phase::Live(session), messages @ 1..) =
             (&self.phase, shard.handle().counters.messages_received.get() - before)
         {
@@ -284,7 +286,7 @@ impl ConnectionActor {
         let first_bytes =
             |count: usize| [&[bytes[0] & !DUP_FLAG], &bytes[1..count.min(bytes.len())]].concat();
         let limits = FrameLimits { packet_bytes_max: self.packet_bytes_max };
-        // A header that is incomplete or wrong is dealt with as any other.
+        // `handle_each` deals with an incomplete or invalid header as usual.
         let length = packet_bytes_needed(&first_bytes(FIXED_HEADER_BYTES_MAX), limits).ok().flatten();
         self.handle_each(shard, &first_bytes(length.unwrap_or(FIXED_HEADER_BYTES_MAX)), context)
     }
@@ -296,7 +298,7 @@ impl ConnectionActor {
             .assign(self.slot.into(), queued::identifiers_ahead(bytes, self.link.version.get(), limits));
     }
 
-    /// `bytes` begin with a packet that cannot be read. Returns how many of them are dealt with.
+    /// Handles an invalid or oversized packet at the start of `bytes`. Returns the number of bytes consumed.
     #[cold]
     fn handle_unread(&mut self, shard: &mut ShardState, bytes: &[u8], violation: Violation) -> usize {
         if let (Violation::PacketTooLarge { announced, .. }, Phase::Live(session)) =
@@ -329,7 +331,7 @@ impl ConnectionActor {
         skipped
     }
 
-    /// `bytes` are those of `frame`.
+    /// Handles one packet. `bytes` is the raw form of `frame`.
     fn handle_packet(
         &mut self,
         shard: &mut ShardState,

@@ -1,12 +1,12 @@
-//! The order of retained and other messages of one connection.
+//! Keeps a connection's retained and non-retained messages in order.
 //!
-//! A retained message goes through the log, any other straight to its subscribers, which is faster. MQTT wants the
-//! messages of a client to one topic in their order (MQTT-4.6.0-6). So one that follows a retained message of the same
-//! topic is handled when that has reached every node and every queue. Few clients change the flag on one topic, and
-//! only they wait.
+//! A retained message goes through the Raft log, while other messages go directly to subscribers, which is usually
+//! faster. MQTT requires a client's messages to one topic to stay in order (MQTT-4.6.0-6). So a non-retained message
+//! waits until earlier retained messages of its topic have reached every node and queue. This delays only the few
+//! clients that mix both kinds on one topic.
 //!
-//! The log can be the faster way too, on a busy machine. So a retained message that follows others is handled when
-//! those have reached the other threads and nodes.
+//! On a busy machine the Raft log can also be the faster path. So a retained message waits until earlier non-retained
+//! messages have reached the other threads and nodes.
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -26,24 +26,24 @@ use crate::store::queues::destinations::partitions_of_topic;
 /// Maximum number of topics tracked individually; a client with more at once waits for all its retained messages.
 const TOPICS_MAX: usize = 1_000;
 
-/// The retained messages of a connection that are in flight through the log.
+/// The retained messages of a connection that are in flight through the Raft log.
 #[derive(Debug, Default)]
 pub struct Logged {
-    /// Their topics, and perhaps some earlier ones.
+    /// The topics of the in-flight messages. May also contain topics of completed ones.
     topics: HashSet<Arc<str>>,
     count: Arc<Count>,
     /// Whether a message has gone straight to its subscribers since the last retained one.
     has_passed: Cell<bool>,
     /// Set while a retained message waits for other nodes; becomes true when they have the earlier messages.
     are_taken: Option<Arc<AtomicBool>>,
-    /// Whether the client is gone, and cannot wait.
+    /// Whether the client has disconnected, so that its messages can no longer wait.
     is_forgotten: bool,
 }
 
 #[derive(Debug, Default)]
 struct Count {
     messages: AtomicUsize,
-    /// Whether the connection waits until there are none.
+    /// Whether the connection is paused until `messages` reaches 0.
     is_awaited: AtomicBool,
 }
 
@@ -57,7 +57,7 @@ pub struct RetainedInFlight {
 }
 
 impl RetainedInFlight {
-    /// The log has answered. The message is not in flight any more when other nodes and the queues have it, too.
+    /// Called when the proposal has completed. Keeps the message in flight until other nodes and the queues have it.
     pub fn applied(self, dispatcher: &Dispatcher, space: &SpaceId) {
         let queued = dispatcher.catalog.read(|catalog| {
             let stamp = catalog.newest_spooled().filter(|_| catalog.has_queues(space))?;
@@ -82,7 +82,7 @@ impl Drop for RetainedInFlight {
 }
 
 impl Logged {
-    /// A retained message is about to go to the log.
+    /// Tracks a retained message that is about to be proposed.
     pub fn add(
         &mut self,
         topic: &CanonicalTopic,
@@ -109,19 +109,19 @@ impl Logged {
         self.topics.is_empty()
     }
 
-    /// Whether a message of this topic may go straight to its subscribers. If not, [`Control::GoOn`] says when.
+    /// Whether a non-retained message may be delivered now. If not, [`Control::GoOn`] resumes the connection later.
     #[inline]
     pub fn lets_pass(&mut self, shard: &mut ShardState, topic: &str) -> bool {
         self.is_empty() || self.has_arrived(shard, topic)
     }
 
-    /// A message goes straight to its subscribers.
+    /// Records that a message was delivered without going through the Raft log.
     #[inline]
     pub fn note_passed(&self) {
         self.has_passed.set(true);
     }
 
-    /// Whether a retained message may go to the log. If not, the connection is resumed when it may.
+    /// Whether a retained message may go to the Raft log. If not, the connection is resumed when it may.
     pub fn lets_store(
         &mut self,
         shard: &mut ShardState,
@@ -145,8 +145,8 @@ impl Logged {
         self.are_taken.is_none() || self.is_forgotten
     }
 
-    /// Whether nothing is in flight any more. What has arrived may still lie in the inbox of this shard, and the next
-    /// message goes straight to the shard's subscribers: so the inbox is emptied first.
+    /// Whether all retained messages have completed. If so, drains the shard's inbox, where they may still be waiting,
+    /// so that the next direct delivery cannot overtake them.
     #[inline(never)]
     fn settle(&mut self, shard: &mut ShardState) -> bool {
         let is_over = self.is_forgotten || self.count.messages.load(Ordering::SeqCst) == 0;
@@ -165,7 +165,7 @@ impl Logged {
             return true;
         }
         self.count.is_awaited.store(true, Ordering::SeqCst);
-        // The last message may have arrived meanwhile. It sends no wake-up only if it has not seen the flag.
+        // The last message may have completed meanwhile. If it saw the flag, it sends a wake-up, so wait for that.
         self.settle(shard) && self.count.is_awaited.swap(false, Ordering::SeqCst)
     }
 
@@ -174,7 +174,7 @@ impl Logged {
         self.is_forgotten
     }
 
-    /// The client is gone: from now on nothing waits.
+    /// Stops enforcing the order, because the client has disconnected.
     pub fn forget(&mut self) {
         self.is_forgotten = true;
     }

@@ -1,4 +1,4 @@
-//! PUBLISH: from the packet to the outboxes of its subscribers, or to the disk.
+//! Handles PUBLISH: validates and routes a message, and then delivers or stores it.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -34,14 +34,14 @@ use crate::mqtt::version::Version;
 use crate::mqtt::violation::Violation;
 use crate::store::Urgency;
 
-/// Bytes of a connection that may wait for the log; beyond them its socket is not read. A quarter of the log's queue.
+/// Reading pauses when a connection has this many bytes waiting for the Raft log: a quarter of the proposal queue.
 const STORING_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The same while the node is low on memory.
+/// Replaces [`STORING_BYTES_MAX`] while the node is low on memory.
 const LOW_MEMORY_STORING_BYTES_MAX: usize = 256 * 1024;
 
 impl LiveSession {
-    /// Handles one PUBLISH of the client, or leaves it untouched if it has to be handled later. `received` are its
-    /// bytes, if they can be passed on as they are.
+    /// Handles one PUBLISH, or leaves it untouched if it must be handled later. `received` is the raw packet, if it can
+    /// be forwarded unchanged.
     pub(super) fn publish(
         &mut self,
         environment: &Environment,
@@ -56,7 +56,7 @@ impl LiveSession {
         self.publish_now(environment, shard, slot, packet, received, None)
     }
 
-    /// As [`Self::publish`], for what most clients never send: a topic alias, and QoS 2.
+    /// The slow path of [`Self::publish`], for topic aliases and QoS 2.
     fn publish_once(
         &mut self,
         environment: &Environment,
@@ -99,7 +99,7 @@ impl LiveSession {
             return Flow::Unnumbered;
         }
         let flow = self.publish_now(environment, shard, slot, &packet, None, tag.as_ref());
-        // A message that is withheld has had no PUBREC, and must get none when it is repeated.
+        // A message that full queues could not accept got no PUBREC, so its retransmission must not get one either.
         if !matches!(flow, Flow::Later) && !shard.is_withheld(slot) {
             self.incoming.add(packet_identifier.get());
         }
@@ -187,8 +187,8 @@ impl LiveSession {
         Flow::Continue
     }
 
-    /// A shortcut for [`Self::publish`]: handles the burst that `bytes` start with, if it goes to the last topic of the
-    /// client and nothing has to be decided for each message. Returns how many bytes it took.
+    /// The fast path of [`Self::publish`], for a run of QoS 0 packets to the client's previous topic that need no
+    /// per-message checks. Returns the number of bytes consumed, or `None` if the fast path does not apply.
     #[inline(never)]
     pub(super) fn publish_burst(
         &self,
@@ -231,7 +231,7 @@ impl LiveSession {
         Ok(route)
     }
 
-    /// A message that is stored goes to the log first; it is delivered when it is applied (U-T22).
+    /// Proposes a stored message to the Raft log. The message is delivered when its entry is applied (U-T22).
     fn store(
         &mut self,
         environment: &Environment,
@@ -250,7 +250,7 @@ impl LiveSession {
         };
         let (dispatcher, publisher) = (&environment.dispatcher, &self.identity.principal);
         let handle = Arc::clone(&environment.shards[usize::from(slot.shard)]);
-        // All messages of a permanent topic take this path, so only those of free topics can overtake.
+        // Only custom topics need order tracking, because all messages of a permanent topic go through the Raft log.
         let on_its_way =
             route.topic.is_free().then(|| self.logged.add(&route.topic, publisher.device(), &handle, slot));
         let on_its_way = on_its_way.map(|it| (it, Arc::clone(dispatcher), Arc::clone(&self.space)));
@@ -271,8 +271,8 @@ impl LiveSession {
         Flow::Continue
     }
 
-    /// Publishes the will, by the same resolution and permission as any publish; one that is not allowed is dropped
-    /// (U-M9). The session stays in the log until the returned will has reached its receivers.
+    /// Publishes the last will, with the same topic resolution and permissions as any publish. A forbidden will is
+    /// dropped (U-M9). The session stays in the catalog until the returned will has reached its receivers.
     pub(super) fn publish_will(
         &mut self,
         environment: &Environment,
@@ -324,7 +324,7 @@ impl LiveSession {
     }
 }
 
-/// How many messages of this size may wait for the log.
+/// How many messages of this size may wait for the Raft log.
 pub(super) fn storing_max(environment: &Environment, packet: &PublishRef<'_>) -> usize {
     let bytes_max =
         if environment.catalog.memory().is_low() { LOW_MEMORY_STORING_BYTES_MAX } else { STORING_BYTES_MAX };
@@ -347,7 +347,7 @@ fn is_too_large(Environment { settings, .. }: &Environment, packet: &PublishRef<
         || packet.properties.len() > settings.properties_bytes_max
 }
 
-/// What the acknowledgement of a message says.
+/// The reason code of an accepted message's PUBACK or PUBREC.
 #[inline]
 fn reason_for(qos: QoS, route: &Route) -> Reason {
     if qos == QoS::AtLeastOnce && route.is_empty() { Reason::NoMatchingSubscribers } else { Reason::Success }

@@ -1,4 +1,4 @@
-//! Queues, as a connection meets them: it publishes to some, and is sent that of its persistent session.
+//! Publishes a connection's messages to queues, and delivers the queue of its persistent session.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -35,11 +35,11 @@ use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
 use crate::store::queues::PartitionLoad;
 
-/// Most queued messages that are sent in one go before the thread's other connections get their turn.
+/// The maximum number of queued messages sent before yielding to the thread's other connections.
 const SENT_AT_ONCE_MAX: usize = 256;
 
-/// The packet identifiers of the messages with QoS 2 among the complete packets of `bytes`. A client that sends many
-/// at once has their serials recorded together.
+/// The packet IDs of the complete QoS 2 publishes in `bytes`. Looking ahead lets the serials (deduplication keys) of
+/// pipelined messages share one commit.
 pub(super) fn identifiers_ahead(
     mut bytes: &[u8],
     version: Version,
@@ -56,7 +56,8 @@ pub(super) fn identifiers_ahead(
 }
 
 impl LiveSession {
-    /// Publishes a message with QoS 1 or 2 that has queues on its route. It is answered when they all have it.
+    /// Publishes a QoS 1 or 2 message whose route includes queues. It is acknowledged once all queues have committed
+    /// it.
     #[inline(never)]
     pub(super) fn publish_queued(
         &mut self,
@@ -112,8 +113,8 @@ impl LiveSession {
         Flow::Continue
     }
 
-    /// Gives outputs a message with QoS 0. They get no promise, so its client is not held up by a partition that takes
-    /// nothing. Returns whether there are any.
+    /// Queues a QoS 0 message for outputs. Delivery is best effort, so a congested partition drops the message instead
+    /// of pausing the client. Returns whether the route has outputs.
     #[inline(never)]
     pub(super) fn queue_for_outputs(
         &mut self,
@@ -160,7 +161,7 @@ impl LiveSession {
         })
     }
 
-    /// Takes the PUBREL of a persistent session.
+    /// Handles the PUBREL of a persistent session.
     #[inline(never)]
     pub(super) fn release_queued(
         environment: &Environment,
@@ -177,8 +178,8 @@ impl LiveSession {
         Flow::Continue
     }
 
-    /// The disk of a replica is full, or the space has used up its allowance. Both are temporary, so the message is
-    /// never acknowledged as if it was taken.
+    /// Rejects a message because a replica's disk is full or the topic space has used up its disk allowance. Both are
+    /// temporary, so the message is never acknowledged as accepted.
     #[cold]
     fn refuse_full(
         &mut self,
@@ -194,8 +195,8 @@ impl LiveSession {
         } else {
             (MessageRefusal::NotStored(allowance.rejection().into()), allowance.rejection().to_string())
         };
-        // An earlier attempt may have reached some queues. A refusal would end its serial, and a client that misses the
-        // refusal would repeat the message as a new one.
+        // An earlier attempt may have reached some queues. A rejection would release its serial, so if the client
+        // missed the rejection, its next retransmission would be delivered as a new message.
         let may_be_known = packet.qos == QoS::ExactlyOnce && self.is_repeating(packet);
         if version(shard, slot).has_properties() && !may_be_known && !shard.is_withheld(slot) {
             return self.refuse(environment, shard, slot, packet, refusal);
@@ -206,7 +207,8 @@ impl LiveSession {
         if self.persistent.is_none() {
             return Flow::Close(CloseReason::NotStored(why));
         }
-        // On a new connection it would repeat the message first, and never come to take its own, which frees the disk.
+        // Keep the connection open. After each reconnect the client would retransmit this message first, and so never
+        // consume its own queue, which frees disk space.
         if !shard.is_withheld(slot) {
             environment.event_log.message_refused(
                 &self.identity.principal,
@@ -219,7 +221,7 @@ impl LiveSession {
         Flow::Continue
     }
 
-    /// Sends what has come of the session's queue, as far as the client takes it.
+    /// Sends the fetched messages of the session's queue while the client has room for them.
     pub(super) fn send_queued(
         &self,
         environment: &Environment,
@@ -239,7 +241,7 @@ impl LiveSession {
         RetainedTurn::Due
     }
 
-    /// The packet of a message with QoS 1 or 2, or the reason to drop the message. One with QoS 0 is sent here.
+    /// Encodes a queued QoS 1 or 2 message, or returns the reason to drop it. A QoS 0 message is sent directly.
     fn encode_queued(
         &self,
         environment: &Environment,

@@ -1,4 +1,4 @@
-//! A PUBLISH that is not taken: it is answered, or ends its connection.
+//! Rejects a PUBLISH, either in its acknowledgement or by closing the connection.
 
 use std::sync::Arc;
 
@@ -22,16 +22,16 @@ use crate::mqtt::version::Version;
 use crate::observe::incidents::IncidentKind;
 use crate::store::StoreError;
 
-/// The least that a PUBLISH of MQTT 5 has beside its payload: type, length, a topic of one byte, and no properties.
+/// The minimum overhead of an MQTT 5 PUBLISH: type, length, a one-byte topic, and empty properties.
 const PUBLISH_OVERHEAD_BYTES_MIN: usize = 6;
 
 /// The upper five bits of the first byte of a PUBLISH with DUP.
 const REPEATED_PUBLISH: u8 = 0b0_0111;
-/// The least Maximum Packet Size that is announced: it limits SUBSCRIBE too.
+/// The lower bound of the announced Maximum Packet Size, which also limits SUBSCRIBE.
 const ANNOUNCED_BYTES_MIN: usize = 1024;
 
-/// The Maximum Packet Size of the CONNACK: no packet of this size has too large a payload, unless the limit is tiny.
-/// Larger ones are read as long as payload, topic and properties are within their own limits.
+/// The Maximum Packet Size in CONNACK. Unless the payload limit is tiny, no packet of this size can exceed that limit.
+/// Larger packets are still accepted if their payload, topic and properties are each within their limits.
 pub(super) fn announced_packet_bytes(settings: &ConnectionSettings) -> usize {
     (settings.payload_bytes_max + PUBLISH_OVERHEAD_BYTES_MIN).max(ANNOUNCED_BYTES_MIN)
 }
@@ -42,14 +42,14 @@ pub(super) fn is_bridge_state(topic: &str) -> bool {
 }
 
 impl LiveSession {
-    /// Whether a persistent client sends a message again. It does so first on each new connection, so ending that for
-    /// the same reason would lock it out for good.
+    /// Whether this is a persistent session's retransmission. Clients send it first on each new connection, so closing
+    /// the connection for it would lock the client out permanently.
     pub(super) fn is_repeating(&self, packet: &PublishRef<'_>) -> bool {
         packet.dup && self.persistent.is_some()
     }
 
-    /// `bytes` begin with a packet that is too large to be read. If a persistent client repeats it, it is refused by
-    /// its topic and identifier alone. `None` while those have not come; else what to do, after the packet is skipped.
+    /// Handles an oversized packet at the start of `bytes`. A persistent session's retransmission is rejected using
+    /// only its topic and packet ID, and the caller skips the rest. Returns `None` until both fields have arrived.
     #[cold]
     pub(super) fn refuse_unread(
         &mut self,
@@ -85,7 +85,8 @@ impl LiveSession {
         Some(self.refuse(environment, shard, slot, &packet, MessageRefusal::OverLimit { key, max }))
     }
 
-    /// A payload or properties are above their limit. Only a packet above the announced size ends the connection.
+    /// Rejects a message whose payload or properties exceed their limit. An MQTT 5 connection is closed only if the
+    /// packet also exceeds the announced Maximum Packet Size.
     #[cold]
     pub(super) fn refuse_size(
         &mut self,
@@ -108,7 +109,7 @@ impl LiveSession {
         self.refuse(environment, shard, slot, packet, MessageRefusal::OverLimit { key, max })
     }
 
-    /// Counts and logs a refused message, and answers it if its connection stays.
+    /// Counts and logs a rejected message, and acknowledges it if the connection stays open.
     #[cold]
     pub(super) fn refuse(
         &mut self,
@@ -161,7 +162,8 @@ impl LiveSession {
         environment.quota_disconnects.attempt(self.identity.principal.id(), &self.client_id, packet)
     }
 
-    /// What tells the shard of the connection, from any thread, what has become of a message that was to be stored.
+    /// Returns a callback, usable on any thread, that turns the result of storing a message into a [`Control`] for the
+    /// connection's shard.
     pub(super) fn when_stored(
         &self,
         environment: &Environment,

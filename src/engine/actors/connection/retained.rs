@@ -1,7 +1,7 @@
-//! What follows a SUBACK: retained messages as fast as the client takes them, then the live ones that were held back.
+//! Sends retained messages after a SUBACK, at the client's pace, and then the live messages that were held back.
 //!
 //! If live messages are about to fill the queue meanwhile, they go first, and the retained messages of their topics are
-//! skipped. Closing the session instead would make a client with many topics start over for ever.
+//! skipped. Closing the session instead would make a client with many topics start over forever.
 
 use super::ConnectionActor;
 use super::Phase;
@@ -26,31 +26,31 @@ use crate::mqtt::qos::QoS;
 /// Maximum number of topics checked in one go before the thread's other connections get their turn.
 const LOOKS_MAX: usize = 256;
 
-/// A session between a SUBSCRIBE and the last of its stored messages. Its live messages are held back.
+/// The state of a session between a SUBSCRIBE and its last stored message. Live messages are held back meanwhile.
 #[derive(Debug)]
 pub struct CatchUp {
     reader: RetainedReader,
-    /// No held message comes from an earlier entry of the log than this one.
+    /// A lower bound for the Raft index of any held message.
     held_from_index: u64,
     /// Whether a stored message was sent with QoS 1 or 2, which live ones could still overtake.
     has_used_window: bool,
 }
 
 impl CatchUp {
-    /// Begins one, before its SUBSCRIBE goes to the log.
+    /// Must be called before the SUBSCRIBE is proposed.
     pub(super) fn new(environment: &Environment, shard: &mut ShardState) -> Self {
         let held_from_index = environment.catalog.read(Catalog::applied_index);
         flusher::take_in(shard);
         Self { reader: RetainedReader::default(), held_from_index, has_used_window: false }
     }
 
-    /// A subscription has ended.
+    /// Stops sending retained messages for a filter.
     pub(super) fn unsubscribe(&mut self, filter: &str) {
         self.reader.remove(filter);
     }
 
-    /// Skips the retained messages that are held themselves, because an earlier subscription has brought them live.
-    /// Older values may be held before them, and would follow.
+    /// Skips retained messages that an earlier subscription has already put among the held live messages. Older values
+    /// may be held too, and would otherwise arrive after the newer retained one.
     fn skip_held(&mut self, shard: &mut ShardState, target: LocalSlot, catalog: &Catalog, space: &SpaceId) {
         for (held, stored) in held_and_stored(shard, target, catalog, space) {
             if stored.index >= self.held_from_index && held.ends_with(&stored.payload) {
@@ -67,7 +67,7 @@ impl CatchUp {
     }
 }
 
-/// The held messages whose topic has a retained one, each with that.
+/// Pairs each held message with the retained message of its topic, if there is one.
 fn held_and_stored<'a>(
     shard: &'a mut ShardState,
     target: LocalSlot,
@@ -78,7 +78,7 @@ fn held_and_stored<'a>(
 }
 
 impl ConnectionActor {
-    /// Sends the next retained messages, after the last one the held messages, then commands and the queue.
+    /// Continues sending, in this order: retained messages, held live messages, device commands, the session's queue.
     pub(super) fn send_retained(&mut self) {
         let Phase::Live(session) = &mut self.phase else { return self.link.retained.set(RetainedTurn::Over) };
         let shard = shard::current();
@@ -97,7 +97,7 @@ impl ConnectionActor {
 }
 
 impl LiveSession {
-    /// Notes what was subscribed.
+    /// Starts reading the retained messages for newly granted filters.
     pub(super) fn begin_retained(
         &mut self,
         environment: &Environment,
@@ -112,7 +112,7 @@ impl LiveSession {
         let granted = asked.filter_map(|(asked, decision)| {
             let is_wanted = asked.retain_handling != RetainHandling::DoNotSend;
             let options = SubscriptionOptions { qos: (*decision).ok()?, ..asked.options };
-            // The queue of a persistent session brings them for a subscription with QoS 1 or 2.
+            // A persistent QoS 1 or 2 subscription gets its retained messages through the session's queue.
             let is_queued = is_persistent && options.qos != QoS::AtMostOnce;
             (is_wanted && !is_queued && !asked.filter.starts_with('$')).then_some((&asked.filter, options))
         });
@@ -139,7 +139,8 @@ impl LiveSession {
             return turn;
         }
         let has_used_window = self.catch_up.as_ref().is_some_and(|catch_up| catch_up.has_used_window);
-        // With a crowded queue the order within the client's library is the lesser concern.
+        // If the queue is nearly full, do not wait for PUBREC, even though the client's library may then reorder
+        // messages.
         let is_crowded = shard.is_crowded(target, QoS::AtMostOnce, 0);
         if has_used_window && (shard.has_waiting(target) || !is_crowded && shard.awaits_receipt(target)) {
             return RetainedTurn::Waits;
@@ -149,7 +150,7 @@ impl LiveSession {
         RetainedTurn::Over
     }
 
-    /// `None` when all are sent.
+    /// Sends the next retained messages. Returns `None` once all are sent.
     fn send_retained(
         &mut self,
         environment: &Environment,

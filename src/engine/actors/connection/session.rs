@@ -1,4 +1,4 @@
-//! The live session of a connection: its identity, its topic space and its will.
+//! The state of a connection after its CONNECT is accepted.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -28,55 +28,50 @@ use crate::store::now_ns;
 /// The persistent session of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PersistentAttachment {
-    /// The session, which names its queue.
+    /// The session's ID, which also encodes the address of its queue.
     pub session: SessionId,
-    /// When the connection began. Its queue obeys the newest.
+    /// The catalog position at which this connection attached. The queue serves only the newest connection.
     pub attached: Stamp,
 }
 
 /// A live session. It lives as long as its connection, and may be attached to a persistent one.
 pub struct LiveSession {
-    /// Who it is.
     pub identity: ClientIdentity,
-    /// Its beginning and end in the log.
+    /// Tracks whether the session is open in the catalog.
     pub session_lease: Arc<SessionLease>,
-    /// Its client identifier as sent, possibly empty.
+    /// The client ID, possibly empty.
     pub client_id: SmolStr,
-    /// Its topic space.
     pub space: Arc<Space>,
-    /// The actor of its space.
     pub space_actor: Addr<SpaceActor>,
-    /// Its persistent session, if it has one.
     pub persistent: Option<PersistentAttachment>,
-    /// Its will, if the catalog cannot keep that yet. Published if the session ends without DISCONNECT.
+    /// The last will, if the data format is too old for the catalog to hold it. Published if the session ends without
+    /// DISCONNECT.
     pub will: Option<Will>,
     /// Whether the client wanted its session to be kept after the connection.
     pub is_to_be_kept: bool,
     /// The expiry that the client has asked for in its DISCONNECT, in seconds.
     pub(super) parting_expiry_s: Option<u32>,
-    /// Whether the log has the reply to a command that is handled next.
+    /// Whether the next packet is a command reply that has already been written to the Raft log.
     pub(super) has_reported_reply: bool,
-    /// Whether it is a bridge of MQTT 3.1 or 3.1.1, which cannot ask for the options that it needs.
+    /// Whether the client is an MQTT 3.x bridge, which needs No Local and Retain As Published but cannot request them.
     pub is_bridge: bool,
     /// The route of the last publish: most clients publish to one topic.
     pub(super) last_route: Option<Rc<Route>>,
-    /// Its retained messages that are in flight through the log.
+    /// The client's retained messages that are in flight through the Raft log.
     pub(super) logged: Logged,
-    /// What is still to be sent to its new subscriptions ahead of live messages.
+    /// The stored messages that new subscriptions must get before live messages.
     pub(super) catch_up: Option<Box<CatchUp>>,
-    /// What it publishes with QoS 2.
+    /// The packet IDs of the client's QoS 2 publishes that await PUBREL.
     pub(super) incoming: UnreleasedIdentifiers,
-    /// The partition in which groups get its messages, once it has sent one to a queue.
+    /// The partition that queues this client's messages for shared subscriptions and outputs. Computed on first use.
     pub(super) home: Option<u16>,
-    /// Its topic aliases (MQTT 5).
     pub(super) topic_aliases: TopicAliases,
-    /// When it may publish at full speed again, see [`crate::domain::rate::Rate`].
+    /// When the client's rate limit bucket is full again, see [`crate::domain::rate::Rate`].
     full_at_ns: u64,
     reporter: Option<Rc<Reporter>>,
 }
 
 impl LiveSession {
-    /// A session that has just begun.
     pub fn new(
         identity: ClientIdentity,
         session_lease: Arc<SessionLease>,
@@ -109,13 +104,14 @@ impl LiveSession {
         }
     }
 
-    /// Whether a newer session has had its login and client identifier. That of a device ends the older one instead.
+    /// Whether a newer session was opened with the same username and client ID. Never true for a device, whose older
+    /// session is taken over instead.
     pub(super) fn is_superseded(&self) -> bool {
         is_shared(&self.identity.principal, &self.client_id)
             && !self.space.namesakes.is_newest(&self.client_id, self.session_lease.id)
     }
 
-    /// The rate that limits the client, or its broker (U-M11).
+    /// The publish rate limit of this device connection, or of the whole broker namespace (U-M11).
     #[inline]
     pub(super) fn rate(&self, settings: &ConnectionSettings) -> Option<Rate> {
         match self.identity.principal {
@@ -137,7 +133,7 @@ impl LiveSession {
         admitted.is_some()
     }
 
-    /// Notes that a device is alive.
+    /// Records a device's activity for monitoring.
     pub(super) fn note(&self, shard: &mut ShardState, activity: Activity) {
         if let Some(reporter) = &self.reporter {
             reporter.note(activity, shard.time());

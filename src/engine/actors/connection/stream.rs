@@ -20,30 +20,28 @@ use crate::actors::shard::link::{Link, RetainedTurn};
 /// Size of the read buffer of a thread, in bytes.
 const READ_BUFFER_BYTES: usize = 128 * 1024;
 
-/// An unfinished packet up to this size is moved to the front of the read buffer, so that what follows continues it in
-/// place; a longer one grows on its own, so that nothing is moved twice.
+/// An incomplete packet up to this size is copied to the front of the read buffer, so that the next read continues it
+/// in place. A longer one grows in its own buffer, to avoid copying it repeatedly.
 const MOVED_TAIL_BYTES_MAX: usize = 4 * 1024;
 
 thread_local! {
     static READ_BUFFER: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BUFFER_BYTES].into_boxed_slice());
 }
 
-/// What the stream of a connection yields.
+/// An event from a connection's read stream.
 #[derive(Debug)]
 pub enum ReadEvent {
     /// `length` bytes are in the thread's read buffer; [`with_read_bytes`] gives access to them. The last `received` of
     /// them are new, those before were kept from an earlier read.
     Bytes {
-        /// All bytes.
         length: usize,
-        /// The new ones.
         received: usize,
     },
-    /// What waited while the connection was paused can be handled now.
+    /// The connection has resumed, so its buffered packets can be handled.
     Resumed,
     /// There may be room for retained messages that are still to be sent.
     Retained,
-    /// The connection is to end.
+    /// The connection must close.
     Close(CloseReason),
 }
 
@@ -112,7 +110,7 @@ impl Stream for ReadStream {
             return Poll::Ready(Some(ReadEvent::Close(reason)));
         }
         if this.link.write_blocked.get() {
-            // Woken perhaps because the socket takes bytes again.
+            // The wake-up may mean that the socket is writable again.
             shard::current().borrow_mut().mark_dirty(this.slot.index);
         }
         if this.link.paused.get()

@@ -1,4 +1,5 @@
-//! SUBSCRIBE and UNSUBSCRIBE: sent to the actor of the topic space, answered when in effect on all nodes that serve.
+//! Handles SUBSCRIBE and UNSUBSCRIBE by sending them to the topic space's actor. SUBACK waits until the subscription is
+//! in effect on all serving nodes.
 //!
 //! Reading pauses meanwhile, so that a PUBLISH sent after the SUBSCRIBE sees the new subscription. Messages for the
 //! session are held back, so that the SUBACK goes first, then stored messages, then live ones
@@ -103,7 +104,7 @@ impl LiveSession {
         Flow::Pause
     }
 
-    /// The actor of the space has decided on a SUBSCRIBE.
+    /// Sends the SUBACK and the first stored messages, once the space actor has responded.
     fn subscribed(
         &mut self,
         shard: &mut ShardState,
@@ -176,8 +177,8 @@ fn send_suback(
     send_answer(shard, slot, |out, version| encode_suback(out, version, packet_identifier, reasons));
 }
 
-/// An answer for many filters can exceed the client's maximum packet size. The client then gets no answer, only the
-/// reason why its connection ends (MQTT5-3.1.2-24).
+/// Sends a SUBACK or UNSUBACK. With many filters it can exceed the client's Maximum Packet Size, and the connection is
+/// then closed instead (MQTT5-3.1.2-24).
 fn send_answer(shard: &mut ShardState, slot: OutboxSlot, encode: impl FnOnce(&mut Vec<u8>, Version)) {
     let Some(outbox) = shard.get(slot.into()) else { return };
     let (version, takes, link) = (outbox.version(), outbox.packet_bytes_max as usize, outbox.link.clone());
@@ -190,7 +191,7 @@ fn send_answer(shard: &mut ShardState, slot: OutboxSlot, encode: impl FnOnce(&mu
     }
 }
 
-/// The actor of the space has ended subscriptions.
+/// Sends the UNSUBACK, once the space actor has responded.
 pub(super) fn unsubscribed(shard: &mut ShardState, slot: OutboxSlot, message: &Unsubscribed) {
     let reasons = message.existed.iter().map(|existed| match existed {
         true => Reason::Success,
@@ -201,8 +202,8 @@ pub(super) fn unsubscribed(shard: &mut ShardState, slot: OutboxSlot, message: &U
 }
 
 impl ShardState {
-    /// Sends stored messages. Returns how many were left out because the session's queue has no room for them: closing
-    /// it would only make the client ask again, for ever.
+    /// Sends stored messages, and returns how many were skipped because the session's queue is full. Closing the
+    /// session instead would only make the client resubscribe forever.
     pub(super) fn send_stored(
         &mut self,
         slot: OutboxSlot,

@@ -64,7 +64,7 @@ struct World {
     _directory: tempfile::TempDir,
 }
 
-/// In it, connections publish their wills themselves.
+/// In this data format, connections publish their last wills themselves.
 const FIRST_FORMAT: store::Formats = store::Formats::new(1, 1);
 
 impl World {
@@ -346,7 +346,7 @@ async fn an_unacknowledged_message_is_sent_again_with_dup_and_an_acknowledged_on
     again[0] |= 0x08;
     assert_eq!(read(&mut subscriber, again.len()).await, again, "sent again with DUP (MQTT-3.3.1-1)");
     subscriber.write_all(&[0x40, 2, 0, 1]).await.expect("the server reads");
-    // The next message comes right behind, whatever was sent again before the PUBACK was seen.
+    // The next message follows any redeliveries that were sent before the PUBACK arrived.
     publisher.write_all(&publish("a", b"y", QoS::AtLeastOnce)).await.expect("the server reads");
     loop {
         let next = read(&mut subscriber, message.len()).await;
@@ -363,7 +363,7 @@ async fn a_session_that_never_acknowledges_is_closed_when_its_queue_is_full() {
     let world = World::new().await;
     let mut subscriber = world.subscriber("a", QoS::AtLeastOnce).await;
     let mut publisher = world.client(None).await;
-    // Many more than fit, at once: the session was counted for each of them.
+    // Overflow the queue by many messages at once. The session must be counted as slow only once.
     publisher.write_all(&publish("a", b"x", QoS::AtLeastOnce).repeat(20)).await.expect("the server reads");
     assert_eq!(read(&mut publisher, 80).await, [0x40, 2, 0, 1].repeat(20), "PUBACKs");
     let mut received = Vec::new();
@@ -398,7 +398,7 @@ async fn packets_in_one_segment_and_packets_in_single_bytes_are_the_same() {
     assert_eq!(topics, b"1122");
 }
 
-/// The connections behind it in the list of the turn were never written again.
+/// A panic must not prevent writes to the connections that follow in the flusher's list.
 #[actix_rt::test]
 async fn a_panic_while_one_connection_is_written_costs_the_others_nothing() {
     let world = World::new().await;
@@ -429,7 +429,7 @@ async fn flood(mut client: DuplexStream, bytes: &[u8]) {
     panic!("the server takes everything and has nowhere to put the answers");
 }
 
-/// Answers had no limit: a client that pinged and never read filled the memory of the node.
+/// Without a limit on responses, a client that pings and never reads would exhaust the node's memory.
 #[actix_rt::test]
 async fn a31_a_client_that_asks_and_never_reads_the_answers_is_closed() {
     let world = World::new().await;
@@ -455,8 +455,8 @@ async fn a31_a_client_that_acknowledges_blindly_and_never_reads_is_closed() {
     assert_eq!(world.counter(|counters| counters.sessions_closed_slow.get()), 1);
 }
 
-/// Everything that followed a CONNECT in its segment was kept while the password was checked: 128 KiB for each client
-/// that had not authenticated yet.
+/// Data pipelined after CONNECT is buffered during the password check. A full read would cost 128 KiB for each
+/// unauthenticated client.
 #[actix_rt::test]
 async fn a1_little_is_read_from_a_client_that_is_not_logged_in() {
     let world = World::new().await;
@@ -477,7 +477,7 @@ async fn a1_little_is_read_from_a_client_that_is_not_logged_in() {
     assert!(received <= 4096, "{received} bytes were read before the answer");
 }
 
-/// The beginning of an unfinished packet was counted again with each of its parts.
+/// The start of an incomplete packet must not be counted again with each further read.
 #[actix_rt::test]
 async fn every_byte_received_is_counted_once() {
     let world = World::new().await;
@@ -491,7 +491,7 @@ async fn every_byte_received_is_counted_once() {
     assert_eq!(world.counter(|counters| counters.bytes_received.get()), sent);
 }
 
-/// A session that subscribed to more than its queue holds was closed, asked again, and was closed again, for ever.
+/// Closing a session that subscribes to more than its queue holds would make it reconnect and resubscribe forever.
 #[tokio::test]
 async fn stored_messages_that_do_not_fit_are_left_out_and_leave_room_for_live_ones() {
     let mut shard =

@@ -1,4 +1,4 @@
-//! Links for tests: they keep what is sent.
+//! Fake peer links for tests.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -11,19 +11,19 @@ use super::{Forwarding, PeerLinks};
 use crate::mqtt::qos::QoS;
 use crate::store::LinkLoad;
 
-/// What the nodes look like from this one.
+/// The simulated state of all links.
 #[derive(Default)]
 pub struct Network {
     /// Every chunk that was sent, in order, with node and sequence.
     pub sent: Vec<(u64, u64, Bytes)>,
-    /// By node.
+    /// The load of each link, by node ID.
     pub loads: HashMap<u64, LinkLoad>,
     /// Nodes without sessions.
     pub unregistered: HashSet<u64>,
     sequences: HashMap<u64, u64>,
 }
 
-/// Links that keep what is sent; clones share it.
+/// Links that record the chunks sent over them. Clones share their state.
 #[derive(Clone, Default)]
 pub struct FakeLinks(pub Arc<Mutex<Network>>);
 

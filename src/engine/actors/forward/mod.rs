@@ -1,12 +1,16 @@
-//! Messages for the sessions of other nodes: collected per node, sent in chunks, acknowledged on arrival.
+//! Forwards messages to subscribers on other nodes. Messages are batched per node into *chunks*, which the receiving
+//! node acknowledges.
 //!
-//! [`outgoing`] is a shard's side of sending, [`wire`] the bytes of a chunk. Here is what all threads of the node
-//! share: the links, the limit, and waiting outside of shards. What other nodes send is received by
-//! [`crate::actors::peer`].
+//! [`outgoing`] has each shard's send buffers, and [`wire`] defines the chunk format. This file has the state that all
+//! threads share: the links, the backlog limit, and acknowledgements for threads other than shards.
+//! [`crate::actors::peer`] is the receiving side.
 //!
-//! Invariants: a message crosses to a node once, however many of its sessions get it, and never leaves that node again
-//! unless a member of a group passes it on; messages of one publisher keep their order; a PUBACK waits for every node
-//! that was sent the message, or for the end of that node's epoch.
+//! Invariants:
+//!
+//! - A message is sent to a node once, however many subscribers are there. That node forwards it again only to reassign
+//!   it to another member of a shared subscription.
+//! - A publisher's messages stay in order.
+//! - A PUBACK waits until each destination node has acknowledged the message or that node's epoch has ended.
 
 #[cfg(test)]
 pub mod fixture;
@@ -33,7 +37,7 @@ use crate::store::{LinkLoad, Links};
 /// Default limit of bytes in flight to one node; above it, publishers to that node wait.
 pub const BACKLOG_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The links to other nodes, as far as they are needed here.
+/// The operations on peer links that forwarding needs.
 pub trait PeerLinks: Send + Sync {
     /// See [`Links::send`].
     fn send(&self, node_id: u64, chunk: Bytes) -> Option<u64>;
@@ -65,16 +69,16 @@ pub struct ForwardingCounters {
     pub chunks_malformed: AtomicU64,
 }
 
-/// A chunk in flight: the node and the sequence on the link to it.
+/// Identifies a sent chunk, so that its acknowledgement can be awaited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ticket {
-    /// The Raft identifier of the node.
+    /// The Raft ID of the node.
     pub node_id: u64,
     /// The sequence that the link has assigned.
     pub sequence: u64,
 }
 
-/// Shared by all shards and the rest of the node.
+/// The forwarding state that all threads share.
 pub struct Forwarding {
     links: OnceLock<Box<dyn PeerLinks>>,
     backlog_bytes_max: usize,
@@ -83,12 +87,11 @@ pub struct Forwarding {
     sent: RwLock<HashMap<u64, AtomicU64>>,
     /// By node: the sequence up to which it has acknowledged everything, or never will.
     settled: Mutex<HashMap<u64, watch::Sender<u64>>>,
-    /// What is counted outside of shards.
     pub counters: ForwardingCounters,
 }
 
 impl Forwarding {
-    /// Without links yet: until [`Self::connect`] no node is reached.
+    /// Nothing can be sent until [`Self::connect`] is called.
     pub fn new(backlog_bytes_max: usize) -> Self {
         Self {
             links: OnceLock::new(),
@@ -125,15 +128,15 @@ impl Forwarding {
         Some(sequence)
     }
 
-    /// The last sequence that the link to a node has assigned, while no thread is sending.
+    /// The last sequence number on the link to a node. Takes the write lock, so that no send is in progress.
     ///
-    /// While a link ends it assigns none. So from within [`crate::store::PeerService::link_ended`] this is the last
-    /// sequence of the epoch that has ended, and all later ones belong to the next.
+    /// A link assigns no numbers while it closes. So within [`crate::store::PeerService::link_ended`], this is the last
+    /// number of the ended epoch, and all later ones belong to the next epoch.
     pub fn last_sent(&self, node_id: u64) -> u64 {
         self.sent.write().get(&node_id).map_or(0, |last| last.load(Ordering::Relaxed))
     }
 
-    /// What is in flight to a node.
+    /// The backlog and connection state of the link to a node.
     fn load(&self, node_id: u64) -> LinkLoad {
         self.links.get().map(|links| links.load(node_id)).unwrap_or_default()
     }
@@ -149,13 +152,12 @@ impl Forwarding {
         self.load(node_id).backlog_bytes > self.backlog_bytes_max
     }
 
-    /// Sends a message to the other nodes of its route at once, from a thread that is not a shard. With QoS 0 a node
-    /// with too much in flight does not get it: the caller is not made to wait. A caller that can wait checks
-    /// [`Self::is_congested`] first.
+    /// Immediately sends a message to the other nodes of its route, from a thread that is not a shard. Never waits: a
+    /// QoS 0 message is dropped for a congested node. Callers that can wait check [`Self::is_congested`] first.
     pub fn send_message(&self, route: &Route, message: &OutgoingMessage<'_>) -> Vec<Ticket> {
         let mut tickets = Vec::new();
         for remote in route.remotes() {
-            // A QoS 1 caller that waits has checked before; what slips in between is bounded by the calls in progress.
+            // QoS 1 callers have checked for congestion, so the number of concurrent calls bounds any overshoot.
             if message.qos == QoS::AtMostOnce && self.is_full(remote.node_id) {
                 self.counters.messages_dropped_link_full.fetch_add(1, Ordering::Relaxed);
                 continue;
@@ -170,7 +172,7 @@ impl Forwarding {
         tickets
     }
 
-    /// As [`Self::send_message`], to one member of a group.
+    /// As [`Self::send_message`], to one member of a shared subscription.
     pub fn send_dealt(&self, node_id: u64, dealt: &DealtMessage<'_>, member: OutboxSlot) -> Option<Ticket> {
         if dealt.message.qos == QoS::AtMostOnce && self.is_full(node_id) {
             self.counters.messages_dropped_link_full.fetch_add(1, Ordering::Relaxed);
@@ -182,7 +184,7 @@ impl Forwarding {
         self.send(node_id, chunk.finish()).map(|sequence| Ticket { node_id, sequence })
     }
 
-    /// Whether a node takes messages now.
+    /// Whether the link to a node is connected and not congested.
     pub fn is_reached(&self, node_id: u64) -> bool {
         self.load(node_id).is_connected && !self.is_full(node_id)
     }
@@ -216,7 +218,7 @@ impl Forwarding {
         }
     }
 
-    /// The node has acknowledged everything up to `sequence`, or never will.
+    /// Releases the waiters up to `sequence`, because the node has acknowledged those chunks or never will.
     pub fn settle(&self, node_id: u64, sequence: u64) {
         self.settled(node_id).send_if_modified(|known| {
             let grows = *known < sequence;

@@ -1,9 +1,10 @@
-//! A shard's side of sending to other nodes: one buffer per node, shipped once per turn, and the PUBACKs that wait.
+//! A shard's send buffers for other nodes, and the PUBACKs that wait for those nodes. Each buffer is sent as a *chunk*
+//! once per turn of the event loop.
 //!
-//! A message that is waited for is noted under the *serial* of the chunk that contains it: the shard's own number,
-//! known at once. When the chunk is shipped the link returns its sequence, and the pair is remembered; when the node
-//! has acknowledged the sequence, all that waits for the serial or an earlier one is settled. Both queues are in order,
-//! so nothing is searched, and nothing is allocated per message.
+//! A chunk gets its link sequence number only when it is sent. So a pending PUBACK is recorded under the chunk's
+//! *serial*, a number that the shard assigns in advance, and sending records the (serial, sequence) pair. When the node
+//! acknowledges a sequence, all PUBACKs up to the matching serial are settled. Both queues are ordered, so this needs
+//! no search and no allocation per message.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,15 +20,15 @@ use crate::mqtt::qos::QoS;
 use crate::observe::histogram::Histogram;
 use crate::store::LinkLoad;
 
-/// The upper bits of a serial are the shard: no two chunks of the process have the same.
+/// The upper bits of a serial hold the shard number, so serials of different shards never collide.
 const SHARD_SHIFT: u32 = 48;
 
-/// What became of a message.
+/// The result of forwarding one message.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Forwarded {
-    /// Nodes to which it is in flight.
+    /// The number of nodes that the message is sent to.
     pub nodes: u16,
-    /// Nodes that do not get it: QoS 0, unreachable, and the limit is reached.
+    /// The number of nodes for which a QoS 0 message was dropped, because their link is down and its backlog is full.
     pub dropped: u16,
 }
 
@@ -44,15 +45,15 @@ struct NodeOutgoing {
     chunk: ChunkWriter,
     /// The serial of the chunk being written.
     serial: u64,
-    /// Whether a message of the chunk being written is waited for.
+    /// Whether a PUBACK or last will waits for the chunk being written.
     is_awaited: bool,
-    /// Chunks that are waited for, with their sequences; `None` if the node had no sessions any more.
+    /// The serial and sequence of each sent chunk that has waiters. No sequence if the node no longer had sessions.
     shipped: VecDeque<(u64, Option<u64>)>,
     /// The sequence of the last chunk that was shipped.
     last_sequence: u64,
     /// Up to this sequence the node has acknowledged everything, or never will.
     settled: u64,
-    /// A chunk that is waited for and whose time is measured, by its serial, and when it was shipped.
+    /// The serial and send time of the chunk whose latency is being sampled.
     followed: Option<(u64, Instant)>,
     /// PUBACKs and wills that wait, each with the serial of its chunk.
     awaiting: VecDeque<(u64, PendingSlot)>,
@@ -63,7 +64,6 @@ struct NodeOutgoing {
 }
 
 impl Outgoing {
-    /// For shard number `shard`.
     pub fn new(shard: u16, shared: Arc<Forwarding>) -> Self {
         Self { shared, first_serial: (u64::from(shard) << SHARD_SHIFT) + 1, nodes: Vec::new() }
     }
@@ -86,7 +86,7 @@ impl Outgoing {
             let node = self.nodes.iter().find(|node| node.node_id == *node_id);
             node.is_some_and(|node| node.is_full(limit) && (node.load.is_connected || qos != QoS::AtMostOnce))
         };
-        // A group holds up its publishers only if no member can be sent anything.
+        // A shared subscription pauses its publishers only if all members are on congested nodes.
         let of_group = |target: &GroupTarget| {
             target.group.members.iter().try_fold(None, |_, member| member.node_id.filter(waits).map(Some))?
         };
@@ -105,12 +105,12 @@ impl Outgoing {
         (node.load.is_connected, !node.is_full(limit))
     }
 
-    /// Reads the load of all links again: a node that is passed over is sent nothing that would tell.
+    /// Refreshes the load of all links. Sending also does this, but nothing is sent to a node that is being skipped.
     pub fn refresh(&mut self) {
         self.nodes.iter_mut().for_each(|node| node.load = self.shared.load(node.node_id));
     }
 
-    /// As [`Self::append`], for one member of a group.
+    /// As [`Self::append`], for one member of a shared subscription.
     pub fn deal(
         &mut self,
         node_id: u64,
@@ -159,22 +159,22 @@ impl Outgoing {
         forwarded
     }
 
-    /// Sends what was collected.
+    /// Sends all buffered chunks.
     pub fn ship(&mut self) {
         for node in &mut self.nodes {
             node.ship(&self.shared);
         }
     }
 
-    /// For each node that has not acknowledged all that was shipped, what to wait for. A node that cannot be reached is
-    /// left out: messages with QoS 0 must not wait for it.
+    /// A ticket for each node that has unacknowledged chunks. Unreachable nodes are omitted, because QoS 0 messages
+    /// must not wait for them.
     pub fn in_flight(&self) -> Vec<Ticket> {
         let connected = self.nodes.iter().filter(|node| node.load.is_connected);
         let tickets = connected.map(|node| Ticket { node_id: node.node_id, sequence: node.last_sequence });
         tickets.filter(|ticket| !self.shared.is_settled(ticket)).collect()
     }
 
-    /// The node has acknowledged everything up to `sequence`, or never will because its epoch has ended.
+    /// Records that the node has acknowledged everything up to `sequence`, or never will because its epoch has ended.
     pub fn settle(&mut self, node_id: u64, sequence: u64) {
         if let Some(node) = self.nodes.iter_mut().find(|node| node.node_id == node_id) {
             node.settled = node.settled.max(sequence);

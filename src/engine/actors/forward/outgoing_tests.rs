@@ -1,4 +1,4 @@
-//! Sending from one shard: what goes into which chunk, and what waits for what.
+//! Tests how a shard batches messages into chunks, tracks acknowledgements and applies backpressure.
 
 use super::*;
 use crate::actors::forward::fixture::FakeLinks;
@@ -68,7 +68,7 @@ fn a_chunk_stands_for_itself_whatever_was_sent_before() {
         outgoing.append(&a, &sent(b"y", QoS::AtMostOnce), None);
         outgoing.ship();
     }
-    // The same route in another shard; a number that it had elsewhere means nothing here.
+    // Another shard must not reuse the topic number that is cached in the route.
     other_shard.append(&a, &sent(b"z", QoS::AtMostOnce), None);
     other_shard.ship();
     let turn = vec![message("b", QoS::AtMostOnce, b"x"), message("a", QoS::AtMostOnce, b"y")];

@@ -1,4 +1,4 @@
-//! Sending from outside of shards, and waiting for it.
+//! Tests forwarding from threads other than shards.
 
 use super::fixture::FakeLinks;
 use super::*;
@@ -29,7 +29,7 @@ async fn who_waits_outside_of_shards_waits_for_every_node() {
     assert!(futures::poll!(taken.as_mut()).is_pending());
     forwarding.settle(3, 5);
     assert!(futures::poll!(taken).is_ready());
-    // What is known already is not waited for, and never taken back.
+    // An older acknowledgement does not undo a newer one, so this returns immediately.
     forwarding.settle(2, 1);
     forwarding.wait_for(&tickets).await;
     assert_eq!(links.messages(3)[1], [("a".to_owned(), QoS::AtMostOnce, b"x".to_vec())]);

@@ -1,8 +1,8 @@
-//! The bytes of a chunk: messages for one node, collected by one sender.
+//! The wire format of a *chunk*: a batch of messages from one sender to one node.
 //!
-//! A chunk is self-contained. The topics that it uses are written into it once and are numbered by their order; the
-//! number means nothing outside of the chunk. So neither the end of an epoch of a node nor a chunk that was dropped can
-//! make a number mean two things, and both sides keep nothing from chunk to chunk but caches.
+//! A chunk is self-contained. Each topic is written once and numbered by its position, and the number is valid only
+//! within the chunk. So a dropped chunk or the end of a node's epoch cannot make a number ambiguous, and neither side
+//! keeps state between chunks except caches.
 //!
 //! Layout, all numbers big-endian: one byte [`VERSION`], then frames until the end, each with its tag in front:
 //!
@@ -12,12 +12,12 @@
 //! | 2 | a topic; its number is the count of topics before it | length (2 bytes), canonical topic |
 //! | 3, 4 | a message with QoS 0, 1 | number of its topic (2 bytes), length (4 bytes), payload |
 //! | 5 | a message with properties, or with QoS 2 | number of its topic (2 bytes), QoS (1 byte), length of the properties (4 bytes), length (4 bytes), properties, payload |
-//! | 6 | the tag of the message that follows | partition (2 bytes), queue, serial, lowest serial (8 bytes each) |
-//! | 7 | a message for one member of a group | group (8 bytes), shard (2), index (4), generation (4), hops, QoS, RETAIN (1 each), lengths of name (2), properties (4) and payload (4), then these three |
-//! | 8 | the topic before it is not for persistent sessions that connected after this entry | its index (8 bytes) |
+//! | 6 | the QoS 2 deduplication tag of the message that follows | partition (2 bytes), queue, serial, lowest serial (8 bytes each) |
+//! | 7 | a message for one member of a shared subscription | its ID (8 bytes), shard (2), index (4), generation (4), hops, QoS, RETAIN (1 each), lengths of name (2), properties (4) and payload (4), then these three |
+//! | 8 | the preceding topic skips persistent sessions that connected after this Raft index | the index (8 bytes) |
 //!
-//! Frame 5 is for sessions of MQTT 5 and with QoS 2, frames 6 and 8 for persistent sessions, frame 7 for groups. A
-//! node has none of these until its whole cluster can read the frame.
+//! Frame 5 is needed only for MQTT 5 and QoS 2, frames 6 and 8 for persistent sessions, and frame 7 for shared
+//! subscriptions. These features are disabled until all nodes can read their frames.
 //!
 //! Topics are length-prefixed, so no character in them acts as a delimiter.
 
@@ -32,7 +32,7 @@ use crate::domain::subscription::Grant;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 
-/// The first byte of a chunk. A node reads what the version before it wrote, and refuses what it does not know.
+/// The first byte of a chunk. A node must read the previous release's chunks, and rejects unknown versions.
 pub const VERSION: u8 = 1;
 
 /// Size in bytes at which a chunk is sent before the end of the turn. One message may make it longer.
@@ -75,7 +75,7 @@ impl ChunkWriter {
         self.bytes.len()
     }
 
-    /// Whether another topic has a number left.
+    /// Whether the chunk has fewer than [`TOPICS_MAX`] topics.
     pub fn has_room_for_topic(&self) -> bool {
         self.topics < TOPICS_MAX
     }
@@ -83,7 +83,7 @@ impl ChunkWriter {
     /// Writes a topic of `space` and returns its number. The caller has checked [`Self::has_room_for_topic`].
     ///
     /// # Panics
-    /// If the topic has 65,536 bytes or more, or the id of the space more than 255: both were bounded when they came
+    /// If the topic has 65,536 bytes or more, or the ID of the space more than 255: both were bounded when they came
     /// in.
     pub fn topic(&mut self, space: &SpaceId, topic: &str) -> u16 {
         self.start();
@@ -106,7 +106,7 @@ impl ChunkWriter {
         number
     }
 
-    /// As [`Self::topic`], with what the other node must know of the route.
+    /// Writes the route's topic like [`Self::topic`], followed by its `last_attached` index if it has one.
     #[inline]
     pub fn route(&mut self, route: &Route) -> u16 {
         let number = self.topic(route.space(), route.topic.as_str());
@@ -117,9 +117,9 @@ impl ChunkWriter {
         number
     }
 
-    /// Writes as much of a message to topic `number` of this chunk as sessions with these grants get.
+    /// Writes a message to topic `number`, with only the QoS and properties that subscribers with `granted` need.
     pub fn send(&mut self, number: u16, message: &OutgoingMessage<'_>, granted: Grant) {
-        // A message also expires while it waits for a receiver that gets no properties.
+        // Keep the properties of an expiring message, because expiry also applies to MQTT 3.x subscribers.
         let expires = || !message.properties.is_empty() && message.properties.expiry_s().is_some();
         let properties =
             if granted.has_properties() || expires() { message.properties } else { Properties::EMPTY };
@@ -129,7 +129,7 @@ impl ChunkWriter {
         self.message(number, message.qos.min(granted.qos()), properties, message.payload.bytes());
     }
 
-    /// Writes the tag of the next message.
+    /// Writes the QoS 2 deduplication tag of the next message.
     #[cold]
     pub fn tag(&mut self, tag: &PublishTag) {
         self.start();
@@ -139,10 +139,10 @@ impl ChunkWriter {
             .extend([tag.publisher.queue.0, tag.serial, tag.lowest].into_iter().flat_map(u64::to_be_bytes));
     }
 
-    /// Writes a message for one member of a group.
+    /// Writes a message for one member of a shared subscription.
     ///
     /// # Panics
-    /// If its name has 65,536 bytes or more.
+    /// If the topic name has 65,536 bytes or more.
     pub fn deal(&mut self, dealt: &DealtMessage<'_>, member: OutboxSlot) {
         self.start();
         let (message, payload) = (dealt.message, dealt.message.payload.bytes());
@@ -169,7 +169,7 @@ impl ChunkWriter {
     /// Writes a message to topic `number` of this chunk.
     ///
     /// # Panics
-    /// If the payload is larger than [`PAYLOAD_BYTES_MAX`]: it came in a packet.
+    /// If the payload is larger than [`PAYLOAD_BYTES_MAX`], which no MQTT packet can carry.
     pub fn message(&mut self, number: u16, qos: QoS, properties: Properties<'_>, payload: &[u8]) {
         self.start();
         let length = length_of(payload.len());
@@ -191,8 +191,8 @@ impl ChunkWriter {
         self.bytes.extend_from_slice(payload);
     }
 
-    /// Takes the chunk out, to begin the next one. Its capacity is at most twice its length: it may wait long, and is
-    /// counted by its length.
+    /// Returns the chunk and starts a new one. The chunk's capacity is at most twice its length, because it may be
+    /// queued for a long time and the backlog limit counts only its length.
     pub fn take(&mut self) -> Vec<u8> {
         self.space = None;
         self.topics = 0;
@@ -201,12 +201,12 @@ impl ChunkWriter {
             self.bytes.clear();
             return chunk;
         }
-        // The next chunk of a busy turn is as long as this one.
+        // Under load, the next chunk will probably be as long as this one.
         let next = Vec::with_capacity(self.bytes.len().min(CHUNK_BYTES));
         std::mem::replace(&mut self.bytes, next)
     }
 
-    /// The chunk, if it is the only one.
+    /// Returns the chunk without allocating a buffer for another.
     pub fn finish(self) -> Vec<u8> {
         self.bytes
     }
@@ -227,75 +227,64 @@ fn length_of(bytes: usize) -> [u8; 4] {
 pub enum ChunkFrame<'a> {
     /// The topics that follow are in this space.
     Space(SpaceId),
-    /// A topic; its number is the count of topics before it. Not checked here: it is any text.
+    /// An unvalidated topic. Its number is the count of topics before it.
     Topic(&'a str),
     /// A message to a topic that came before it.
     Message {
         /// The number of the topic.
         topic: u16,
-        /// Its QoS.
         qos: QoS,
-        /// Its properties.
         properties: Properties<'a>,
-        /// The message.
         payload: &'a [u8],
     },
-    /// The last topic is not for persistent sessions that have connected after the entry with this index.
+    /// Messages to the preceding topic skip persistent sessions that connected after this Raft index.
     LastAttached(u64),
-    /// The next frame is a message with this tag.
+    /// The QoS 2 deduplication tag of the message in the next frame.
     Tag(PublishTag),
-    /// A message for one member of a group; [`DealtFrame::read`] says the rest.
+    /// A message for one member of a shared subscription. Decode it with [`DealtFrame::read`].
     Dealt(DealtFrame<'a>),
 }
 
-/// The bytes of a message for one member of a group. Kept unread, so that the frequent frames stay small.
+/// An encoded message for one member of a shared subscription. Decoded on demand, so that [`ChunkFrame`] stays small.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DealtFrame<'a>(&'a [u8]);
 
 impl DealtFrame<'_> {
-    /// Gives `take` the message and its member.
+    /// Calls `take` with the decoded message and the member's slot.
     pub fn read(&self, take: impl FnOnce(&DealtMessage<'_>, OutboxSlot)) {
         let mut reader = ChunkReader { rest: self.0, has_space: false, topics: 0 };
         reader.dealt(take).expect("it was read when the frame was found");
     }
 }
 
-/// Why bytes are not a chunk.
+/// Why a chunk cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChunkError {
     /// Not a version that this node reads.
     #[error("unknown version {0}")]
     Version(u8),
-    /// It ends in the middle of a frame.
     #[error("it ends within a frame")]
     Truncated,
-    /// No such frame.
     #[error("unknown frame {0}")]
     UnknownFrame(u8),
-    /// No such kind of space.
     #[error("unknown kind of space {0}")]
     UnknownSpaceKind(u8),
-    /// The id of a space is invalid.
     #[error("id of a space: {0}")]
     SpaceId(#[from] IdError),
-    /// A text is not UTF-8.
     #[error("a text is not UTF-8")]
     Text,
     /// A topic came before any space.
     #[error("a topic comes before its space")]
     NoSpace,
-    /// More topics than numbers.
     #[error("more than {TOPICS_MAX} topics")]
     TooManyTopics,
     /// A message names a topic that did not come before it.
     #[error("message to topic {number} of {topics}")]
     UnknownTopic {
-        /// The number it names.
         number: u16,
-        /// Topics before the message.
+        /// The number of topics before the message.
         topics: usize,
     },
-    /// No such QoS.
     #[error("unknown QoS {0}")]
     UnknownQos(u8),
     /// A payload is longer than MQTT allows.
@@ -381,7 +370,7 @@ impl<'a> ChunkReader<'a> {
         let lengths = (u16::from_be_bytes(self.number()?), self.length()?, self.length()?);
         let (name, properties) =
             (self.text(lengths.0.into())?, Properties::from_checked(self.take(lengths.1)?));
-        // One member gets it, so even a large one is copied just once.
+        // There is only one receiver, so even a large payload is copied just once.
         let payload = OutgoingPayload::Copied(self.take(lengths.2)?);
         let message =
             OutgoingMessage { payload, retain: retain != 0, ..OutgoingMessage::new(&[], properties, qos) };
@@ -429,7 +418,7 @@ impl<'a> ChunkReader<'a> {
             }
         };
         let length = self.length()?;
-        // Checked by the node that accepted it from its publisher.
+        // The publisher's node has validated the properties.
         let properties = Properties::from_checked(self.take(properties_length)?);
         Ok(ChunkFrame::Message { topic, qos, properties, payload: self.take(length)? })
     }
@@ -443,7 +432,7 @@ impl<'a> ChunkReader<'a> {
 impl<'a> Iterator for ChunkReader<'a> {
     type Item = Result<ChunkFrame<'a>, ChunkError>;
 
-    // Inlined with all that reads a message, because calls cost 7 % of the instructions of one from another node.
+    // Inlined, along with the message decoder: the calls would cost 7% of the instructions per forwarded message.
     #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         if self.rest.is_empty() {

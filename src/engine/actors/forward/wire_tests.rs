@@ -1,11 +1,11 @@
-//! Chunks: what is written is read again, and nothing else is read.
+//! Tests that chunks round-trip, and that malformed chunks are rejected.
 
 use proptest::collection::vec;
 use proptest::prelude::{Just, Strategy, any, prop_oneof, proptest};
 
 use super::*;
 
-/// A message as a sender has it.
+/// A message before encoding.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Sent {
     space: SpaceId,

@@ -1,6 +1,6 @@
 //! An outgoing message, before it is encoded into packets.
 //!
-//! Its [`route`] says where it goes.
+//! A [`route`] lists the message's destinations.
 
 pub mod route;
 
@@ -37,7 +37,6 @@ impl<'a> OutgoingPayload<'a> {
         }
     }
 
-    /// The payload itself.
     pub fn bytes(&self) -> &[u8] {
         match self {
             Self::Copied(payload) => payload,
@@ -46,20 +45,19 @@ impl<'a> OutgoingPayload<'a> {
     }
 }
 
-/// A PUBLISH as the client sent it, if subscribers that use the same topic name get the same bytes: nothing has to be
-/// encoded for them.
+/// A raw PUBLISH packet that can be forwarded, without re-encoding, to subscribers that use the same topic name.
 #[derive(Debug, Clone, Copy)]
 pub struct ReceivedPacket<'a> {
-    /// All of it.
+    /// The whole packet.
     pub bytes: &'a [u8],
-    /// Whether it is of MQTT 5.
+    /// Whether the packet uses the MQTT 5 format.
     pub has_properties: bool,
-    /// Where its packet identifier is, if it has one.
+    /// The offset of the packet ID, if the packet has one.
     pub packet_identifier_at: usize,
 }
 
 impl<'a> ReceivedPacket<'a> {
-    /// `bytes` are those of `frame`, from which `packet` was decoded.
+    /// `None` if the packet must be re-encoded. `bytes` is the raw form of `frame`, and `packet` its decoded form.
     #[inline]
     pub fn new(
         bytes: &'a [u8],
@@ -67,7 +65,7 @@ impl<'a> ReceivedPacket<'a> {
         packet: &PublishRef<'_>,
         has_properties: bool,
     ) -> Option<Self> {
-        // The flags are those of the QoS alone, and only QoS 1 needs to know where an expiry interval is.
+        // DUP and RETAIN must be clear. QoS 1 packets with properties are re-encoded to locate their expiry interval.
         let is_plain = frame.header.flags == packet.qos.bits() << 1
             && packet.topic_alias.is_none()
             && match packet.qos {
@@ -89,19 +87,18 @@ impl<'a> ReceivedPacket<'a> {
 /// An outgoing message.
 #[derive(Debug, Clone)]
 pub struct OutgoingMessage<'a> {
-    /// Its payload.
     pub payload: OutgoingPayload<'a>,
-    /// Its properties, for MQTT 5 subscribers.
+    /// The properties, for MQTT 5 subscribers.
     pub properties: Properties<'a>,
-    /// The QoS with which it was published.
+    /// The QoS of the publish.
     pub qos: QoS,
-    /// Whether it was published with RETAIN, to a topic on which that counts.
+    /// Whether the publish had RETAIN set and its topic supports retained messages.
     pub retain: bool,
-    /// The connection that it came from, if that is on this node.
+    /// The publisher's connection, if it is on this node.
     pub publisher: Option<OutboxSlot>,
-    /// The packet that it came in.
+    /// The raw packet, if it can be forwarded unchanged.
     pub received: Option<ReceivedPacket<'a>>,
-    /// If a persistent session publishes it with QoS 2, and may repeat it.
+    /// The deduplication tag of a persistent session's QoS 2 publish.
     pub tag: Option<&'a PublishTag>,
 }
 
@@ -114,15 +111,14 @@ impl<'a> OutgoingMessage<'a> {
     }
 }
 
-/// A message for one member of a group that does not get it through a queue.
+/// A message that is assigned directly, without a queue, to one member of a shared subscription.
 #[derive(Debug, Clone, Copy)]
 pub struct DealtMessage<'a> {
-    /// The group.
+    /// The ID of the shared subscription.
     pub group: QueueId,
-    /// How many members have passed it on.
+    /// How many times the message has been reassigned to another member.
     pub hops: u8,
-    /// The name under which members get it.
+    /// The topic name that members receive.
     pub name: &'a str,
-    /// The message.
     pub message: &'a OutgoingMessage<'a>,
 }

@@ -1,4 +1,4 @@
-//! Where a message goes: the subscribers of one topic, on this node and others.
+//! Routes: the subscribers of one topic, on this node and on others.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -19,44 +19,44 @@ use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
 use crate::store::queues::{PartitionLoad, QueueAllowance, Queues};
 
-/// The path of all messages to one topic. [`crate::actors::routing::lookup`] finds it,
-/// [`crate::actors::routing::fan_out`] sends messages along it.
+/// The destinations of all messages to one topic. [`crate::actors::routing::lookup`] computes a route, and
+/// [`crate::actors::routing::fan_out`] delivers along it.
 #[derive(Debug)]
 pub struct Route {
     /// The topic as the publisher wrote it.
     pub(crate) published_as: Box<str>,
     pub(crate) space: SpaceId,
     pub(crate) epochs: SpaceEpochs,
-    /// What it stands for.
+    /// The canonical topic that `published_as` resolves to.
     pub topic: CanonicalTopic,
-    /// Whether RETAIN counts: the topic is free, and its space keeps retained messages.
+    /// Whether RETAIN has an effect: this is a custom topic, and its space keeps retained messages.
     pub(crate) retains: bool,
-    /// Whether the topic is permanent or has a `mailbox`. One flag for both, so that other messages pay for one.
+    /// Whether the topic is permanent or has a `mailbox`. Combined, so that ordinary messages need only one check.
     pub(crate) is_logged: bool,
-    /// What a publish means for commands.
+    /// Set if a publish to this topic creates a device command or replies to one.
     pub(crate) mailbox: Option<MailboxUse>,
     pub(crate) names: Vec<NameTargets>,
-    /// The other nodes with sessions that subscribe, each once. A node is sent the canonical topic and finds the names
-    /// itself.
+    /// The other nodes with subscribers, without duplicates. Each gets the canonical topic, and derives the topic names
+    /// for its subscribers.
     pub(crate) remotes: Box<[Remote]>,
-    /// The groups of which one member gets a message. The node that accepts it picks that member.
+    /// The matching shared subscriptions. The publisher's node picks one member of each.
     pub(crate) groups: Box<[GroupTarget]>,
-    /// If persistent sessions subscribe with QoS 1 or 2, or groups with queues, or if outputs take the topic. The rest
-    /// of the route is then that of messages with QoS 0.
+    /// Set if the topic has queues: for persistent QoS 1 or 2 subscriptions, persistent shared subscriptions or
+    /// outputs. The other fields then apply only to QoS 0 messages.
     pub(crate) queued: Option<Box<QueuedRoute>>,
-    /// The index of the last entry that gave one of its persistent sessions a connection; 0 without such sessions.
-    /// Other nodes give a message to no later connection: its client may have got it before it moved there.
+    /// The Raft index at which a subscribing persistent session last connected, or 0. Other nodes skip newer
+    /// connections, whose client may have received the message before it moved there.
     pub(crate) last_attached: u64,
 }
 
-/// The path of messages with QoS 1 and 2, some of whose subscribers have queues.
+/// The route of QoS 1 and 2 messages to a topic that has queues.
 #[derive(Debug)]
 pub struct QueuedRoute {
     /// The canonical topic.
     pub topic: Bytes,
     /// The queues, in the order of their partitions.
     pub copies: Vec<QueueCopy>,
-    /// How far the catalog was that had them.
+    /// The catalog position at which `copies` was computed.
     pub stamp: Stamp,
     /// How many partitions there are.
     pub partitions: u16,
@@ -69,13 +69,13 @@ pub struct QueuedRoute {
 }
 
 impl QueuedRoute {
-    /// Whether outputs are among its queues.
+    /// Whether any of the queues belongs to an output.
     #[inline]
     pub fn has_outputs(&self) -> bool {
         !of_outputs(&self.copies).is_empty()
     }
 
-    /// The highest load of the partitions that get a message of a publisher with this home, and one that has it.
+    /// The load and number of the busiest destination partition, for a publisher whose home partition is `home`.
     pub fn load(&self, queues: &Queues, home: u16) -> (PartitionLoad, u16) {
         let partitions = each_partition(partitions_of(&self.copies, home));
         partitions
@@ -85,35 +85,35 @@ impl QueuedRoute {
     }
 }
 
-/// A group on a route.
+/// A shared subscription on a route.
 #[derive(Debug)]
 pub struct GroupTarget {
-    /// The name under which its members get a message.
+    /// The topic name that members receive.
     pub name: Arc<str>,
-    /// Whether it is the one that the publisher uses.
+    /// Whether `name` equals the topic as published.
     pub is_as_published: bool,
-    /// The group.
     pub group: Arc<LiveGroup>,
 }
 
-/// What the packets of a message differ in, beside its name and QoS: subscribers with the same options get the same
-/// bytes.
+/// The subscriber options that affect how a message is encoded. Subscribers with the same topic name, QoS and options
+/// get the same bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct PacketOptions {
-    /// Whether they have properties: MQTT 5.
+    /// Whether the packet uses the MQTT 5 format.
     pub has_properties: bool,
     /// The identifiers of the subscriptions that matched the message, encoded.
     pub identifiers: Box<[u8]>,
-    /// Whether they have the RETAIN flag with which the message was published.
+    /// Whether the packet keeps the publisher's RETAIN flag.
     pub retain_as_published: bool,
-    /// Whether the connection that has published the message gets none.
+    /// Whether the publisher's own connection is skipped.
     pub no_local: bool,
-    /// The one subscriber, if these are its options for its own messages only: some of its subscriptions have No Local.
+    /// If set, these options apply only to this subscriber's own messages. Used when only some of its matching
+    /// subscriptions have No Local.
     pub only_from: Option<OutboxSlot>,
 }
 
 impl PacketOptions {
-    /// For a subscriber that speaks this version and has asked for no options except perhaps a subscription identifier.
+    /// The default options for an MQTT version, with the given subscription identifiers.
     pub fn new(version: Version, identifiers: impl IntoIterator<Item = u32>) -> Self {
         let mut encoded = Vec::new();
         if version.has_properties() {
@@ -129,24 +129,24 @@ impl PacketOptions {
     }
 }
 
-/// The subscribers on this node that get a message under one name and with the same options.
+/// The subscribers on this node that share a topic name and packet options.
 #[derive(Debug)]
 pub(crate) struct NameTargets {
     pub name: Arc<str>,
-    /// Whether it is the one that the publisher uses.
+    /// Whether `name` equals the topic as published.
     pub is_as_published: bool,
     pub options: PacketOptions,
     pub shards: Vec<ShardTargets>,
 }
 
 impl NameTargets {
-    /// Whether they get the messages of this publisher.
+    /// Whether these subscribers receive messages from `publisher`.
     #[inline]
     pub fn hear(&self, publisher: Option<&OutboxSlot>) -> bool {
         self.options.only_from.is_none() || self.options.only_from.as_ref() == publisher
     }
 
-    /// Whether they get the name and the properties of a packet as its publisher has written them.
+    /// Whether these subscribers get the publisher's topic name and properties unchanged.
     #[inline]
     pub fn takes_received(&self, has_properties: bool) -> bool {
         self.is_as_published
@@ -155,23 +155,23 @@ impl NameTargets {
     }
 }
 
-/// Those of them that one shard serves.
+/// The subscribers of a [`NameTargets`] that are on one shard.
 #[derive(Debug, Default)]
 pub(crate) struct ShardTargets {
     pub shard: u16,
-    /// By the QoS that they were granted, the lowest first.
+    /// The subscribers by granted QoS, in ascending order.
     pub by_qos: Vec<(QoS, Arc<[LocalSlot]>)>,
 }
 
 impl ShardTargets {
-    /// From the subscribers for each QoS.
+    /// `by_qos` is indexed by the granted QoS.
     pub fn new(shard: u16, by_qos: &[Vec<LocalSlot>; 3]) -> Self {
         let granted = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce].into_iter().zip(by_qos);
         let lists = granted.filter(|(_, targets)| !targets.is_empty());
         Self { shard, by_qos: lists.map(|(qos, targets)| (qos, Arc::from(targets.as_slice()))).collect() }
     }
 
-    /// The subscribers with the QoS at which each gets a message: the lower one of its own and the granted one.
+    /// The subscriber lists, each with its delivery QoS: the lower of `qos` and the granted QoS.
     #[inline]
     pub fn lists(&self, qos: QoS) -> impl Iterator<Item = (QoS, &Arc<[LocalSlot]>)> {
         self.by_qos.iter().map(move |(granted, list)| ((*granted).min(qos), list))
@@ -181,24 +181,23 @@ impl ShardTargets {
 /// Another node on a route.
 #[derive(Debug)]
 pub struct Remote {
-    /// Its Raft identifier.
+    /// The node's Raft ID.
     pub node_id: u64,
-    /// The union of what its sessions were granted.
+    /// The union of the grants of the node's subscribers.
     pub granted: Grant,
-    /// The number of the topic in the chunk in which it was last written.
+    /// Caches the topic's number in the latest chunk (batch of messages) for this node.
     pub(crate) numbered: Cell<NumberedTopic>,
 }
 
 /// The number of a topic within one chunk.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct NumberedTopic {
-    /// The chunk; 0 for none.
+    /// The serial number of the chunk, or 0 for none.
     pub serial: u64,
     pub number: u16,
 }
 
 impl Remote {
-    /// A node on a route that nothing was sent over.
     pub fn new(node_id: u64, granted: Grant) -> Self {
         Self { node_id, granted, numbered: Cell::default() }
     }
@@ -211,19 +210,19 @@ impl Route {
         &self.published_as
     }
 
-    /// Whether the route is (still) that of `topic` in `space`.
+    /// Whether this route is for `topic` and is still valid in `space`.
     #[inline]
     pub fn is_current(&self, topic: &str, space: &Space) -> bool {
         &*self.published_as == topic && self.epochs == space.epochs()
     }
 
-    /// Whether a message goes through the log, which stores it.
+    /// Whether a message goes through the Raft log, which stores it.
     #[inline]
     pub fn is_stored(&self, retain: bool) -> bool {
         self.topic.is_permanent() || retain && self.retains
     }
 
-    /// Whether a message is stored, or may concern a command.
+    /// Whether a message is stored, or may be a device command or a reply to one.
     #[inline]
     pub fn may_be_logged(&self, retain: bool) -> bool {
         self.is_logged || retain && self.retains
@@ -255,7 +254,7 @@ impl Route {
         self.remotes.len() | self.groups.len() == 0
     }
 
-    /// The subscribers, if all are on this node and get a plain packet of this version as its publisher has sent it.
+    /// The subscribers, if all are on this node and can receive a QoS 0 packet of this version unchanged.
     #[inline]
     pub(crate) fn verbatim_targets(&self, version: Version) -> Option<&[ShardTargets]> {
         let [group] = self.names.as_slice() else { return None };
@@ -270,7 +269,7 @@ impl Route {
         &self.space
     }
 
-    /// The other nodes that get what is published here.
+    /// The other nodes that have subscribers.
     #[inline]
     pub fn remotes(&self) -> &[Remote] {
         &self.remotes

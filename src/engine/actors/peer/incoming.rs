@@ -1,7 +1,6 @@
-//! Chunks of another node: from the bytes to what the shards of this node get.
+//! Decodes chunks (batches of messages) from another node, and routes the messages to this node's shards.
 //!
-//! Messages go to sessions of this node only, whatever the index says of others: their nodes are sent the message by
-//! the node that accepted it.
+//! Only local sessions get the messages. The publisher's node forwards them to all other nodes itself.
 
 use std::collections::HashMap;
 
@@ -18,23 +17,23 @@ use crate::mqtt::properties::Properties;
 use crate::mqtt::topic::validate_topic_name;
 use crate::store::CatalogHandle;
 
-/// Routes that are kept for a link; at the limit all are forgotten, and computed again as they are needed.
+/// The size of a link's route cache. A full cache is cleared.
 const CACHED_ROUTES_MAX: usize = 16_384;
 
-/// The state of a link between chunks: routes, which are looked up again when they are no longer current.
+/// Routes the chunks of one link, and caches the routes between chunks.
 #[derive(Default)]
 pub struct ChunkRouter {
     routes: Vec<Route>,
     /// By space and topic: the index in `routes`.
     positions: HashMap<SpaceId, HashMap<Box<str>, usize>>,
     scratch: Vec<u8>,
-    /// By shard, the bytes and deliveries of its last batch. The next begins that large, and seldom has to grow.
+    /// The bytes and deliveries in each shard's last batch, used as the initial capacity of the next batch.
     sizes: Vec<(usize, usize)>,
 }
 
-/// What was in a chunk.
+/// The routed contents of a chunk.
 pub struct Unpacked {
-    /// What each shard gets, by its number.
+    /// The deliveries, indexed by shard number.
     pub batches: Vec<ShardBatch>,
     /// Messages in the chunk.
     pub messages: u64,
@@ -98,7 +97,7 @@ impl ChunkRouter {
         Ok(unpacked)
     }
 
-    /// A message whose member has left goes to the shard all the same, which passes it on.
+    /// Routes a message for one member of a shared subscription. If the member has left, the shard reassigns it.
     #[inline(never)]
     fn deal(&mut self, frame: &DealtFrame<'_>, spaces: &Spaces, unpacked: &mut Unpacked) {
         unpacked.messages += 1;
@@ -111,7 +110,8 @@ impl ChunkRouter {
         });
     }
 
-    /// The index of the route at `position` as the sender knew it. They differ only if a session has just connected.
+    /// The index of a route like the one at `position`, but without persistent sessions that connected after
+    /// `last_attached`. The two differ only if a session has just connected.
     #[inline(never)]
     fn as_of(
         &mut self,

@@ -1,7 +1,6 @@
-//! What this node does for its peers: it receives their messages for its sessions, and records which of its own
-//! messages they have acknowledged.
+//! Serves other nodes: receives their forwarded messages and requests, and records their acknowledgements.
 //!
-//! [`incoming`] turns another node's chunks into what the shards of this node get.
+//! [`incoming`] routes each received chunk (batch of messages) to this node's shards.
 
 mod incoming;
 
@@ -21,22 +20,22 @@ use incoming::{ChunkRouter, Unpacked};
 
 const LOG_TARGET: &str = "rookery::actors::peer";
 
-/// The node as its peers see it. Made before the storage is opened, and so before there is a [`Dispatcher`]; chunks
-/// that come in between wait.
+/// This node's [`PeerService`]. It is created before the store and the [`Dispatcher`], so early chunks wait for
+/// [`Self::serve`].
 pub struct Peers {
     shards: Shards,
     forwarding: Arc<Forwarding>,
     /// Weak: the dispatcher holds the storage, and the storage holds this.
     dispatcher: watch::Sender<Option<Weak<Dispatcher>>>,
     sources: Arc<Mutex<HashMap<LinkSource, Arc<Mutex<LinkReceiver>>>>>,
-    /// The handler for questions of other nodes, once the node is ready.
+    /// The handler for requests from other nodes, once this node is ready.
     answering: OnceLock<Answering>,
 }
 
-/// Answers an encoded question.
+/// Handles an encoded request, and returns the encoded response.
 pub type Answering = Box<dyn Fn(Bytes) -> BoxFuture<Result<Bytes, String>> + Send + Sync>;
 
-/// The state kept for one source.
+/// The receive state for one epoch of another node.
 #[derive(Default)]
 struct LinkReceiver {
     incoming: ChunkRouter,
@@ -45,7 +44,6 @@ struct LinkReceiver {
 }
 
 impl Peers {
-    /// For a node with these shards.
     pub fn new(shards: Shards, forwarding: Arc<Forwarding>) -> Self {
         Self {
             shards,
@@ -56,14 +54,14 @@ impl Peers {
         }
     }
 
-    /// From now on messages of other nodes are delivered.
+    /// Starts delivering messages from other nodes.
     pub fn serve(&self, dispatcher: &Arc<Dispatcher>) {
         self.dispatcher.send_replace(Some(Arc::downgrade(dispatcher)));
     }
 
-    /// From now on questions of other nodes are answered; this module does not interpret them.
+    /// Sets the handler for requests from other nodes, which are opaque to this module.
     pub fn answer_by(&self, answering: Answering) {
-        // The first one stays.
+        // Only the first call has an effect.
         let _ = self.answering.set(answering);
     }
 
@@ -74,7 +72,7 @@ impl Peers {
         Arc::clone(sources.entry(from).or_default())
     }
 
-    /// The node has acknowledged everything up to `sequence`, or never will.
+    /// Releases the waiters up to `sequence`, because the node has acknowledged those chunks or never will.
     fn settle(&self, node_id: u64, sequence: u64) {
         for shard in self.shards.iter() {
             shard.settle(Ticket { node_id, sequence });
@@ -129,8 +127,8 @@ impl PeerService for Peers {
 }
 
 impl LinkReceiver {
-    /// `None` if the chunk cannot be read. It is dropped and acknowledged then: sent again it would be the same, and
-    /// the link would stall.
+    /// `None` if the chunk is malformed. It is then dropped but acknowledged, because a retransmission would fail again
+    /// and stall the link.
     fn unpack(&mut self, from: LinkSource, chunk: &[u8], dispatcher: &Dispatcher) -> Option<Unpacked> {
         let counters = &dispatcher.forwarding.counters;
         let (shards, spaces) = (dispatcher.shards.len(), &dispatcher.spaces);

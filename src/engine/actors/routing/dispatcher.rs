@@ -1,5 +1,5 @@
-//! Messages that a shard does not deliver by itself: those that do not come from a connection, and those that are
-//! stored, which go to the log first and then to their subscribers (U-T22).
+//! Dispatches messages that do not come from a connection, and stored messages, which go through the Raft log before
+//! they are delivered (U-T22).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,16 +27,15 @@ use crate::store::queues::Queues;
 use crate::store::queues::destinations::partitions_of_topic;
 use crate::store::{Barrier, CatalogHandle, StoreError, Urgency, isolation};
 
-/// A message that goes through the log, or does not come from a connection.
+/// A message that goes through the Raft log, or does not come from a connection.
 #[derive(Debug, Clone)]
 pub struct OwnedMessage {
-    /// The payload.
     pub payload: Bytes,
-    /// Its properties, in the encoding of MQTT 5.
+    /// The properties, in MQTT 5 encoding.
     pub properties: Bytes,
-    /// The QoS with which it was published.
+    /// The QoS of the publish.
     pub qos: QoS,
-    /// The session of this node that it came from.
+    /// The publisher's session on this node, if any.
     pub origin: Option<SessionId>,
     /// As in [`OutgoingMessage`].
     pub tag: Option<PublishTag>,
@@ -45,7 +44,7 @@ pub struct OwnedMessage {
 }
 
 impl OwnedMessage {
-    /// The message as it leaves; `retain` as in [`OutgoingMessage`].
+    /// Borrows the message for delivery. `retain` is as in [`OutgoingMessage`].
     pub fn outgoing(&self, retain: bool) -> OutgoingMessage<'_> {
         let properties = Properties::from_checked(&self.properties);
         let publisher = self.origin.map(OutboxSlot::from);
@@ -55,15 +54,11 @@ impl OwnedMessage {
 
 /// Sends messages from any thread.
 pub struct Dispatcher {
-    /// Names and stored messages.
     pub catalog: CatalogHandle,
-    /// The partitions, which tell whether they are running.
+    /// Provides the state and free disk space of the partitions.
     pub queues: Queues,
-    /// Subscriptions.
     pub spaces: Arc<Spaces>,
-    /// The path to subscribers on this node.
     pub shards: Shards,
-    /// The path to other nodes.
     pub forwarding: Arc<Forwarding>,
     /// Waits until an entry is in effect on all nodes.
     pub barrier: Barrier,
@@ -72,8 +67,8 @@ pub struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// Sends a message to the connections of its route; not to queues. The caller bounds its own rate. The tickets say
-    /// what can be waited for with [`Forwarding::wait_for`].
+    /// Sends a message to the connections on its route, but not to queues. The caller must limit its own rate. Pass the
+    /// tickets to [`Forwarding::wait_for`] to wait for other nodes.
     pub fn deliver(&self, route: &Route, message: &OutgoingMessage<'_>) -> Vec<Ticket> {
         let route = route.direct(message.qos);
         fan_out::deliver_on_this_node(&self.shards, route, message);
@@ -158,9 +153,8 @@ impl Dispatcher {
         }
     }
 
-    /// As [`Self::store`], for a message that no client waits for. If it cannot be stored it is still delivered to the
-    /// current subscribers: traffic goes on when the disk is full. `done` is then given the nodes that have not
-    /// acknowledged it yet.
+    /// As [`Self::store`], for a message that needs no acknowledgement. If storing fails, the current subscribers still
+    /// get the message, so that traffic continues on a full disk. `done` then gets the tickets of the forwarded copies.
     pub fn store_or_deliver(
         self: &Arc<Self>,
         space: &Arc<Space>,
@@ -171,7 +165,7 @@ impl Dispatcher {
     ) {
         let (context, kept) = ((Arc::clone(self), Arc::clone(space), topic.clone()), message.clone());
         self.store(space, publisher, topic, message, move |result| {
-            // A message that may have been delivered after all is sent twice with QoS 1 only.
+            // If the entry may have been applied, delivering again risks a duplicate, which only QoS 1 allows.
             let uncertain = result.as_ref().is_err_and(StoreError::may_have_applied);
             let mut tickets = Vec::new();
             if result.is_err() && !(uncertain && kept.qos != QoS::AtLeastOnce) {
@@ -182,7 +176,7 @@ impl Dispatcher {
         });
     }
 
-    /// Calls `done` when all that is applied here by now is in effect on every node that serves.
+    /// Calls `done` once every entry applied here so far is in effect on all serving nodes.
     pub fn when_everywhere(&self, done: impl FnOnce() + Send + 'static) {
         self.barrier.wait(self.catalog.read(Catalog::applied_index), done);
     }

@@ -15,8 +15,8 @@ use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::qos::QoS;
 use crate::store::CatalogHandle;
 
-/// A message for the subscribers of one name with the same options, encoded at most once without an acknowledgement and
-/// once with one.
+/// Lazily encodes a message for subscribers that share a topic name and options: once for QoS 0, and once for QoS 1 and
+/// 2.
 struct Encoder<'a> {
     targets: &'a NameTargets,
     message: &'a OutgoingMessage<'a>,
@@ -29,7 +29,7 @@ impl<'a> Encoder<'a> {
         Self { targets, message, plain: None, acknowledged: None }
     }
 
-    /// The packet with QoS 0, in `scratch` if it had to be encoded, and what follows it.
+    /// The QoS 0 packet, which may be encoded into `scratch`, and its separate payload if that is large.
     fn plain<'s>(&'s mut self, scratch: &'s mut Vec<u8>) -> (&'s [u8], &'s SharedPayload) {
         if let Some(packet) = received(self.message, self.targets, QoS::AtMostOnce) {
             return (packet.bytes, &None);
@@ -47,7 +47,7 @@ impl<'a> Encoder<'a> {
             if let Some(packet) = received(self.message, self.targets, QoS::AtLeastOnce) {
                 return AcknowledgedFrame::received(packet);
             }
-            // The working space then holds something else.
+            // Encoding overwrites the QoS 0 packet in `scratch`.
             self.plain = None;
             let NameTargets { name, options, .. } = self.targets;
             frame::encode_acknowledged(scratch, name, self.message, options, retain(self.message, options))
@@ -70,14 +70,12 @@ fn received<'a>(
         .filter(|packet| message.qos == qos && targets.takes_received(packet.has_properties))
 }
 
-/// Whether the packets of a message have RETAIN: only new subscriptions get it, unless a client wants it as it was
-/// published.
+/// The RETAIN flag of a live delivery, which is set only for subscribers with Retain As Published.
 fn retain(message: &OutgoingMessage<'_>, options: &PacketOptions) -> bool {
     message.retain && options.retain_as_published
 }
 
-/// Sends a message along its route, from the shard of its publisher: into the outboxes of this node, and into the
-/// buffers for the others.
+/// Delivers a message from its publisher's shard to the local outboxes, and to the send buffers for other nodes.
 ///
 /// Returns how many other nodes have yet to acknowledge it; `pending`, if any, is settled once by each of them.
 pub fn deliver(
@@ -98,8 +96,8 @@ pub fn deliver(
     }
 }
 
-/// As [`deliver`], for a message with a tag. The sessions and the groups that have had it from this node are left out;
-/// other nodes look for themselves.
+/// As [`deliver`], but deduplicates a QoS 2 message by its tag. Skips local sessions and shared subscriptions if this
+/// node has already delivered it to them. Other nodes deduplicate for their own sessions.
 #[inline(never)]
 pub fn deliver_once(
     shard: &mut ShardState,
@@ -118,7 +116,7 @@ pub fn deliver_once(
     shard.forward(route, message, pending) + if is_dealt { deal(shard, route, message, pending) } else { 0 }
 }
 
-/// Returns how many members on other nodes have yet to acknowledge the message.
+/// Sends a message to one member of each shared subscription. Returns how many acknowledgements other nodes owe.
 #[inline]
 fn deal(
     shard: &mut ShardState,
@@ -126,14 +124,14 @@ fn deal(
     message: &OutgoingMessage<'_>,
     pending: Option<PendingSlot>,
 ) -> u16 {
-    // A publish waits for fewer receivers than a number of two bytes can count; further groups get it all the same.
+    // The count must fit into a `u16`. Further shared subscriptions still get the message, but are not awaited.
     let awaited = |missing: u16| pending.filter(|_| missing < u16::MAX / 2);
     route.groups.iter().fold(0, |missing, target| {
         (missing + shard.clean_groups().dispatch(target, message, awaited(missing))).min(u16::MAX / 2)
     })
 }
 
-/// Passes a burst on as it came, to the [`Route::verbatim_targets`].
+/// Delivers a run of QoS 0 packets unchanged to the [`Route::verbatim_targets`].
 pub(crate) fn deliver_burst(shard: &mut ShardState, shards: &[ShardTargets], burst: Burst<'_>) {
     for targets in shards {
         for (_, list) in &targets.by_qos {
@@ -171,7 +169,7 @@ fn deliver_here(shard: &mut ShardState, route: &Route, message: &OutgoingMessage
     shard.scratch = scratch;
 }
 
-/// `left_out` is a connection of this shard.
+/// Delivers a QoS 0 packet to `targets` on shard `to`. Skips `left_out`, a No Local publisher on the current shard.
 fn deliver_plain(
     shard: &mut ShardState,
     to: u16,
@@ -210,7 +208,7 @@ fn deliver_acknowledged(
     }
 }
 
-/// Collects a message for the sessions of its route on this node, by shard: `batches` has one for each.
+/// Adds a message for the route's local subscribers to `batches`, which is indexed by shard number.
 pub fn collect(
     route: &Route,
     message: &OutgoingMessage<'_>,
@@ -245,8 +243,8 @@ pub fn collect(
     }
 }
 
-/// Hands a message to the shards of its route on this node only, from a thread that is not a shard; not to groups. The
-/// caller bounds its own rate.
+/// Delivers a message to local subscribers, except shared subscriptions, from a thread that is not a shard. The caller
+/// must limit its own rate.
 pub fn deliver_on_this_node(shards: &Shards, route: &Route, message: &OutgoingMessage<'_>) {
     if route.names.is_empty() {
         return;
@@ -260,7 +258,7 @@ pub fn deliver_on_this_node(shards: &Shards, route: &Route, message: &OutgoingMe
     }
 }
 
-/// Hands a message to a member of a group on this node, from a thread that is not a shard.
+/// Hands a message to a member of a shared subscription on this node, from a thread that is not a shard.
 pub fn deal_on_this_node(shards: &Shards, dealt: &DealtMessage<'_>, member: &ConnectedMember) {
     let mut batch = ShardBatch::default();
     batch.push_dealt(dealt, Some(member), &mut Vec::new());

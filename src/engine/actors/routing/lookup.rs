@@ -1,4 +1,4 @@
-//! Finds the [`Route`] of a topic, and remembers it.
+//! Computes and caches the [`Route`] of a topic.
 //!
 //! A route is computed from the catalog (names) and the space's index (subscriptions) and kept per thread while the
 //! space's epochs are unchanged. On a hit a publish costs one comparison and two atomic loads; nothing is locked.
@@ -32,14 +32,14 @@ use crate::mqtt::topic;
 use crate::mqtt::version::Version;
 use crate::store::CatalogHandle;
 
-/// Routes that a thread keeps; at the limit all are forgotten, and computed again as they are needed.
+/// The size of a thread's route cache. A full cache is cleared.
 const CACHED_ROUTES_MAX: usize = 16_384;
 
 thread_local! {
     static CACHE: RefCell<HashMap<RouteKey, Rc<Route>>> = RefCell::new(HashMap::new());
 }
 
-/// The publisher implies its space. An entry of a space that is gone fails the epoch check.
+/// The cache key. It needs no space, which the publisher implies. Entries of a deleted space fail the epoch check.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct RouteKey {
     publisher: Principal,
@@ -59,7 +59,7 @@ pub fn find(
 ) -> Result<Rc<Route>, PublishRefusal> {
     let key = RouteKey { publisher: principal.clone(), topic: topic.into() };
     CACHE.with_borrow_mut(|cache| {
-        // One look-up, whether it is there or not: hashing costs as much as finding a subscriber.
+        // Hash the key only once, even on a miss: hashing costs as much as finding a subscriber.
         let cached = cache.entry(key);
         if let Entry::Occupied(cached) = &cached
             && cached.get().is_current(topic, space)
@@ -95,9 +95,9 @@ pub fn compute(
     })
 }
 
-/// The route of a canonical topic, for messages without RETAIN; the caller holds the lock of the catalog.
+/// The route of a canonical topic, for messages without RETAIN; the caller holds the catalog's lock.
 pub fn matching(space: &Space, topic: CanonicalTopic, published_as: &str, catalog: &Catalog) -> Route {
-    // Read before the index: a change in between makes the route look older than it is, never newer.
+    // Read the epochs before the index, so that a concurrent change makes the route look stale rather than current.
     let epochs = space.epochs();
     let found = space.matches(&topic, catalog);
     to_subscribers((space, epochs), topic, published_as, &found, catalog)
@@ -107,12 +107,12 @@ pub fn matching(space: &Space, topic: CanonicalTopic, published_as: &str, catalo
 pub fn matching_here(space: &Space, topic: &CanonicalTopic, catalog: &Catalog) -> Option<Route> {
     let (epochs, found) = (space.epochs(), space.matches(topic, catalog));
     let mut nodes = found.groups.iter().flat_map(|group| &group.targets).map(|(session, _)| session.node);
-    // Persistent sessions and groups have node 0, wherever they are connected.
+    // Persistent sessions and shared subscriptions have node 0, wherever they are connected.
     let may_be_here = nodes.any(|node| node == 0 || Some(node) == space.own_node());
     may_be_here.then(|| to_subscribers((space, epochs), topic.clone(), topic.as_str(), &found, catalog))
 }
 
-/// As [`matching`], without the connections that persistent sessions have got after the entry `last_attached`.
+/// As [`matching`], but omits connections that attached to a persistent session after Raft index `last_attached`.
 #[cold]
 pub fn matching_as_of(space: &Space, topic: &CanonicalTopic, last_attached: u64, catalog: &Catalog) -> Route {
     let (epochs, found) = (space.epochs(), space.matches(topic, catalog));
@@ -127,7 +127,7 @@ fn to_subscribers(
     found: &Matches<SessionId>,
     catalog: &Catalog,
 ) -> Route {
-    // Persistent sessions and groups sort first.
+    // Persistent sessions and shared subscriptions sort first.
     let is_persistent =
         |group: &NameGroup<SessionId>| group.targets.first().is_some_and(|(it, _)| it.node == 0);
     if found.groups.iter().any(is_persistent) || catalog.has_outputs() && is_taken(space, &topic, catalog) {
@@ -136,13 +136,13 @@ fn to_subscribers(
     to_connections((space, epochs), topic, published_as, &found.groups, catalog)
 }
 
-/// Whether an output takes the messages of a topic.
+/// Whether any output matches the topic.
 #[cold]
 fn is_taken(space: &Space, topic: &CanonicalTopic, catalog: &Catalog) -> bool {
     !catalog.outputs_taking(&space.id, topic).is_empty()
 }
 
-/// The route of a topic that persistent sessions or groups subscribe to, or that outputs take.
+/// The route of a topic that matches persistent sessions, shared subscriptions or outputs.
 #[cold]
 fn with_queues(
     space: (&Space, SpaceEpochs),
@@ -155,7 +155,7 @@ fn with_queues(
     let persistent = found.groups.iter().flat_map(|group| &group.targets).filter(|(it, _)| it.node == 0);
     let attached = persistent.filter_map(|(it, _)| Some(catalog.persistence(*it)?.attached.index));
     let last_attached = attached.max().unwrap_or(0);
-    // The route to the connections of the subscribers that pass a check.
+    // Builds the route to the connections of the subscribers that `passes` selects.
     let connected = |passes: fn(SessionId, Grant) -> bool| {
         let connection = |&(session, granted): &(SessionId, Grant)| {
             if session.node != 0 {
@@ -180,7 +180,7 @@ fn with_queues(
     copies::add_outputs(&mut copies, catalog.outputs_taking(&space.0.id, topic));
     let queued = (!copies.is_empty()).then(|| {
         let mut direct = connected(|session, granted| !is_queued(session, granted));
-        // The other node must see the QoS, or it would send the message to the connections that have queues too.
+        // Do not downgrade to QoS 0, or the other node would also deliver directly to sessions that have queues.
         direct.remotes.iter_mut().for_each(|it| it.granted = it.granted.and(QoS::AtLeastOnce.into()));
         let topic = Bytes::copy_from_slice(topic.as_str().as_bytes());
         Box::new(QueuedRoute {
@@ -196,7 +196,7 @@ fn with_queues(
     Route { queued, ..connected(|_, _| true) }
 }
 
-/// The groups that pass a check, and have a member that is connected.
+/// The shared subscriptions that `passes` selects and that have a connected member.
 fn group_targets(
     space: &Space,
     published_as: &str,
@@ -224,7 +224,7 @@ fn to_connections(
 ) -> Route {
     let mut names: Vec<NameTargets> = Vec::with_capacity(groups.len());
     let mut remotes = Vec::new();
-    // An alias may have any name, and a node of an older release takes any topic.
+    // Skip names that clients would reject. They can come from an alias, or from a node of an older release.
     for group in groups.iter().filter(|group| is_sendable(&group.name)) {
         let here = on_this_node(&group.targets, space.own_node(), &mut remotes);
         by_options(here, &group.name, catalog, &mut names);
@@ -248,14 +248,14 @@ fn to_connections(
     }
 }
 
-/// The options of the subscriptions through which a session gets a name. A message comes under the name that the
-/// session's own filters match, so they are found by matching.
+/// The options of a session's subscriptions that match the topic `name`. Plain matching is enough, because a message is
+/// always delivered under a name that the session's filters match.
 fn asked(session: Option<&Arc<Session>>, name: &str) -> Vec<SubscriptionOptions> {
     let subscriptions = session.into_iter().flat_map(|it| it.subscriptions.iter());
     subscriptions.filter(|(filter, _)| topic::matches(filter, name)).map(|(_, asked)| asked).collect()
 }
 
-/// The subscribers on this node; those on others are counted in `remotes`.
+/// Yields the subscribers on this node, and merges the others into `remotes`.
 fn on_this_node<'a>(
     targets: &'a [(SessionId, Grant)],
     own_node: Option<u32>,
@@ -274,17 +274,17 @@ fn on_this_node<'a>(
     })
 }
 
-/// Subscribers by shard, and by the QoS that they were granted. There are as few shards as threads.
+/// Subscribers by shard and granted QoS. A linear search is enough, because there is only one shard per thread.
 type ByShard = Vec<(u16, [Vec<LocalSlot>; 3])>;
 
-/// Sorts the subscribers of one name by what their packets have in common, and then by shard.
+/// Groups the subscribers of one topic name by their packet options, and then by shard.
 fn by_options(
     targets: impl Iterator<Item = (SessionId, Grant)>,
     name: &Arc<str>,
     catalog: &Catalog,
     out: &mut Vec<NameTargets>,
 ) {
-    // Nearly all are in one of these: without properties, and with them.
+    // Nearly all subscribers have the default options of MQTT 3.x (index 0) or MQTT 5 (index 1).
     let mut common: [ByShard; 2] = Default::default();
     let mut particular: BTreeMap<PacketOptions, ByShard> = BTreeMap::new();
     for (session, granted) in targets {
@@ -294,7 +294,7 @@ fn by_options(
         }
         let mut asked = asked(catalog.subscriber_of(session), name);
         let for_all = options(granted, &asked);
-        // What it publishes itself reaches it through the subscriptions without No Local alone.
+        // A session receives its own messages only through subscriptions without No Local.
         asked.retain(|asked| !asked.no_local);
         if let Some(qos) = asked.iter().map(|asked| asked.qos).max().filter(|_| for_all.no_local) {
             let own = PacketOptions { only_from: Some(session.into()), ..options(granted, &asked) };

@@ -1,5 +1,5 @@
-//! From a topic to the outboxes of its subscribers: [`lookup`] finds the route, and [`fan_out`] sends the message along
-//! it. What does not come from a connection, or has to be stored first, goes through the [`dispatcher`].
+//! Routes messages to their subscribers. [`lookup`] finds the route, and [`fan_out`] delivers along it. The
+//! [`dispatcher`] handles messages that must be stored first or do not come from a connection.
 
 pub mod dispatcher;
 pub mod fan_out;

@@ -1,9 +1,8 @@
-//! Authentication: the decision on a CONNECT.
+//! Authenticates the client of a CONNECT.
 //!
-//! The password takes precedence over the certificate. Certificates and recently verified passwords are decided at
-//! once; a password hash is left to the verifier's own threads. A client is refused only on the newest state: if this
-//! node's catalog would refuse it, the node first catches up with its cluster and checks again, because a refused
-//! device may not retry for a long time.
+//! A password takes precedence over a certificate. Certificates and recently verified passwords are checked
+//! immediately, while password hashing runs on the verifier's threads. Before rejecting a client, the node catches up
+//! with its cluster and checks again, because a rejected device may not retry for a long time.
 //!
 //! A password that is not a local one may be a JWT, or be checked by an authentication service ([`super::external`]).
 
@@ -39,68 +38,61 @@ const WRONG_LOGIN: &str = "wrong login or password";
 /// The certificate whose key the peer has proven to hold; it is looked up only when CONNECT has no password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerCertificate {
-    /// The key by which it is looked up.
+    /// The lookup key in the catalog.
     pub digest: CertificateDigest,
-    /// What logs and the API call it.
+    /// Identifies the certificate in logs and the API.
     pub fingerprint: Fingerprint,
 }
 
 /// An API token that was checked, and the registry or broker on whose behalf it opens a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenLogin {
-    /// The token.
     pub token: TokenId,
     /// The principal that owns the session.
     pub principal: Principal,
 }
 
-/// What a client presents in its CONNECT and in its TLS handshake.
+/// The credentials from a client's CONNECT and TLS handshake.
 pub struct LoginAttempt {
-    /// The user name.
     pub username: Option<String>,
     /// The client ID, for an authentication service.
     pub client_id: SmolStr,
     /// The password; an empty one counts as given (U-A8).
     pub password: Option<Zeroizing<Vec<u8>>>,
-    /// The certificate whose key it has.
+    /// The certificate whose private key the client holds.
     pub certificate: Option<PeerCertificate>,
-    /// That certificate itself, if it has no password: an authority may have signed it.
+    /// The full certificate, set if there is no password. Needed for just-in-time provisioning and the expiry check.
     pub certificate_der: Option<Arc<[u8]>>,
-    /// The token login that the API has checked; if set, nothing else counts.
+    /// An API token that the API has already verified. If set, all other credentials are ignored.
     pub token: Option<TokenLogin>,
     /// Whether the client is a web page of an untrusted origin. Browsers present certificates without asking the user,
     /// so a certificate alone says nothing about who wrote the page.
     pub is_of_foreign_page: bool,
-    /// Where it comes from.
     pub peer: SocketAddr,
 }
 
-/// How an identity was proven.
+/// How a client has authenticated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LoginMethod {
-    /// By the certificate with this fingerprint.
     Certificate(Fingerprint),
-    /// By a password.
     Password(PasswordId),
-    /// By an API token.
     Token(TokenId),
     /// Through an issuer or authenticator.
     External(Box<ExternalLogin>),
 }
 
-/// A proven identity.
+/// An authenticated client.
 #[derive(Debug, Clone)]
 pub struct ClientIdentity {
-    /// Who it is.
     pub principal: Principal,
-    /// How it was proven, for the log.
+    /// The authentication method, for the connection log.
     pub login: LoginMethod,
     /// The credential; its removal ends the session (U-A11).
     pub credential: CredentialReference,
 }
 
 impl ClientIdentity {
-    /// The device that is connected; `None` for a live view that only reads as one.
+    /// The connected device; `None` for a live view that only uses a device's permissions.
     pub fn device(&self) -> Option<&DeviceId> {
         self.principal.device().filter(|_| !self.is_view())
     }
@@ -114,20 +106,20 @@ impl ClientIdentity {
 /// Why a CONNECT is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoginRefusal {
-    /// The answer (U-A9).
+    /// The CONNACK reason code (U-A9).
     pub code: Reason,
-    /// For the log.
+    /// The text for the connection log.
     pub reason: &'static str,
     /// The reason in machine-readable form.
     pub why: Refusal,
-    /// Whose log the line belongs to, if the id is known.
+    /// The ID of the entity whose connection log gets the record, if known.
     pub known_entity: Option<String>,
     /// The device name of an external identity, which is reported instead of the username.
     pub external_name: Option<SmolStr>,
 }
 
 impl LoginRefusal {
-    /// The reason string of the CONNACK, which does not say who has checked a password.
+    /// The CONNACK's Reason String, which does not reveal whether an external service checked the password.
     pub fn public_reason(&self) -> &'static str {
         if self.why == Refusal::AuthenticatorDenied { WRONG_LOGIN } else { self.reason }
     }
@@ -138,8 +130,7 @@ impl LoginRefusal {
             NotAdmitted::CredentialRemoved => {
                 (Reason::NotAuthorized, "credential was removed", Refusal::CredentialRemoved)
             }
-            // Not the code for a wrong credential: after that one some clients stop retrying until they get a new
-            // credential.
+            // Avoid the code for bad credentials, after which some clients stop retrying until they get new ones.
             NotAdmitted::RegistryDisabled => {
                 (Reason::Banned, "registry is disabled", Refusal::RegistryDisabled)
             }
@@ -149,18 +140,16 @@ impl LoginRefusal {
     }
 }
 
-/// The result of the decision.
 pub type LoginDecision = Result<ClientIdentity, LoginRefusal>;
 
-/// The decision, or its future.
+/// An authentication result that is either ready or pending.
 pub enum LoginVerdict {
-    /// Decided.
     Now(LoginDecision),
     /// A password is being verified, or a refusal is being delayed (U-A10).
     Later(Pin<Box<dyn Future<Output = LoginDecision>>>),
 }
 
-/// The owner of a login and its valid passwords; both are empty if the login does not exist.
+/// The principal and valid passwords of a username. Both are empty if the username does not exist.
 #[derive(Default)]
 struct Candidates {
     principal: Option<Principal>,
@@ -173,7 +162,7 @@ impl Candidates {
     }
 }
 
-/// Decides on CONNECT.
+/// Checks the credentials of connecting clients.
 #[derive(Clone)]
 pub struct Authenticator {
     catalog: CatalogHandle,
@@ -187,13 +176,13 @@ fn refusal(code: Reason, reason: &'static str, why: Refusal, known_entity: Optio
     LoginRefusal { code, reason, why, known_entity: known_entity.map(Into::into), external_name: None }
 }
 
-/// Neither clients nor logs reveal whether the login or the password was wrong.
+/// A rejection whose text does not reveal whether the username or the password was wrong.
 fn wrong(why: Refusal, known_entity: Option<&str>) -> LoginRefusal {
     refusal(Reason::BadUserNameOrPassword, WRONG_LOGIN, why, known_entity)
 }
 
-/// Anybody can make such a token, so its rejection costs a password hash whether or not the username has a password.
-/// Otherwise the response time would reveal which usernames exist.
+/// Whether a token was rejected without a verified signature. Anyone can forge such a token, so its rejection must cost
+/// a password hash even if the username has no password. Otherwise timing would reveal which usernames exist.
 fn is_unverified_token(decision: &LoginDecision) -> bool {
     decision.as_ref().is_err_and(|refusal| {
         matches!(
@@ -210,7 +199,6 @@ fn is_unverified_token(decision: &LoginDecision) -> bool {
 }
 
 impl Authenticator {
-    /// An authenticator over the catalog.
     pub fn new(catalog: CatalogHandle, verifier: Arc<PasswordVerifier>, throttle: Arc<Throttle>) -> Self {
         Self {
             onboarder: Onboarder::new(catalog.clone()),
@@ -221,7 +209,7 @@ impl Authenticator {
         }
     }
 
-    /// The same, with a record in this log for each device that it creates.
+    /// Records each automatically created device in `audit_log`.
     #[must_use]
     pub fn auditing(mut self, audit_log: AuditLog) -> Self {
         self.external.audit_log = audit_log.clone();
@@ -234,7 +222,7 @@ impl Authenticator {
         self.external.resolver.get_or_init(|| resolver);
     }
 
-    /// Decides, or starts to.
+    /// Authenticates a client, immediately if possible.
     pub fn decide(&self, attempt: LoginAttempt) -> LoginVerdict {
         if let Some(login) = attempt.token {
             return self.by_newest_state(move |this| this.by_token(&login));
@@ -246,7 +234,7 @@ impl Authenticator {
                 attempt.client_id,
                 attempt.peer,
             ),
-            // No password: the certificate decides alone, and the user name is ignored (U-A8).
+            // No password: the certificate decides alone, and the username is ignored (U-A8).
             None => match attempt.certificate {
                 Some(certificate) => {
                     let is_trusted = !attempt.is_of_foreign_page;
@@ -280,7 +268,7 @@ impl Authenticator {
         }
     }
 
-    /// Decides by the catalog; refuses only on its newest state.
+    /// Runs `decide`. If it rejects the client, catches up with the cluster and runs it again.
     fn by_newest_state(&self, decide: impl Fn(&Self) -> LoginDecision + 'static) -> LoginVerdict {
         match decide(self) {
             Ok(identity) => LoginVerdict::Now(Ok(identity)),
@@ -294,7 +282,7 @@ impl Authenticator {
         }
     }
 
-    /// Waits until this node knows what the others have acknowledged.
+    /// Waits until this node has applied every change that the cluster has acknowledged.
     async fn catch_up(&self) -> Result<(), LoginRefusal> {
         let caught_up = self.catalog.catch_up(Some(CATCH_UP_MAX)).await;
         caught_up.map_err(|_| {
@@ -332,7 +320,7 @@ impl Authenticator {
         })
     }
 
-    /// Decides on a certificate that this node does not know. What it refuses, it tries again on the newest state.
+    /// Tries to provision an unknown certificate through a trusted CA. On failure, catches up and retries once.
     async fn by_authority(
         self,
         certificate: PeerCertificate,
@@ -498,7 +486,7 @@ impl Authenticator {
         })
     }
 
-    /// A disabled registry refuses itself and its devices (U-D3), after the credential was right.
+    /// Checks admission after the credential is verified. A disabled registry and its devices are rejected (U-D3).
     fn admitted(&self, identity: ClientIdentity) -> LoginDecision {
         let checked = self
             .catalog

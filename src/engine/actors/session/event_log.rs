@@ -1,5 +1,5 @@
-//! The connection log: one line per event, with exactly the texts that the original service documents
-//! (U-I8: ours where none is documented).
+//! Writes the connection log, one line per event. The texts match those that Yandex IoT Core documents, and are
+//! Rookery's own for other events (U-I8).
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -29,29 +29,28 @@ use crate::observe::refused_clients::{self, Attempt};
 use crate::store::CatalogHandle;
 use crate::verify::jwt::{InvalidJwt, SignedJwt, looks_like_jwt};
 
-/// Maximum number of refused filters that one line of the log names.
+/// The maximum number of filters listed in one log line.
 const FILTERS_NAMED_MAX: usize = 100;
 
-/// Text from clients may contain line feeds; a line of the log stays one line, so that no client can forge a second
-/// one.
+/// Escapes line breaks in client-supplied text, so that a client cannot forge a log line.
 fn one_line(text: impl fmt::Display) -> String {
     plain_text::one_line(&text.to_string()).into_owned()
 }
 
-/// Other brokers take the token as the username, so clients send it there too.
+/// Redacts a JWT. Other brokers expect the token as the username, so clients may send it there.
 fn without_jwt(text: &str) -> &str {
     let bytes = text.trim().as_bytes();
     let is_jwt = looks_like_jwt(bytes) && !matches!(SignedJwt::parse(bytes), Err(InvalidJwt::Malformed));
     if is_jwt { "[token]" } else { text }
 }
 
-/// What one record says.
+/// The contents of one connection log record.
 struct EventRecord {
-    /// The text for people.
+    /// The human-readable text.
     message: String,
-    /// The event for programs.
+    /// The machine-readable event.
     event: Option<ConnectionEvent>,
-    /// What the event concerns.
+    /// The topic, filter, address or other subject of the event.
     subject: String,
 }
 
@@ -62,21 +61,20 @@ impl From<String> for EventRecord {
     }
 }
 
-/// What a refused client has presented; missing fields are empty.
+/// The credentials that a rejected client presented. Missing fields are empty.
 #[derive(Debug, Clone, Copy)]
 pub struct Presented<'a> {
-    /// The user name.
+    /// The username.
     pub login: &'a str,
-    /// The client identifier.
     pub client_id: &'a str,
     /// The certificate, in DER.
     pub certificate: &'a [u8],
 }
 
-/// Logs what happens to connections.
+/// Logs connection events.
 pub struct EventLog {
     catalog: CatalogHandle,
-    /// What was written, for the owners of entities.
+    /// The stored records, which users query by device, registry or broker.
     pub records: ConnectionLog,
     /// The events that status warnings report.
     pub incidents: IncidentTable,
@@ -84,12 +82,12 @@ pub struct EventLog {
 }
 
 impl EventLog {
-    /// Writes to `records` what the log options in the catalog permit.
+    /// Writes to `records`, subject to each entity's log options in the catalog.
     pub fn new(catalog: CatalogHandle, records: ConnectionLog) -> Self {
         Self { catalog, records, incidents: IncidentTable::default(), repeats: Mutex::default() }
     }
 
-    /// Logs one event for the operator, and for the entity if the options of its registry or broker permit it.
+    /// Writes an event to the node's log, and to the entity's connection log if its log options permit.
     fn note(&self, level: Level, entity: &str, entry: impl Into<EventRecord>) {
         let entry = entry.into();
         let message = &entry.message;
@@ -101,7 +99,7 @@ impl EventLog {
         self.keep(level, entity, entry);
     }
 
-    /// Logs one event for the entity alone, if the options permit it.
+    /// Writes an event only to the entity's connection log, if its log options permit.
     fn keep(&self, level: Level, entity: &str, entry: EventRecord) {
         let level_of_options = match level {
             Level::Info => LogLevel::Info,
@@ -142,7 +140,7 @@ impl EventLog {
         self.catalog.read(|catalog| catalog.folder_of_id(entity).map(ToString::to_string)).unwrap_or_default()
     }
 
-    /// Logs the beginning or end of a session. A live view is no connection of its entity, and would fill its log.
+    /// Logs a connect or disconnect. Live views go only to the node's log, because they would flood the entity's log.
     fn note_session(&self, level: Level, identity: &ClientIdentity, entry: EventRecord) {
         let entity = identity.principal.id();
         match identity.login {
@@ -151,12 +149,12 @@ impl EventLog {
         }
     }
 
-    /// CONNACK 0 was given.
+    /// Logs an accepted CONNECT.
     pub fn connected(&self, identity: &ClientIdentity, peer: SocketAddr, client_id: &str) {
         let (entity, client_id) = (identity.principal.id(), one_line(without_jwt(client_id)));
         let credential = match &identity.login {
             LoginMethod::Certificate(fingerprint) => format!("cert: \"{fingerprint}\""),
-            // U-A12.
+            // A password client is logged with its username (U-A12).
             LoginMethod::Password(_) => format!("login: \"{entity}\""),
             LoginMethod::External(login) => one_line(&login.description),
             LoginMethod::Token(id) => format!("token: \"{id}\""),
@@ -166,7 +164,7 @@ impl EventLog {
         self.note_session(Level::Info, identity, EventRecord { message, event, subject });
     }
 
-    /// A session ended.
+    /// Logs the end of a session.
     pub fn disconnected(&self, identity: &ClientIdentity, reason: &CloseReason) {
         let level = match reason {
             CloseReason::PublishNotAllowed { .. } => Level::Error,
@@ -182,7 +180,7 @@ impl EventLog {
         self.note_session(level, identity, entry);
     }
 
-    /// A message was refused. Its publisher may go on sending such messages, so not each is logged.
+    /// Logs a rejected message. Rate-limited, because the publisher may keep sending such messages.
     pub fn message_refused(
         &self,
         principal: &Principal,
@@ -203,7 +201,7 @@ impl EventLog {
         self.note(Level::Warn, principal.id(), EventRecord { message, event, subject });
     }
 
-    /// Filters were answered with 0x80.
+    /// Logs filters that were rejected in a SUBACK.
     pub fn subscriptions_refused(
         &self,
         identity: &ClientIdentity,
@@ -227,8 +225,8 @@ impl EventLog {
         self.note(Level::Warn, identity.principal.id(), entry);
     }
 
-    /// Filters were granted that no message can match: the client waits for ever and looks healthy. Clients repeat them
-    /// on each connection, so the node's log has a line as rarely as for refused filters.
+    /// Logs granted filters that can never match, because the client looks healthy but receives nothing. Clients
+    /// resubscribe on each connection, so the line in the node's log is rate-limited.
     pub fn unmatchable_subscriptions(
         &self,
         principal: &Principal,
@@ -248,7 +246,8 @@ impl EventLog {
         self.keep(Level::Warn, entity, message.into());
     }
 
-    /// A client has asked for a persistent session and got none. Most libraries do not warn, and ask each time.
+    /// Logs that a client requested a persistent session but got a clean one. Most libraries do not warn about this,
+    /// and repeat the request on each connection.
     pub fn session_not_kept(&self, principal: &Principal, address: IpAddr, is_writable: bool) {
         let remedy = match is_writable {
             true => {
@@ -271,7 +270,7 @@ impl EventLog {
         self.keep(Level::Warn, entity, message.into());
     }
 
-    /// A persistent session was deleted to make room for another.
+    /// Logs that a persistent session was deleted to make room for another.
     pub fn session_displaced(&self, session: &Session, cause: DisplacementCause) {
         let limit = match (cause, session.principal.device()) {
             (DisplacementCause::GroupFull, _) => "the member limit of a shared subscription",
@@ -284,13 +283,13 @@ impl EventLog {
         self.note(Level::Warn, session.principal.id(), EventRecord { message, event, subject });
     }
 
-    /// Stored messages did not fit into the queue of a session that subscribed to them.
+    /// Logs that stored messages did not fit into a new subscriber's queue.
     pub fn stored_messages_left_out(&self, identity: &ClientIdentity, count: usize) {
         let message = format!("{count} stored messages left out: the queue is full");
         self.note(Level::Warn, identity.principal.id(), message);
     }
 
-    /// The will of a new session has a topic that is not allowed now. It is decided again when it is due.
+    /// Logs at CONNECT that the last will's topic is forbidden. The permission is checked again when the will is due.
     pub fn will_not_allowed(&self, identity: &ClientIdentity, topic: &str) {
         let message = format!(
             "the will cannot be published as things stand: publish to topic \"{}\" not allowed",
@@ -299,13 +298,14 @@ impl EventLog {
         self.note(Level::Warn, identity.principal.id(), message);
     }
 
-    /// A will was dropped because its topic is not allowed.
+    /// Logs that a last will was dropped because its topic is forbidden.
     pub fn will_refused(&self, principal: &Principal, topic: &str) {
         let message = format!("will dropped: publish to topic \"{}\" not allowed", one_line(topic));
         self.note(Level::Warn, principal.id(), message);
     }
 
-    /// CONNECT was refused because the node takes no clients. Not in the node's log: a whole fleet may be trying.
+    /// Logs a CONNECT that was rejected because the node is unavailable. Skips the node's log, which a reconnecting
+    /// fleet would flood.
     pub fn unavailable(&self, principal: &Principal, peer: SocketAddr, why: &str) {
         let message = format!("connection refused: {why}, address: \"{peer}\"");
         let event = Some(ConnectionEvent::Refused(Refusal::ServerUnavailable));
@@ -316,7 +316,7 @@ impl EventLog {
         );
     }
 
-    /// CONNECT was refused. The password, of course, is not shown, and neither is an id that does not exist.
+    /// Logs a failed authentication. The line never contains the password or an unknown username.
     pub fn refused(&self, refusal: &LoginRefusal, peer: SocketAddr, shown: &Presented<'_>) {
         let message = format!("authentication failed: {}, address: \"{peer}\"", refusal.reason);
         let (now, remedy) = (clock::monotonic(), remedy(refusal));
@@ -363,7 +363,7 @@ fn named(filters: &[&str]) -> String {
     list
 }
 
-/// What the owner of a client can do if its login does not exist.
+/// Advice for fixing a failed authentication.
 fn remedy(refusal: &LoginRefusal) -> Option<&'static str> {
     match refusal.code {
         _ if refusal.why.is_external() => Some("run `rookery refused` for advice"),
@@ -395,7 +395,7 @@ fn remedy(refusal: &LoginRefusal) -> Option<&'static str> {
     }
 }
 
-/// What is wrong with a client that did not get as far as its login, if its owner can do something about it.
+/// The problem and its fix for a client that failed before authentication, if the user can act on it.
 fn cause(reason: &CloseReason) -> Option<Cause> {
     const OTHER_VERSION: u8 = ConnectReturnCode::UnacceptableProtocolVersion as u8;
     const BAD_IDENTIFIER: u8 = ConnectReturnCode::IdentifierRejected as u8;
@@ -426,7 +426,7 @@ fn cause(reason: &CloseReason) -> Option<Cause> {
     Some(Cause { problem, remedy, code: why.code() })
 }
 
-/// A connection ended without a session.
+/// Logs a connection that closed before it had a session.
 pub fn ended_before_connect(peer: SocketAddr, reason: &CloseReason) {
     if let Some(cause) = cause(reason) {
         refusals::tell(clock::monotonic(), peer, cause);
@@ -438,7 +438,7 @@ pub fn ended_before_connect(peer: SocketAddr, reason: &CloseReason) {
 mod tests {
     use super::*;
 
-    /// A client identifier with a line feed wrote a second line of its own choice into the log.
+    /// A line feed in a client ID must not let the client forge a log line.
     #[test]
     fn texts_of_clients_stay_within_their_line() {
         assert_eq!(one_line("Test_Device_Client"), "Test_Device_Client");

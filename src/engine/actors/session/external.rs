@@ -26,7 +26,7 @@ use crate::observe::audit_log::AuditLog;
 use crate::store::{CatalogHandle, StoreError, fresh_id};
 use crate::verify::jwt::{InvalidJwt, SignedJwt, looks_like_jwt};
 
-/// How long a client that would be refused waits until this node has caught up. A leader is replaced in less.
+/// The timeout for catching up with the cluster before rejecting a client. Longer than a leader election.
 pub(super) const CATCH_UP_MAX: Duration = Duration::from_secs(3);
 
 /// The fields of a CONNECT with a password.
@@ -36,13 +36,11 @@ pub struct PasswordRequest<'a> {
     pub username: &'a str,
     /// The password or token.
     pub password: &'a [u8],
-    /// The client ID.
     pub client_id: &'a str,
-    /// The client's address.
     pub address: IpAddr,
 }
 
-/// Who decides on a client.
+/// The external source that authenticates a client.
 pub enum ExternalRoute {
     /// The issuer that a token names. The token is not verified yet.
     Token(Arc<Issuer>, Arc<SignedJwt>),
@@ -109,7 +107,7 @@ fn service_for<'a>(catalog: &'a Catalog, username: &str) -> Option<&'a Arc<HttpA
 
 /// Verifies tokens and calls authentication services. Its futures must leave expensive work to other threads.
 pub trait IdentityResolver: Send + Sync {
-    /// Finds out who the client is.
+    /// Authenticates the client through `route`.
     fn resolve<'a>(
         &'a self,
         route: &'a ExternalRoute,
@@ -131,7 +129,7 @@ pub struct ExternalLogin {
 
 type Decision = Result<(Principal, CredentialReference, ExternalLogin), ExternalRefusal>;
 
-/// Decides on the external identities of one node.
+/// Authenticates and admits clients with external identities.
 #[derive(Clone)]
 pub(super) struct ExternalLogins {
     catalog: CatalogHandle,
@@ -152,8 +150,8 @@ impl ExternalLogins {
 
     /// `None` if only local passwords apply.
     ///
-    /// A token can be accepted by what this node knows. To reject a client, or to send out a password that may just
-    /// have become a local one, the node first catches up with the cluster.
+    /// A token can be accepted using the local catalog. Before rejecting a client, or sending out a password that may
+    /// just have become a local one, the node catches up with the cluster.
     pub async fn decide(&self, request: PasswordRequest<'_>) -> Option<Decision> {
         let choose = || ExternalRoute::choose(&self.catalog, request).transpose();
         let route = choose()?;

@@ -15,7 +15,7 @@ use crate::verify::jwt::InvalidJwt;
 pub struct ExternalRefusal {
     /// The stable code.
     pub why: Refusal,
-    /// The text for the log and the client.
+    /// The text for the connection log and the client.
     pub reason: &'static str,
     /// The ID of the device, registry or broker whose log gets the entry.
     pub entity: Option<String>,

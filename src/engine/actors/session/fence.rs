@@ -1,5 +1,4 @@
-//! What happens to the clients of a node that has lost its cluster: they wait, and after a while they are dropped, so
-//! that they try another node.
+//! Disconnects all clients once the node has been without a lease for too long, so that they try another node.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -30,7 +29,7 @@ pub async fn watch(lease: Lease, shards: Shards, gate: Arc<ConnectGate>, drop_af
             FenceAction::Begins => tracing::info!(target: LOG_TARGET, "this node serves clients"),
             FenceAction::Serves => tracing::info!(target: LOG_TARGET, "this node serves clients again"),
             FenceAction::Drop => {
-                // A node that still waits for its cluster has lost nothing, and says elsewhere what it waits for.
+                // A starting node has no clients to lose, and logs elsewhere why it is waiting.
                 if fence.has_served {
                     tracing::warn!(
                         target: LOG_TARGET,
@@ -51,13 +50,13 @@ pub async fn watch(lease: Lease, shards: Shards, gate: Arc<ConnectGate>, drop_af
 pub fn reason(lease: &Lease) -> String {
     match &*lease.state().borrow() {
         LeaseState::Fenced { reason, .. } => reason.clone(),
-        // The lease has run out, which the cluster's own task has not noted yet.
+        // The lease has expired, but the cluster task has not updated the state yet.
         LeaseState::Serving { .. } if !lease.is_valid() => "no word from a quorum for one lease".to_owned(),
         LeaseState::Serving { .. } => String::new(),
     }
 }
 
-/// What is to be done.
+/// The state change that a lease check has found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FenceAction {
     None,
@@ -67,7 +66,7 @@ enum FenceAction {
     Drop,
 }
 
-/// Since when the node does not serve.
+/// Tracks how long the node has been without a lease.
 #[derive(Debug, Default)]
 struct Fence {
     has_served: bool,

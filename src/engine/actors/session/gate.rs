@@ -1,8 +1,8 @@
-//! Whether a client that connects is let in, has to wait, or is sent to another node.
+//! Decides whether a CONNECT proceeds, waits, or is rejected so that the client tries another node.
 //!
-//! A node without a lease is usually between two leaders, and serves again shortly. Clients wait for that, because
-//! small ones back off for a long time after a refusal. They cost no thread, only the memory of their CONNECT, which is
-//! bounded.
+//! A node without a lease is usually waiting for a leader election, and will serve again shortly. CONNECTs wait for
+//! that, because embedded clients back off for a long time after a rejection. A waiting client needs no thread, and the
+//! total memory of waiting clients is bounded.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use crate::actors::address::own_node::OwnNode;
 use crate::store::Lease;
 
-/// Maximum number of bytes held for all waiting clients; beyond it CONNECT is answered with code 3.
+/// Maximum number of bytes held for all waiting clients; beyond it CONNECT is rejected with return code 3.
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Bytes that a waiting client uses in addition to its CONNECT packet.
@@ -20,14 +20,14 @@ const WAITING_BYTES_MIN: usize = 1024;
 /// What to do with a CONNECT now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GateVerdict {
-    /// It is decided now.
+    /// Process the CONNECT now.
     Open {
         /// This node's identifier.
         node: u32,
-        /// The epoch in which it serves.
+        /// The node's current epoch.
         epoch: u64,
     },
-    /// It waits: the node has no lease at the moment.
+    /// Wait, because the node has no lease at the moment.
     Later,
     /// The client has to try another node.
     Shut,
@@ -44,7 +44,7 @@ pub struct ConnectGate {
     permits: Arc<Semaphore>,
 }
 
-/// Why no client is let in although the node may get a lease.
+/// The reasons to reject clients instead of letting them wait for a lease.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Closed {
     is_draining: bool,
@@ -53,7 +53,6 @@ struct Closed {
 }
 
 impl ConnectGate {
-    /// The gate of the given node.
     pub fn new(own_node: OwnNode, lease: Lease) -> Self {
         let permits = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
         Self { own_node, lease, closed: watch::channel(Closed::default()).0, permits }
@@ -62,7 +61,7 @@ impl ConnectGate {
     /// What to do with a CONNECT now.
     pub fn admittance(&self) -> GateVerdict {
         let closed = *self.closed.borrow();
-        // A node that has still to join a cluster serves no clients until it has.
+        // A node serves no clients until it has joined a cluster.
         let Some(node) = self.own_node.get().filter(|_| !closed.is_draining) else {
             return GateVerdict::Shut;
         };
@@ -79,7 +78,7 @@ impl ConnectGate {
         Arc::clone(&self.permits).try_acquire_many_owned(bytes).ok()
     }
 
-    /// Waits while a CONNECT has to wait.
+    /// Waits until the verdict is no longer [`GateVerdict::Later`].
     pub async fn until_decided(&self) {
         let mut closed = self.closed.subscribe();
         while self.admittance() == GateVerdict::Later {
@@ -96,7 +95,7 @@ impl ConnectGate {
         self.closed.borrow().is_draining
     }
 
-    /// Waits until the node starts or stops draining, or is cut off or no longer so.
+    /// Waits until the draining, stopping or cut-off state changes.
     pub async fn until_changed(&self) {
         // The sender lives as long as `self`.
         let _ = self.closed.subscribe().changed().await;
@@ -112,7 +111,7 @@ impl ConnectGate {
         self.closed.borrow().is_stopping
     }
 
-    /// The process is ending, so the node drains.
+    /// Marks the node as shutting down, which also starts draining.
     pub fn stop(&self) {
         self.change(|closed| (closed.is_draining, closed.is_stopping) = (true, true));
     }

@@ -1,8 +1,8 @@
-//! How the sessions of this node begin and end in the log.
+//! Opens and closes this node's sessions through the Raft log.
 //!
-//! A session is opened by a command, and lasts until a command ends it: this node's own, when the connection has ended,
-//! or another node's, which takes it over, revokes it or evicts this node. A connection may end while its session is
-//! still being opened, and the end may find the log full or without a leader; neither leaves a session behind.
+//! One command opens a session and another ends it. This node proposes the end when the connection closes, but any node
+//! can end a session by takeover, revocation or eviction. No session leaks, even if the connection closes while its
+//! session is being opened, or the close is proposed while the Raft log is full or has no leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,39 +24,38 @@ use crate::store::{Barrier, CatalogHandle, Lease, LeaseState, StoreError};
 
 const LOG_TARGET: &str = "rookery::actors::session_lease";
 
-/// The waits before sessions that could not be closed are tried again.
+/// The backoff for retrying failed session closes.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 
 /// Maximum number of sessions retried at a time.
 const RETRY_SESSIONS_MAX: usize = 1000;
 
-/// How long the CONNACK of a client that comes back waits for its will, which may need a partition that is down.
+/// How long a reconnecting client's CONNACK waits for its previous last will, which may need a partition that is down.
 const WILL_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// What the log is told with the end of a connection.
+/// The details of a disconnect that go into the Raft entry.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Parting {
     /// Whether the will that the catalog keeps is published.
     pub publishes_will: bool,
     /// The new expiry of the persistent session, in seconds.
     pub expiry_s: Option<u32>,
-    /// Why it has ended; `None` before it had its CONNACK.
+    /// Why the connection closed; `None` if it closed before CONNACK.
     pub reason: Option<End>,
 }
 
 /// A session that a connection has asked for, shared by the connection and the command that opens it.
 #[derive(Debug)]
 pub struct SessionLease {
-    /// The session.
     pub id: SessionId,
-    /// The epoch of this node in which it was asked for.
+    /// This node's epoch at the time of the request.
     pub epoch: u64,
     stage: AtomicU8,
 }
 
 /// The session is being opened.
 const ASKED: u8 = 0;
-/// It is open, and its connection lives.
+/// The session is open and connected.
 const OPEN: u8 = 1;
 /// The connection has ended, or the session could not be opened.
 const OVER: u8 = 2;
@@ -67,7 +66,7 @@ impl SessionLease {
         self.stage.load(Ordering::Acquire) == OVER
     }
 
-    /// A session that is being asked for.
+    /// A session that is requested but not yet open.
     pub fn new(id: SessionId, epoch: u64) -> Arc<Self> {
         Arc::new(Self { id, epoch, stage: AtomicU8::new(ASKED) })
     }
@@ -79,9 +78,9 @@ pub struct SessionLeases {
     lease: Lease,
     barrier: Barrier,
     spaces: Arc<Spaces>,
-    /// How often clients may take over from each other.
+    /// Limits the rate of session takeovers.
     pub takeovers: Arc<Takeovers>,
-    /// Sessions whose end is not in the log yet. One entry per session that was in the log.
+    /// Disconnected sessions whose close is not committed yet, at most one entry per session.
     closing: Mutex<BTreeMap<SessionId, Closing>>,
 }
 
@@ -89,20 +88,19 @@ pub struct SessionLeases {
 struct Closing {
     epoch: u64,
     parting: Parting,
-    /// The log refused it; it must be retried.
+    /// Whether the proposal has failed and must be retried.
     is_refused: bool,
 }
 
 impl SessionLeases {
-    /// For the given node.
     pub fn new(catalog: CatalogHandle, lease: Lease, barrier: Barrier, spaces: Arc<Spaces>) -> Arc<Self> {
         let (takeovers, closing) = (Arc::default(), Mutex::default());
         Arc::new(Self { catalog, lease, barrier, spaces, takeovers, closing })
     }
 
-    /// Opens a session. `done` is called once, on any thread, perhaps before this returns: when the session is open
-    /// here and the one that it replaces, if there is one, has ended wherever it was; or with the reason why there is
-    /// none. It is not called at all if the connection has ended meanwhile.
+    /// Opens a session. `done` gets either the error, or success once the session is open here and any session that it
+    /// replaces has ended on its node. It is called once, on any thread, possibly before this returns. If the session
+    /// opens after its connection has closed, `done` is not called.
     pub fn open(
         self: &Arc<Self>,
         session_lease: &Arc<SessionLease>,
@@ -128,7 +126,7 @@ impl SessionLeases {
             }
             Err(error) => {
                 session_lease.stage.store(OVER, Ordering::Release);
-                // If the session is opened after all, its end follows it in the log.
+                // The open may still be applied, so propose a close after it.
                 if error.may_have_applied() {
                     this.close(session_lease.id, session_lease.epoch, Parting::default());
                 }
@@ -137,21 +135,21 @@ impl SessionLeases {
         });
     }
 
-    /// The entry that has to be in effect everywhere before a session that was opened at `index` begins.
+    /// The Raft index that must be in effect on all nodes before the session opened at `index` gets its CONNACK.
     fn awaited(&self, catalog: &Catalog, id: SessionId, index: u64, takes_over: bool) -> u64 {
         let persistent = catalog.persistent_session_of(id).and_then(|id| catalog.session(id));
-        // An older session may have been ended by another entry than this session's: its successor may have ended
-        // meanwhile, before the oldest connection was known to be closed.
+        // An earlier entry may have taken over an older session of this client whose connection is not closed yet, even
+        // though the session that replaced it has already ended.
         let last_end = if takes_over || persistent.is_some() { self.spaces.last_end() } else { 0 };
-        // From then on QoS 0 finds the new connection of a persistent session, and the older namesake of a registry or
-        // broker publishes no will.
+        // Also wait for this entry if other nodes must act on it: to route QoS 0 to a persistent session's new
+        // connection, or to suppress the last will of an older registry or broker session with the same client ID.
         let is_news = persistent
             .map_or_else(|| !takes_over && catalog.has_namesake(id), |it| !it.subscriptions.is_empty());
         if is_news { last_end.max(index) } else { last_end }
     }
 
-    /// The wait until every subscriber and every queue has the wills of a client that has come back, so that none
-    /// follows what it publishes next. `None` if there is nothing to wait for.
+    /// A future that waits until all subscribers and queues have a reconnecting client's earlier last wills, so that no
+    /// will arrives after the client's new messages. `None` if there is nothing to wait for.
     pub fn earlier_wills(self: &Arc<Self>, client: ClientName) -> Option<impl Future<Output = ()> + use<>> {
         let is_under_way =
             |it: &Catalog| it.earlier_will(&client).is_some() || it.spooled_will(&client).is_some();
@@ -176,7 +174,7 @@ impl SessionLeases {
         Some(async move { tokio::time::timeout(WILL_WAIT_MAX, wait).await.unwrap_or_default() })
     }
 
-    /// The connection of a session has ended.
+    /// Closes the session of a connection that has ended.
     pub fn leave(self: &Arc<Self>, session_lease: &SessionLease, parting: Parting) {
         // A session that is still being opened is closed by `open`.
         if session_lease.stage.swap(OVER, Ordering::AcqRel) == OPEN {
@@ -184,8 +182,8 @@ impl SessionLeases {
         }
     }
 
-    /// The connection of an open session has ended, and its will is in flight. The session leaves the log when the
-    /// returned function is called. A client that reconnects earlier takes the session over, and so waits for the will.
+    /// As [`Self::leave`], for a connection whose last will is in flight: the returned function closes the session. A
+    /// client that reconnects before then takes the session over, and so waits for the will.
     pub fn leave_later(
         self: &Arc<Self>,
         session_lease: &SessionLease,
@@ -202,7 +200,7 @@ impl SessionLeases {
         self.closing.lock().contains_key(&id)
     }
 
-    /// Sessions that have ended, and whose end is not in the log yet.
+    /// The number of disconnected sessions whose close is not committed yet.
     pub fn closing_count(&self) -> usize {
         self.closing.lock().len()
     }
@@ -228,14 +226,14 @@ impl SessionLeases {
         });
     }
 
-    /// Retries the closes that the log refused, for as long as the node runs.
+    /// Retries the closes that the Raft log refused, for as long as the node runs.
     pub async fn retry(self: Arc<Self>) {
         let (mut backoff, mut before) = (RETRY, 0);
         loop {
             tokio::time::sleep(backoff.next_delay()).await;
             let left = self.closing_count();
             let refused = self.take_refused();
-            // Back off only while the log accepts nothing.
+            // Back off only while the Raft log accepts nothing.
             if refused.is_empty() || left < before {
                 backoff.reset();
             }
@@ -246,7 +244,7 @@ impl SessionLeases {
         }
     }
 
-    /// The sessions to try again. Those of an earlier epoch have ended with it.
+    /// The failed closes to retry. Discards closes from earlier epochs, whose sessions ended with the epoch.
     fn take_refused(&self) -> Vec<(SessionId, Closing)> {
         let mut closing = self.closing.lock();
         if let LeaseState::Serving { epoch: current } = &*self.lease.state().borrow() {

@@ -1,13 +1,13 @@
-//! How sessions begin and end on this node.
+//! Authenticates clients, and opens and closes their sessions.
 //!
-//! The [`authenticator`] says who a client is, and the [`gate`] whether this node lets anybody in. [`lease`] opens and
-//! closes sessions in the log, as often as [`takeovers`] allows, and the connection hears of it by a [`reply`]. The
-//! [`fence`] drops the clients of a node that has lost its cluster. [`event_log`] writes all of it down.
-//!
-//! The [`onboarder`] makes devices of clients that an authority has signed for, and [`signer`] finds that authority.
-//! [`repeats`] keeps a client that repeats a mistake from filling the logs, and [`quota_disconnects`] keeps one that
-//! exceeds a quota out of a reconnect loop.
-//! [`external`] admits clients through issuers and authenticators, or gives an [`external_refusal`].
+//! - [`authenticator`] identifies a client, and [`gate`] decides whether the node admits clients at all.
+//! - [`lease`] opens and closes sessions through the Raft log. [`takeovers`] limits the takeover rate, and a [`reply`]
+//!   returns the result to the connection.
+//! - [`fence`] disconnects the clients of a node that has lost its cluster.
+//! - [`event_log`] writes the connection log, and [`repeats`] rate-limits repeated errors in it.
+//! - [`onboarder`] provisions devices whose certificate a trusted CA has signed, and [`signer`] finds that CA.
+//! - [`quota_disconnects`] keeps a client that exceeds a quota out of a reconnect loop.
+//! - [`external`] admits clients through issuers and authenticators, or returns an [`external_refusal`].
 
 pub mod authenticator;
 pub mod event_log;

@@ -1,4 +1,4 @@
-//! Onboarding: gives an unknown certificate to its device, if an authority has signed it.
+//! Just-in-time provisioning: registers an unknown certificate for its device if a trusted CA has signed it.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,17 +20,17 @@ use crate::store::{CatalogHandle, StoreError, fresh_id};
 use crate::verify::authority::{CertificateFacts, SignatureFault};
 use crate::verify::certificate;
 
-/// Signatures that are verified at once. Other clients wait, until the deadline of their CONNECT at most.
+/// The maximum number of concurrent signature checks. Other clients wait, at most until their CONNECT times out.
 const VERIFYING_MAX: usize = 2;
 
-/// Why a client is not onboarded.
+/// Why a client cannot be provisioned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OnboardingRefusal {
-    /// For programs.
+    /// The machine-readable reason.
     pub why: Refusal,
-    /// For the log.
+    /// The text for the connection log.
     pub reason: &'static str,
-    /// The device with the name in its certificate, if the registry has one.
+    /// The existing device that the certificate names, if any.
     pub device: Option<DeviceId>,
 }
 
@@ -101,7 +101,7 @@ impl OnboardingRefusal {
     }
 }
 
-/// Onboards the clients of one node.
+/// Provisions the clients of one node.
 #[derive(Clone)]
 pub struct Onboarder {
     catalog: CatalogHandle,
@@ -111,12 +111,12 @@ pub struct Onboarder {
 }
 
 impl Onboarder {
-    /// One that keeps no audit log.
+    /// Auditing is off until `audit_log` is set.
     pub fn new(catalog: CatalogHandle) -> Self {
         Self { catalog, verifying: Arc::new(Semaphore::new(VERIFYING_MAX)), audit_log: AuditLog::default() }
     }
 
-    /// Makes a certificate known, by what this node knows now. The client has proven that it holds the key.
+    /// Registers a certificate, based on this node's current catalog. The client has proven that it holds the key.
     ///
     /// # Errors
     /// [`OnboardingRefusal`].
@@ -159,7 +159,7 @@ impl Onboarder {
         let facts = CertificateFacts::of_der(der).filter(is_named).ok_or_else(OnboardingRefusal::unknown)?;
         let permit = Arc::clone(&self.verifying).acquire_owned().await;
         let (catalog, der) = (self.catalog.view(), Arc::clone(der));
-        // Off the thread of the connection: a factory's batch must not hold up the clients that are connected.
+        // Verify on the blocking pool, so that a large batch of new devices does not stall connected clients.
         let checking = tokio::task::spawn_blocking(move || {
             let _verifying = permit;
             checked(&catalog, &facts, &der)
@@ -167,7 +167,7 @@ impl Onboarder {
         checking.await.map_err(|_| OnboardingRefusal::unavailable("the certificate could not be checked"))?
     }
 
-    /// Writes the record of a device, if it was created with this id.
+    /// Writes an audit record if a device was created with this ID.
     fn audit(&self, id: &DeviceId, key_digest: [u8; 32], peer: IpAddr) {
         let record = self.catalog.read(|catalog| {
             let device = catalog.device(id.as_str())?;
@@ -199,7 +199,7 @@ pub(super) fn creation_record(
     })
 }
 
-/// Nothing that a certificate says counts before its signature is verified.
+/// Validates a certificate and builds the provisioning request. No field is trusted before the signature is verified.
 fn checked(
     catalog: &Catalog,
     facts: &CertificateFacts,
@@ -238,7 +238,7 @@ fn checked(
     Ok((registry.clone(), applicant))
 }
 
-/// The catalog has no identifiers for a machine onboarded before format 4, so they are read from its certificate.
+/// The catalog has no identifiers for a machine provisioned before format 4, so they are read from its certificate.
 fn unrecorded_identifiers(catalog: &Catalog, registry: &RegistryId, name: &str) -> Option<FieldValues> {
     let onboarded =
         catalog.name_record(registry, name)?.onboarded.as_ref().filter(|it| it.identifiers.0.is_empty())?;

@@ -1,28 +1,28 @@
-//! Keeps a client that repeats a mistake from filling the logs.
+//! Keeps a client that repeats an error from flooding the logs.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::time::{Duration, Instant};
 
-/// The same mistake of a session is logged once in this time.
+/// Each distinct error of a session is logged once per period.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// Most mistakes of one session that are logged in a period.
+/// The maximum number of errors logged per session and period.
 const MISTAKES_MAX: usize = 10;
 
-/// Most sessions whose mistakes are logged in a period. What is not logged is still counted in the metrics.
+/// The maximum number of sessions logged per period. Metrics still count the errors that are not logged.
 const SESSIONS_MAX: usize = 100_000;
 
-/// What was logged in the current period.
+/// The errors that were logged in the current period.
 #[derive(Debug, Default)]
 pub struct Repeats {
     since: Option<Instant>,
-    /// Hashes of the mistakes, by the hash of who made them.
+    /// Hashes of the errors, by the hash of the session or username.
     logged: HashMap<u64, Vec<u64>>,
 }
 
 impl Repeats {
-    /// Whether this mistake of a session, or of a login in all its sessions, is to be logged.
+    /// Whether to log this error. `who` is a session, or a username to cover all its sessions.
     pub fn is_due(&mut self, now: Instant, who: impl Hash, mistake: impl Hash) -> bool {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         let session = hasher.hash_one(who);

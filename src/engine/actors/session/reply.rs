@@ -1,4 +1,4 @@
-//! The answer that a connection waits for.
+//! Guarantees that a connection's request to an actor gets a response.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::shard::{Control, ShardHandle, Shards};
 
-/// The obligation to answer a connection, which reads nothing until then. Dropping this closes the connection, so it
-/// never waits for ever, whatever happens to its request: an actor may end because of a bug, and a node may stop.
+/// The pending response to a paused connection. Dropping it closes the connection, so that the connection never waits
+/// forever if the actor panics or the node stops.
 pub struct Reply<M>
 where
     M: Message + Send + 'static,
@@ -27,24 +27,23 @@ where
     M: Message + Send + 'static,
     M::Result: Send,
 {
-    /// For the connection in `slot`, by a fresh address of its actor.
+    /// `connection` must be a fresh address of the actor in `slot`, so that the response fits even into a full mailbox.
     pub fn new(connection: Recipient<M>, shards: &Shards, slot: OutboxSlot) -> Self {
         let shard = Arc::clone(&shards[usize::from(slot.shard)]);
         Self { connection, shard, target: slot.into(), is_given: false }
     }
 
-    /// Sends the answer.
     pub fn send(mut self, message: M) {
         self.is_given = true;
         answer(&self.connection, message);
     }
 
-    /// Cancels the obligation: the request was not accepted.
+    /// Discards the reply without closing the connection, because the request was not accepted.
     pub fn release(mut self) {
         self.is_given = true;
     }
 
-    /// Closes the connection instead.
+    /// Closes the connection instead of responding.
     pub fn close(mut self, reason: CloseReason) {
         self.is_given = true;
         self.shard.control(Control::Close(self.target, reason));

@@ -1,8 +1,8 @@
-//! How often clients may take over from each other: two clients with one identifier that both reconnect at once when
-//! they are disconnected would otherwise keep the log of the whole cluster busy.
+//! Limits the rate of session takeovers. Otherwise two clients with the same client ID that both reconnect immediately
+//! would keep the cluster's Raft log busy.
 //!
-//! Each login and client identifier has a bucket of [`BURST`] takeovers that refills by one every [`REFILL`]. Further
-//! takeovers are refused, so the existing session lives on. Each node counts for itself.
+//! Each pair of username and client ID has a token bucket of [`BURST`] takeovers, which gains one every [`REFILL`].
+//! Further takeovers are rejected, and the existing session continues. Each node has its own buckets.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,11 +18,11 @@ pub const BURST: u32 = 20;
 /// Time to refill one takeover: two per second.
 pub const REFILL: Duration = Duration::from_millis(500);
 
-/// Maximum number of clients remembered: those that were just admitted, and those whose bucket is not full. At the
-/// limit a takeover is refused, and a session without a rival is admitted without being remembered.
+/// The maximum number of tracked clients, whose session is being opened or whose bucket is not full. At the limit,
+/// other clients' takeovers are rejected, and sessions that replace none are admitted untracked.
 const CLIENTS_MAX: usize = 65_536;
 
-/// The buckets.
+/// The token buckets of all tracked clients.
 #[derive(Debug, Default)]
 pub struct Takeovers {
     buckets: Mutex<HashMap<ClientName, Bucket>>,
@@ -30,7 +30,7 @@ pub struct Takeovers {
 
 #[derive(Debug)]
 struct Bucket {
-    /// When it is full again.
+    /// When the bucket is full again.
     full_at: Instant,
     /// Sessions that were admitted and are not open yet: the next one will take over from them.
     opening: u32,
@@ -41,7 +41,7 @@ impl Bucket {
         self.opening == 0 && self.full_at <= now
     }
 
-    /// Takes one out.
+    /// Takes a token. Returns false if the bucket is empty.
     fn take(&mut self, now: Instant) -> bool {
         let full_at = self.full_at.max(now) + REFILL;
         let has_one = full_at.duration_since(now) <= REFILL * BURST;
@@ -52,10 +52,10 @@ impl Bucket {
     }
 }
 
-/// A session that was admitted; to be dropped when it is open, or refused.
+/// Counts an admitted session as being opened. Drop it once the session is open or rejected.
 #[derive(Debug)]
 pub struct TakeoverPermit {
-    /// Whose bucket counts it.
+    /// The bucket that counts the session; `None` if the client is untracked.
     counted: Option<(Arc<Takeovers>, ClientName)>,
 }
 
@@ -64,7 +64,7 @@ pub struct TakeoverPermit {
 pub struct TooMany;
 
 impl Takeovers {
-    /// Admits a session that would take over one of the same client; `has_rival` if there is one already.
+    /// Admits a session unless its client exceeds the takeover rate. `has_rival` says whether it replaces an open one.
     ///
     /// # Errors
     /// [`TooMany`].

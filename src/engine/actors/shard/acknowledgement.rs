@@ -1,4 +1,4 @@
-//! QoS 1 and 2 in both directions: what a client has still to acknowledge, and the answers that it waits for.
+//! QoS 1 and 2 acknowledgements in both directions: from subscribers, and to publishers.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::mqtt::version::Version;
 /// The DUP bit in the first byte of a PUBLISH.
 pub const DUP_FLAG: u8 = 0x08;
 
-/// How long a connection that closes for a refused message waits for its pending answers, in ticks.
+/// How long a connection that closes over a rejected message waits for its pending PUBACKs, in ticks.
 const DRAIN_TICKS_MAX: u32 = 20;
 
 impl ShardState {
@@ -87,7 +87,7 @@ impl ShardState {
         messages_left < messages
     }
 
-    /// Messages have expired, and freed these bytes of an outbox.
+    /// Counts expired messages, and subtracts their bytes from the shard's total.
     pub(super) fn note_expired(&mut self, messages: usize, bytes: usize) {
         self.bytes -= bytes;
         self.handle().counters.messages_dropped_expired.add(messages as u64);
@@ -105,7 +105,7 @@ impl ShardState {
         self.send_packet(slot, &packet[..length]);
     }
 
-    /// Sends again what the client has not acknowledged for too long, if all that was written before has been sent.
+    /// Resends messages whose acknowledgement is overdue, unless the connection still has unwritten output.
     pub(super) fn redeliver(&mut self, target: LocalSlot) {
         let (tick, age) = (self.wheel.now(), self.limits.redelivery_ticks);
         let Some(outbox) = self.get(target).filter(|outbox| age > 0 && outbox.output.is_empty()) else {
@@ -132,9 +132,9 @@ impl ShardState {
         self.get(target).map(|outbox| PendingSlot { target, number: outbox.next_pending() })
     }
 
-    /// Answers a PUBLISH, after all earlier ones (MQTT-4.6.0-2). `missing` receivers do not have the message yet: each
-    /// calls [`Self::settle`] with the slot that [`Self::next_pending`] gave before. While `pending_max` or more
-    /// answers wait, the socket is not read.
+    /// Acknowledges a PUBLISH after all earlier ones (MQTT-4.6.0-2). The acknowledgement waits for `missing` calls of
+    /// [`Self::settle`], one per destination, with the slot from [`Self::next_pending`]. Reading pauses while
+    /// `pending_max` or more acknowledgements are pending.
     pub fn answer_publish(
         &mut self,
         slot: OutboxSlot,
@@ -153,7 +153,7 @@ impl ShardState {
         }
     }
 
-    /// One more receiver has the message that a pending PUBACK waits for. Sends the PUBACKs that are due now.
+    /// Records that one more destination has the message of a pending PUBACK, and sends the PUBACKs that are ready.
     pub fn settle(&mut self, pending: PendingSlot) {
         let Some(state) = self.get(pending.target).and_then(|outbox| outbox.acknowledgements.as_mut()) else {
             return self.settle_will(pending);
@@ -163,7 +163,7 @@ impl ShardState {
         }
     }
 
-    /// As [`Self::settle`], for a message that is refused. Only MQTT 5 can say so.
+    /// As [`Self::settle`], for a rejected message. Only MQTT 5 acknowledgements can carry the error.
     pub fn refuse(&mut self, pending: PendingSlot, reason: Reason, text: &str) {
         if let Some(outbox) = self.get(pending.target).filter(|outbox| outbox.version().has_properties()) {
             let text = outbox.words(text).filter(|_| outbox.wants_problem_information);
@@ -203,7 +203,7 @@ impl ShardState {
         }
     }
 
-    /// Sends the PUBACKs at the front that wait for no receiver any more.
+    /// Sends pending PUBACKs in order, up to the first one that still waits for a destination.
     fn send_due(&mut self, target: LocalSlot) {
         let tick = self.wheel.now();
         let mut pubacks = std::mem::take(&mut self.pubacks);

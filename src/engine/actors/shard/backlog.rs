@@ -10,7 +10,7 @@ use crate::actors::address::slot::OutboxSlot;
 /// Keeps the `count` largest of the items offered.
 struct Largest {
     count: usize,
-    /// The smallest on top, with its position.
+    /// A min-heap of (size, position).
     heap: BinaryHeap<Reverse<(usize, usize)>>,
 }
 

@@ -21,7 +21,7 @@ use crate::store::{CatalogHandle, Urgency};
 pub(super) struct Queueing {
     /// `None` before the first connection.
     pub(super) queues: Option<Queues>,
-    /// The epoch of this node in which the batches were begun.
+    /// This node's epoch when the batches were started.
     pub(super) epoch: u64,
     pub(super) batches: BTreeMap<u16, PartitionBatch>,
     /// Whether the end of the turn has anything to do for the partitions.
@@ -33,7 +33,8 @@ pub(super) struct Queueing {
     pub(super) is_progress_timed: bool,
     /// Connections that are not read until a batch is applied.
     pub(super) paused: Vec<LocalSlot>,
-    /// Connections whose messages are not answered, with the partition that has no room for their space.
+    /// Connections whose publishes go unacknowledged for lack of disk space, with the partition and allowance to
+    /// recheck.
     pub(super) withheld: BTreeMap<LocalSlot, (u16, Arc<QueueAllowance>)>,
 }
 
@@ -41,7 +42,7 @@ pub(super) struct Queueing {
 pub(super) struct PartitionBatch {
     pub(super) batch: QueueBatch,
     pub(super) bytes: usize,
-    /// That of the most urgent command.
+    /// The highest urgency among the batch's commands.
     pub(super) urgency: Urgency,
     /// The PUBACKs and wills that wait until the batch is applied.
     pub(super) pending: Vec<PendingSlot>,
@@ -52,18 +53,18 @@ pub(super) struct PartitionBatch {
 pub(super) struct ShardGroups {
     /// `None` before the first connection.
     pub(super) context: Option<GroupContext>,
-    /// The connections of this shard that are members, by group.
+    /// The connections of this shard that are members, by shared subscription.
     members: BTreeMap<QueueId, Vec<LocalSlot>>,
-    /// The groups of each connection.
+    /// The shared subscriptions of each connection.
     pub(super) memberships: BTreeSet<(LocalSlot, QueueId)>,
-    /// One consumer for each group that has queues.
+    /// One consumer for each shared subscription that has queues.
     pub(super) consumers: BTreeMap<QueueId, GroupConsumer>,
-    /// The groups to serve at the end of the turn.
+    /// The shared subscriptions to serve at the end of the turn.
     pub(super) due: Vec<QueueId>,
 }
 
 impl ShardGroups {
-    /// Replaces the members that a group has on this shard.
+    /// Replaces the members that a shared subscription has on this shard.
     pub(super) fn set_members(&mut self, id: QueueId, targets: Vec<LocalSlot>) {
         for target in self.members.remove(&id).unwrap_or_default() {
             self.memberships.remove(&(target, id));
@@ -80,7 +81,7 @@ pub(super) struct GroupContext {
     pub(super) catalog: CatalogHandle,
 }
 
-/// This shard as a consumer of one group's queues.
+/// This shard as a consumer of one shared subscription's queues.
 pub(super) struct GroupConsumer {
     pub(super) feed: GroupFeed,
     pub(super) principal: Principal,
@@ -113,7 +114,7 @@ pub(super) struct Pacing {
     pub(super) allowance: Duration,
     /// When the allowance was used up.
     pub(super) exhausted_at: Option<Instant>,
-    /// Connections that may have sent their CONNECT. Each connection waits for one thing at a time.
+    /// New connections that wait to read their CONNECT. Each connection waits for one thing at a time.
     pub(super) newcomers: VecDeque<LocalSlot>,
     /// Separate from `waiting`, because a session's messages are held until its SUBACK is sent.
     pub(super) subacks: VecDeque<Paced>,
@@ -122,7 +123,7 @@ pub(super) struct Pacing {
     pub(super) waiting: VecDeque<Paced>,
 }
 
-/// Work that waits for its round.
+/// Work that is deferred to a later pacing round.
 pub(super) enum Paced {
     Read(LocalSlot),
     Step(oneshot::Sender<()>),

@@ -1,4 +1,4 @@
-//! The bytes that a connection has still to write: small frames in one growing buffer, large payloads by reference.
+//! A connection's output buffer. Small packets are copied into it, and large payloads are held by reference.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -18,13 +18,13 @@ pub trait Transport: AsyncRead + AsyncWrite + Unpin {
         false
     }
 
-    /// Whether the client is a web page that is not trusted with its visitors' certificates. Known once CONNECT has
-    /// arrived.
+    /// Whether the client is a web page whose origin may not authenticate with a client certificate alone. Known once
+    /// CONNECT has arrived.
     fn is_of_foreign_page(&self) -> bool {
         false
     }
 
-    /// After an error: why the client was refused, if that is the reason.
+    /// After a read error, the client's protocol violation that caused it, if any.
     fn refusal(&self) -> Option<Cause> {
         None
     }
@@ -38,15 +38,15 @@ pub trait Transport: AsyncRead + AsyncWrite + Unpin {
 /// A stream in memory.
 impl Transport for tokio::io::DuplexStream {}
 
-/// What is left of a connection that has ended.
+/// The placeholder transport of a closed connection.
 impl Transport for tokio::io::Join<tokio::io::Empty, tokio::io::Sink> {}
 
 /// Maximum number of pieces in one vectored write.
 const PIECES_PER_WRITE_MAX: usize = 64;
 
-/// A piece takes small frames up to this size in bytes. A piece is freed as a whole, so this bounds what a reader that
-/// is always a little behind keeps of what it has read already. A power of two, as all capacities are: a full piece is
-/// no larger, and goes back to the pool.
+/// The maximum size of a piece of copied packets. A piece is freed only as a whole, so this bounds the written bytes
+/// that are kept for a client that always lags slightly. It is a power of two, like all capacities, so a full piece
+/// does not exceed it and can return to the pool.
 const PIECE_BYTES_MAX: usize = 64 * 1024;
 
 /// Maximum number of emptied buffers that a shard keeps.
@@ -86,12 +86,12 @@ impl BufferPool {
     }
 }
 
-/// What a connection has still to write, in order.
+/// A connection's unwritten bytes, in order.
 #[derive(Debug, Default)]
 pub struct OutputBuffer {
-    /// Pieces that take no more bytes. Usually there are none.
+    /// Completed pieces that precede `tail`. Usually empty.
     pieces: VecDeque<Piece>,
-    /// The last piece, which takes small frames. It has no memory while nothing is to be written.
+    /// The piece that small packets are appended to. Deallocated while there is nothing to write.
     tail: Vec<u8>,
     /// How much of the first piece is written already.
     written: usize,
@@ -112,7 +112,7 @@ impl OutputBuffer {
         self.pending_bytes == 0
     }
 
-    /// The buffer to append small things to, for `bytes` more bytes (which the caller must append).
+    /// Reserves `bytes` in the last piece and returns that piece. The caller must append exactly that many bytes.
     #[inline]
     fn tail(&mut self, pool: &mut BufferPool, bytes: usize) -> &mut Vec<u8> {
         self.pending_bytes += bytes;
@@ -291,7 +291,7 @@ mod tests {
         assert_eq!(pool.free.len(), 2, "both small buffers are kept for the next frames");
     }
 
-    /// Full pieces had outgrown the pool, so a busy subscriber had each one allocated and copied again.
+    /// If full pieces were too large for the pool, a busy subscriber would reallocate and copy each one.
     #[test]
     fn full_pieces_are_used_again() {
         let (mut buffer, mut pool) = (OutputBuffer::default(), BufferPool::default());
@@ -340,7 +340,7 @@ mod tests {
         }
     }
 
-    /// A subscriber that was never quite up to date kept every byte that it had ever been sent.
+    /// A subscriber that never quite catches up must not retain every byte that it was sent.
     #[test]
     fn a_reader_that_is_always_a_little_behind_costs_bounded_memory() {
         let (mut buffer, mut pool) = (OutputBuffer::default(), BufferPool::default());

@@ -1,5 +1,5 @@
-//! Shared subscriptions (groups) without a queue. Each message goes to one member, and is passed on to the next member
-//! if the first is busy or has disconnected.
+//! Shared subscriptions without a queue. Each message goes to one member, and is passed on to the next member if the
+//! first is busy or has disconnected.
 //!
 //! The publisher's shard knows only whether its own members have room. The member's shard therefore checks again when
 //! the message arrives, and passes the message on if necessary. A shard keeps only the encoded packet, so the packet
@@ -34,8 +34,8 @@ pub struct CleanGroups<'a> {
 }
 
 impl CleanGroups<'_> {
-    /// Sends a message to the next member of a group that has room. Returns 1 if another node must acknowledge the
-    /// message, which then settles `pending`, and otherwise 0.
+    /// Sends a message to the next member of a shared subscription that has room. Returns 1 if another node must
+    /// acknowledge the message, which then settles `pending`, and otherwise 0.
     #[inline(never)]
     pub fn dispatch(
         mut self,

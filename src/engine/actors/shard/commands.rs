@@ -1,7 +1,7 @@
-//! Commands on their way to the connections of this shard, and what the log is told of them.
+//! Delivers device commands to this shard's connections, and reports their status through the Raft log.
 //!
-//! They wait beside the outbox until the client has room at once. In its queue they could be sent after their deadline,
-//! or close a slow session.
+//! A command waits outside the outbox until it can be sent immediately. In the outbox's queue, it could be sent after
+//! its deadline, or overflow the queue and close a slow session.
 
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ fn target_of(handover: &Handover) -> LocalSlot {
 }
 
 impl ShardState {
-    /// The log has handed a command to a connection. If that is gone, the entry of its end takes the command back.
+    /// Accepts a command that the catalog has assigned to a connection. If the connection has closed, the entry that
+    /// ends its session takes the command back.
     pub(super) fn take_command(&mut self, handover: Arc<Handover>) {
         let target = target_of(&handover);
         let link = self.get(target).and_then(|outbox| outbox.link.clone());
@@ -35,7 +36,7 @@ impl ShardState {
             self.write_command(&handover);
             return;
         }
-        // So the quota of open commands bounds those that wait for a client that takes nothing.
+        // Drop expired commands, so that the quota of open commands bounds this list even if the client reads nothing.
         let (waiting, now) = (self.commands.entry(target).or_default(), clock::now());
         waiting.retain(|earlier| now < earlier.command.expires_at);
         waiting.push_back(handover);
@@ -43,7 +44,7 @@ impl ShardState {
         link.wake();
     }
 
-    /// Sends the commands of a connection, as far as its client takes them.
+    /// Sends a connection's waiting commands while the client has room for them.
     #[inline]
     pub fn send_commands(&mut self, target: LocalSlot) -> RetainedTurn {
         let Some(mut waiting) = self.commands.remove(&target) else { return RetainedTurn::Over };
@@ -103,7 +104,7 @@ impl ShardState {
         }
     }
 
-    /// A connection ends. Without this report the log would take unsent commands with QoS 0 for sent.
+    /// Reports a closing connection's unsent commands. Otherwise the catalog would consider the QoS 0 ones sent.
     pub fn return_commands(&mut self, target: LocalSlot) {
         for handover in self.commands.remove(&target).unwrap_or_default() {
             self.report_command(&handover, MailboxStep::Skipped(handover.carrier.connection));
@@ -121,7 +122,7 @@ impl ShardState {
             && (handover.carrier.qos == QoS::AtMostOnce || has_identifier)
     }
 
-    /// Returns whether it was written: not after its deadline, nor to a client that takes only smaller packets.
+    /// Writes a command to the outbox. Returns false if it has expired or exceeds the client's Maximum Packet Size.
     fn write_command(&mut self, handover: &Arc<Handover>) -> bool {
         let (target, qos) = (target_of(handover), handover.carrier.qos);
         let Some(properties) = handover.command.properties_at(&handover.device, clock::now()) else {
@@ -150,8 +151,8 @@ impl ShardState {
         is_written
     }
 
-    /// If the log does not take a report, the connection ends. That is an entry too, so no command stays `sent` for
-    /// nothing.
+    /// Proposes a command's new status. If that fails, the connection is closed. Closing also writes an entry, so the
+    /// command does not wrongly stay `sent`.
     pub(super) fn report_command(&self, handover: &Handover, step: MailboxStep) {
         let Some(context) = &self.groups.context else { return };
         let (handle, target) = (Arc::clone(&self.shards[usize::from(self.number)]), target_of(handover));

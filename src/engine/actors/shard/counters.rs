@@ -1,4 +1,5 @@
-//! What a shard counts. One thread writes, any thread reads: a plain load and store, never a locked instruction.
+//! A shard's counters. Only the shard's thread writes them, so an update is a plain load and store, never a locked
+//! instruction. Any thread may read them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -19,7 +20,6 @@ impl Counter {
         self.0.store(n, Ordering::Relaxed);
     }
 
-    /// The number now.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -46,7 +46,7 @@ macro_rules! counters {
                 $(self.$name += shard.$name.get();)+
             }
 
-            /// As metrics, under the same names and with the same words.
+            /// The totals as metrics. Field names become metric names, and doc comments become help texts.
             pub fn samples(&self) -> Vec<Sample> {
                 let all = [$((MetricKind::$kind, stringify!($name), $help, self.$name)),+];
                 all.into_iter().filter_map(|(kind, name, help, value)| kind.sample(name, help, value)).collect()

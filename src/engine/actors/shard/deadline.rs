@@ -1,4 +1,4 @@
-//! Timeouts of a connection: CONNECT, keep-alive, and messages to be sent again.
+//! A connection's timers: the CONNECT timeout, keep-alive and redelivery.
 
 use super::state::ShardState;
 use super::wheel::TICK_MS;
@@ -24,8 +24,7 @@ impl ShardState {
         self.schedule_check(target, if ticks == 0 { CHECK_TICKS_MAX } else { ticks.min(CHECK_TICKS_MAX) });
     }
 
-    /// The connection is read again after a pause: what it has sent meanwhile is still to be read, so its keep-alive
-    /// restarts.
+    /// Restarts the keep-alive timer when reading resumes, because the client's packets may be waiting in the socket.
     pub fn listen_again(&mut self, slot: OutboxSlot) {
         let tick = self.wheel.now();
         if let Some(outbox) = self.get(slot.into()) {
@@ -51,7 +50,7 @@ impl ShardState {
             return;
         }
         if let Some(reason) = outbox.acknowledgements.as_mut().and_then(|state| state.closing.take()) {
-            // The pending answers take too long.
+            // The closing connection has waited too long for its pending PUBACKs.
             link.request_close(*reason);
             return;
         }
@@ -73,7 +72,7 @@ impl ShardState {
         }
         self.drop_expired(target);
         self.redeliver(target);
-        // Held messages and blocked feeds may wait for a time to pass.
+        // Held messages and blocked queue deliveries have timeouts, so wake the connection to recheck them.
         link.note_room();
         let next = [
             deadlines.handshake_ticks_max.checked_sub(open),

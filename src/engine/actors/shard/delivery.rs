@@ -1,4 +1,4 @@
-//! How messages and control packets get into the outboxes of a shard, and what happens when one is full.
+//! Appends messages and control packets to a shard's outboxes, and handles full outboxes.
 
 use std::sync::Arc;
 
@@ -11,17 +11,17 @@ use crate::domain::window::Offer;
 use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::qos::QoS;
 
-/// Unwritten bytes of a connection above which it is sent no further retained messages for the moment.
+/// Sending retained messages pauses while the connection has this many unwritten bytes.
 const RETAINED_BYTES_MAX: usize = 64 * 1024;
 
-/// Whether a connection takes one more retained message.
+/// Whether a connection has room for one more message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Room {
-    /// It does.
+    /// The message can be sent now.
     Now,
-    /// When the client has taken some of what it was sent.
+    /// The client must first read or acknowledge earlier messages.
     Later,
-    /// The message is too large for it.
+    /// The message is too large, or the connection has closed.
     Never,
 }
 
@@ -111,7 +111,7 @@ impl ShardState {
         let Some(outbox) = self.get(target) else { return };
         let (bytes, limits) = (frame.bytes(), outbox.window_limits(limits));
         if bytes > outbox.packet_bytes_max as usize {
-            // As if it had been delivered (MQTT5-3.1.2-25).
+            // Discard the message as if it had been delivered (MQTT5-3.1.2-25).
             self.handle().counters.messages_dropped_too_large.add(1);
             return;
         }
@@ -129,7 +129,7 @@ impl ShardState {
         }
     }
 
-    /// The queue has no room for a message, unless expired ones take it up (MQTT5-3.3.2-5).
+    /// Handles a full queue: drops expired messages and retries (MQTT5-3.3.2-5), or closes the connection.
     #[cold]
     pub(super) fn make_room_or_close(&mut self, target: LocalSlot, frame: &AcknowledgedFrame) {
         if self.drop_expired(target) {
@@ -139,8 +139,8 @@ impl ShardState {
         }
     }
 
-    /// Whether the queue of a session takes a stored message: they fill half of it at most, so that live messages find
-    /// room behind them.
+    /// Whether a stored message fits into a session's queue. Stored messages may fill only half of the queue, which
+    /// leaves room for live messages.
     pub fn has_room_for_stored(&mut self, target: LocalSlot, bytes: usize) -> bool {
         let limits = self.window_limits();
         let Some(outbox) = self.get(target) else { return false };
@@ -149,8 +149,8 @@ impl ShardState {
         messages < limits.messages_max.div_ceil(2) && state.window.bytes() + bytes <= limits.bytes_max / 2
     }
 
-    /// Whether a retained message can be sent, `bytes` long. With QoS 1 only if it goes out at once: in the queue newer
-    /// ones with QoS 0 would overtake it.
+    /// Whether a retained message of `bytes` can be sent. A QoS 1 or 2 message must fit into the in-flight window,
+    /// because newer QoS 0 messages would overtake it in the queue.
     pub fn room_for_retained(&mut self, target: LocalSlot, qos: QoS, bytes: usize) -> Room {
         let (limits, plain_max) = (self.window_limits(), self.plain_limit());
         if qos != QoS::AtMostOnce && bytes > self.limits.window.bytes_max / 2 {
@@ -179,7 +179,7 @@ impl ShardState {
 
     pub(super) fn close_slow(&mut self, target: LocalSlot) {
         let Some(link) = self.get(target).and_then(|outbox| outbox.link.clone()) else { return };
-        // Further messages may come before the connection has ended.
+        // Count the session only once, although more messages may arrive before it closes.
         if link.request_close(CloseReason::SlowSubscriber) {
             self.handle().counters.sessions_closed_slow.add(1);
         }

@@ -1,8 +1,8 @@
-//! What a shard does while its node must not serve, and when the log has ended sessions of its connections.
+//! Pauses a shard while its node has no lease, and closes connections whose session the catalog has ended.
 //!
-//! Nothing that a live client has sent is handled without a lease that is valid after it was read, and nothing is
-//! written to one without a lease that is valid after it was put into its outbox. So a node acknowledges only what it
-//! has handled as a member of its cluster, even if the process was suspended in between, for however long.
+//! For an established connection, the lease is checked between reading a packet and handling it, and again between
+//! buffering output and writing it. So a node acknowledges only what it handled as a member of its cluster, however
+//! long the process was suspended in between.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -35,12 +35,12 @@ impl ShardState {
             for outbox in &mut self.outboxes {
                 let Some(link) = &outbox.link else { continue };
                 if link.is_live.get() {
-                    // What it has sent meanwhile is still to be read: its keep-alive restarts.
+                    // Restart the keep-alive timer, because the client's packets may be waiting in the socket.
                     outbox.deadlines.last_read_tick = tick;
                 }
                 link.go_on();
             }
-            // What could not be written is still in the list.
+            // Connections with unwritten output are still in the dirty list.
             self.wake_flusher();
         }
         is_valid
@@ -51,7 +51,7 @@ impl ShardState {
         self.fenced
     }
 
-    /// The log has ended the session that a connection asked for in `epoch`.
+    /// Closes a connection whose session, opened in `epoch`, was ended by a Raft entry.
     pub(super) fn end_session(
         &mut self,
         target: LocalSlot,
@@ -69,8 +69,8 @@ impl ShardState {
         }
     }
 
-    /// The state was replaced: only connections whose session is in `kept` may continue. A connection whose session is
-    /// still being opened learns the outcome from the answer.
+    /// After a snapshot is installed, closes the established connections that are not in `kept`. A connection whose
+    /// session is still being opened learns the outcome from the response to its request.
     pub(super) fn keep_sessions(&mut self, kept: &BTreeMap<OutboxSlot, u64>, guard: &Arc<EffectGuard>) {
         self.hold_for_wills(guard);
         for target in self.targets() {
@@ -81,7 +81,7 @@ impl ShardState {
         }
     }
 
-    /// Closes a connection because of an entry of the log, which takes effect when that is done.
+    /// Closes a connection on behalf of a Raft entry. `guard` keeps the entry from being in effect until it has closed.
     fn close_for(
         &mut self,
         target: LocalSlot,

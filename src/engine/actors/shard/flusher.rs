@@ -1,4 +1,5 @@
-//! The flusher of a shard: once per turn it takes the inbox, hands over, and writes every dirty connection once.
+//! A shard's flusher task. Once per turn of the event loop, it drains the inbox, sends batches to other shards, nodes
+//! and partitions, and writes once to each connection with pending output.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -18,8 +19,8 @@ use crate::actors::close::CloseReason;
 
 /// Starts the flusher and the clock of the shard on the current thread. The clock calls `on_tick` at each tick.
 pub fn start(state: &Rc<RefCell<ShardState>>, on_tick: fn()) {
-    // Tokio lets a task make 128 writes in one poll. Each further connection would be told that its socket is full, be
-    // woken, and ask again, turn after turn: work that grows with the square of the connections that wait.
+    // Tokio's cooperative budget allows 128 writes per poll. Further connections would look blocked, and be woken and
+    // retried on each turn, which is quadratic in the number of waiting connections.
     let flusher = tokio::task::unconstrained(Flusher { state: Rc::clone(state) });
     actix_rt::spawn(task::essential("flusher", flusher));
     actix_rt::spawn(task::essential("timers", run_clock(Rc::clone(state), on_tick)));
@@ -74,11 +75,10 @@ impl Future for Flusher {
     }
 }
 
-/// Takes what other threads have handed over, and delivers it to the connections of the shard.
+/// Drains the shard's inbox: delivers the messages and applies the controls that other threads have sent.
 ///
-/// The flusher does so in each turn. A connection whose session begins does it, too: what its client publishes goes
-/// straight to the subscribers of the same shard, and must not overtake the will of the previous session, which may
-/// have come from elsewhere.
+/// The flusher calls this on each turn. So does a connection whose session starts: its publishes go directly to
+/// subscribers on this shard, and must not overtake the previous session's last will, which may be in the inbox.
 // Inlined, because a call costs 2 to 6 % of the instructions of a message.
 #[inline(always)]
 pub fn take_in(shard: &mut ShardState) {
@@ -109,13 +109,13 @@ fn turn(shard: &mut ShardState) {
     if was_congested && !shard.congested() {
         shard.wake_all();
     }
-    // After everything was handled and before anything of it is acknowledged.
+    // Check the lease after all packets are handled, and before any acknowledgement is written.
     shard.check_lease();
     let mut dirty = std::mem::take(&mut shard.dirty);
     for index in dirty.drain(..) {
         write(shard, index);
     }
-    // The list was empty while it was written from, so this keeps its memory for the next turn.
+    // Reuse the allocation, unless connections became dirty during the writes.
     if shard.dirty.is_empty() {
         shard.dirty = dirty;
     }
@@ -169,17 +169,17 @@ fn apply(shard: &mut ShardState, control: Control) {
         }
         Control::Memory(memory) => shard.fit_into_memory(memory),
         Control::Backlogs(count, reply) => {
-            // Likewise.
+            // The requester may have stopped waiting.
             let _ = reply.send(shard.largest_backlogs(count));
         }
         Control::LinkChanged => shard.nodes.refresh(),
-        // They only wake the flusher, whose turn finds out what can resume.
+        // These controls only wake the flusher, which then checks what can resume.
         Control::Uncongested | Control::Continue => {}
     }
 }
 
-/// Writes one connection, unless it is live and the node has no lease. A panic below ends that connection only: what it
-/// had to write is lost.
+/// Writes one connection's output, unless the connection is established and the node has no lease. A panic closes only
+/// this connection and discards its output.
 fn write(shard: &mut ShardState, index: u32) {
     if shard.is_fenced() && shard.outbox_at(index).is_live() {
         shard.dirty.push(index);
@@ -218,8 +218,7 @@ fn write_output(shard: &mut ShardState, index: u32) {
     }
 }
 
-/// Writes what the outbox of a connection holds, as far as its socket takes it now: for the last bytes before a
-/// connection is closed.
+/// Writes as much output as the socket accepts without blocking. Used just before a connection closes.
 pub fn write_now(shard: &mut ShardState, slot: crate::actors::address::slot::OutboxSlot) {
     let may_serve = shard.check_lease();
     if shard.get(LocalSlot::from(slot)).is_some_and(|outbox| may_serve || !outbox.is_live()) {

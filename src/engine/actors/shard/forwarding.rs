@@ -1,5 +1,5 @@
-//! From a shard to other nodes: messages are collected during a turn and shipped at its end. Publishers wait while too
-//! much is in flight.
+//! Forwards a shard's messages to other nodes. Messages are buffered and sent at the end of each turn of the event
+//! loop. A congested link pauses its publishers.
 
 use std::mem;
 
@@ -22,7 +22,7 @@ impl ShardState {
         if route.remotes().is_empty() {
             return 0;
         }
-        // Before anything can be sent: until this call the shard is not notified of acknowledgements.
+        // Enable acknowledgement notifications before anything is sent, or the shard could miss one.
         self.handle().wait_for_nodes(true);
         let forwarded = self.nodes.append(route, message, pending);
         let counters = &self.handle().counters;
@@ -37,11 +37,11 @@ impl ShardState {
         self.nodes.congested_node(route, qos)
     }
 
-    /// The connection is not read until less is in flight to the node: it is resumed then.
+    /// Resumes a paused connection once the link to the node is no longer congested.
     pub fn wait_for_node(&mut self, slot: OutboxSlot, node_id: u64) {
         self.handle().wait_for_nodes(true);
         self.nodes.pause(node_id, LocalSlot::from(slot));
-        // What made it wait may be over already.
+        // The congestion may already have cleared.
         self.wake_flusher();
     }
 
@@ -52,7 +52,7 @@ impl ShardState {
         }
     }
 
-    /// Ships what was collected, and sends the PUBACKs that are due after their acknowledgements.
+    /// Sends the buffered messages, and the PUBACKs for messages that other nodes have acknowledged.
     pub(super) fn ship(&mut self) {
         self.nodes.ship();
         let mut pending = mem::take(&mut self.settled);

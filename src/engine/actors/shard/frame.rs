@@ -23,8 +23,8 @@ const RETAIN_FLAG: u8 = 0x01;
 /// A large payload, shared; `None` when the payload is inside the encoded bytes.
 pub type SharedPayload = Option<Arc<[u8]>>;
 
-/// An encoded PUBLISH with QoS 1 or 2 whose packet identifier means nothing yet: each session writes its own when it
-/// copies the head (MQTT-2.3.1-4).
+/// An encoded QoS 1 or 2 PUBLISH with a placeholder packet ID. Each session writes its own ID when it copies the head
+/// (MQTT-2.3.1-4).
 #[derive(Debug, Clone)]
 pub struct AcknowledgedFrame {
     /// Fixed header, topic, packet identifier, properties and, if it is small, the payload.
@@ -39,18 +39,18 @@ pub struct AcknowledgedFrame {
     pub(super) expiry_s: Option<u32>,
     /// The shard's tick from which the expiry interval counts.
     since_tick: u32,
-    /// Bits to flip in the first byte: `head` has QoS 1.
+    /// The bits to flip in the first byte when sending, because `head` is always encoded with QoS 1.
     pub(super) flags: u8,
-    /// Whether it is a command, which is never repeated within a connection.
+    /// Whether this is a device command, which is never redelivered within a connection.
     pub(super) is_command: bool,
-    /// For a member of a group without queues: how many have passed it on, and the version that it is encoded in.
+    /// Set for a shared subscription without a queue: how often the message was reassigned, and its MQTT version.
     pub(super) dealt: Option<(u8, Version)>,
-    /// That group.
+    /// The ID of that shared subscription.
     pub(super) group: QueueId,
 }
 
 impl AcknowledgedFrame {
-    /// The same bytes as a client has sent with QoS 1; its packet identifier is replaced like a blank one.
+    /// Reuses a client's raw QoS 1 packet. The client's packet ID serves as the placeholder.
     pub fn received(packet: &ReceivedPacket<'_>) -> Self {
         Self {
             head: Arc::from(packet.bytes),
@@ -78,19 +78,19 @@ impl AcknowledgedFrame {
         self
     }
 
-    /// Makes it one with QoS 1 or 2.
+    /// Sets the QoS to 1 or 2.
     #[inline]
     pub fn set_qos(&mut self, qos: QoS) {
         self.flags = if qos == QoS::ExactlyOnce { EXACTLY_ONCE } else { 0 };
     }
 
-    /// The same packet in the queue of a session, where its time runs from this tick on.
+    /// A copy for a session's queue, whose expiry interval counts from `tick`.
     #[must_use]
     pub fn queued(&self, tick: u32) -> Self {
         Self { since_tick: tick, ..self.clone() }
     }
 
-    /// The same packet after it has waited until this tick: its expiry interval is reduced (MQTT5-3.3.2-6).
+    /// Reduces the expiry interval by the time that the packet has waited until `tick` (MQTT5-3.3.2-6).
     #[must_use]
     pub fn at(self, tick: u32) -> Self {
         let waited_s = self.waited_s(tick);
@@ -126,10 +126,10 @@ impl WindowMessage for AcknowledgedFrame {
 /// Why encoding cannot fail here: topics and payloads were bounded when they came in.
 const ENCODABLE: &str = "a delivered name has fewer than 65,536 bytes and a payload fewer than 256 MiB";
 
-/// Why an offset behind the topic fits.
+/// Why the offset of the packet ID fits into a `u32`.
 const SHORT: &str = "a topic is shorter than 65,536 bytes";
 
-/// Encodes a message with QoS 0 into `scratch` (cleared first); returns what remains to be written after it.
+/// Encodes a QoS 0 message into `scratch`, which is cleared first. A large payload is returned instead of copied.
 pub fn encode_plain(
     scratch: &mut Vec<u8>,
     name: &str,
@@ -164,15 +164,15 @@ pub fn encode_acknowledged(
     }
 }
 
-/// The packet of a message for one member of a group.
+/// The packet of a message for one member of a shared subscription.
 pub(super) enum MemberPacket {
-    /// With QoS 0: it is in the scratch space, and this follows it.
+    /// A QoS 0 packet: the head is in the scratch buffer, followed by this payload.
     Plain(SharedPayload),
     Acknowledged(AcknowledgedFrame),
 }
 
-/// Encodes a message for a member; for none, so that nothing is lost when it is passed on. The packet in which it was
-/// received is used if that fits, so it must have this name.
+/// Encodes a message for a member of a shared subscription. Without a member, it uses MQTT 5 so that the message can be
+/// reassigned without loss. `message.received` is reused if possible, so its topic must equal `name`.
 #[inline]
 pub(super) fn encode_for_member(
     scratch: &mut Vec<u8>,
@@ -231,7 +231,7 @@ mod tests {
 
     const TOPIC: &str = "plant/7";
 
-    /// Whether a packet may be passed on as it is; if so it must be what would be encoded.
+    /// Whether a packet can be forwarded unchanged. If so, asserts that encoding it gives the same bytes.
     fn is_passed_on(bytes: &[u8], version: Version) -> bool {
         let frame = next_frame(bytes, FrameLimits { packet_bytes_max: 10_000 }).unwrap().unwrap();
         let packet = decode(&frame, version, "").unwrap();

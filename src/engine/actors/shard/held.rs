@@ -1,7 +1,7 @@
-//! Live messages that wait while a subscription begins: its SUBACK comes first, then its stored messages.
+//! Holds back live messages while a subscription starts, so that the SUBACK and the stored messages go first.
 //!
-//! They count for the limits of the outbox as if they had been delivered. The connection decides when they go
-//! (`connection::retained`), and is woken well before a limit is reached.
+//! Held messages count toward the outbox limits. The connection decides when to release them (`connection::retained`),
+//! and is woken well before a limit is reached.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use crate::actors::address::slot::LocalSlot;
 use crate::domain::window::WindowMessage as _;
 use crate::mqtt::qos::QoS;
 
-/// What a held QoS 0 message costs beside its packet. Their number has no limit of its own.
+/// The overhead charged for each held QoS 0 message, because only the byte limit bounds their number.
 const PLAIN_OVERHEAD_BYTES: usize = 64;
 
-/// How long live messages wait for the PUBREC of a stored one, in ticks. A client may leave it open for good.
+/// How long live messages wait for the PUBREC of a stored message, in ticks. A client may never send it.
 const RECEIPT_TICKS_MAX: u32 = 4;
 
 /// The messages held for one connection.
@@ -26,7 +26,6 @@ pub struct Held {
     acknowledged_bytes: usize,
 }
 
-/// One of them.
 #[derive(Debug)]
 pub enum HeldMessage {
     /// With QoS 0: the encoded packet and the large payload, if any.
@@ -36,22 +35,22 @@ pub enum HeldMessage {
 }
 
 impl Held {
-    /// How many they are.
+    /// The number of held messages.
     pub fn messages(&self) -> usize {
         self.messages.len()
     }
 
-    /// All, oldest first.
+    /// The held messages, oldest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = &HeldMessage> {
         self.messages.iter()
     }
 
-    /// The bytes of all.
+    /// The total size of the held messages.
     pub fn bytes(&self) -> usize {
         self.plain_bytes + self.acknowledged_bytes
     }
 
-    /// How many have QoS 1 or 2, and their bytes.
+    /// The number and total size of the held QoS 1 and 2 messages.
     pub(super) fn acknowledged(&self) -> (usize, usize) {
         (self.acknowledged_messages, self.acknowledged_bytes)
     }
@@ -89,14 +88,14 @@ impl HeldMessage {
 }
 
 impl ShardState {
-    /// From now on messages for the connection wait, until [`Self::release`].
+    /// Holds back the connection's messages until [`Self::release`].
     pub fn hold(&mut self, target: LocalSlot) {
         if let Some(outbox) = self.get(target) {
             outbox.held.get_or_insert_default();
         }
     }
 
-    /// Delivers what was held back, and holds no more.
+    /// Delivers the held messages and stops holding.
     pub fn release(&mut self, target: LocalSlot) {
         let tick = self.wheel.now();
         let Some(held) = self.get(target).and_then(|outbox| outbox.held.take()) else { return };
@@ -111,7 +110,7 @@ impl ShardState {
         self.persistent_groups().mark_member_ready(target);
     }
 
-    /// What `deliver` sends to the connection goes ahead of the held messages.
+    /// Runs `deliver` with holding suspended, so that its messages go before the held ones.
     pub fn ahead_of_held<T>(&mut self, target: LocalSlot, deliver: impl FnOnce(&mut Self) -> T) -> T {
         let held = self.get(target).and_then(|outbox| outbox.held.take());
         let result = deliver(self);
@@ -147,8 +146,8 @@ impl ShardState {
         state.is_some_and(|state| state.window.waiting_messages() > 0)
     }
 
-    /// Whether a message with QoS 2 has just been sent. Many libraries hand it to their program only at PUBREL, so one
-    /// that is sent now would overtake it there. If so, the connection is woken at the next tick at the latest.
+    /// Whether a recent QoS 2 message awaits its PUBREC. Many libraries deliver it to the application only at PUBREL,
+    /// so a message sent now would overtake it. If true, the connection is woken by the next tick.
     pub fn awaits_receipt(&mut self, target: LocalSlot) -> bool {
         let tick = self.wheel.now();
         let Some(outbox) = self.get(target) else { return false };

@@ -1,4 +1,4 @@
-//! How a shard receives from other threads: whole batches, one lock and one wake per batch.
+//! A shard's inbox for messages and controls from other threads. Each batch costs one lock and one wake-up.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -35,34 +35,34 @@ pub const INBOX_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// A message, or a burst of them, for some connections of the receiving shard.
 #[derive(Debug)]
 pub enum Delivery {
-    /// With QoS 0.
+    /// A QoS 0 message.
     Plain {
         /// Where the encoded packet starts in the batch's arena.
         start: usize,
-        /// Its end in the arena.
+        /// Where the packet ends in the arena.
         end: usize,
         /// The payload, if it is large.
         payload: SharedPayload,
         /// The subscribers.
         targets: Arc<[LocalSlot]>,
     },
-    /// Several with QoS 0.
+    /// A run of QoS 0 packets.
     Burst {
         /// Where the packets are in the batch's arena.
         position: Range<usize>,
-        /// How many they are.
+        /// The number of packets.
         count: u32,
         /// The subscribers.
         targets: Arc<[LocalSlot]>,
     },
-    /// With QoS 1 or 2.
+    /// A QoS 1 or 2 message.
     Acknowledged {
         /// The encoded packet.
         frame: AcknowledgedFrame,
         /// The subscribers.
         targets: Arc<[LocalSlot]>,
     },
-    /// With QoS 1, for a member of a group; without one, for any.
+    /// A QoS 1 message for a member of a shared subscription. Without a slot, the shard picks a member.
     Dealt(AcknowledgedFrame, Option<LocalSlot>),
 }
 
@@ -75,7 +75,7 @@ pub struct ShardBatch {
     pub deliveries: Vec<Delivery>,
     /// Bytes of the shared payloads and QoS 1 packets, which are not in the arena.
     pub shared_bytes: usize,
-    /// A delivery whose time is measured, by its index, and since when.
+    /// The index and read time of the delivery whose latency is being sampled.
     pub followed: Option<(usize, Instant)>,
 }
 
@@ -90,7 +90,7 @@ impl ShardBatch {
         self.deliveries.is_empty()
     }
 
-    /// The next message added was read at `read_at`, and its latency is measured.
+    /// If `read_at` is set, samples the latency of the next message that is added.
     pub fn follow_next(&mut self, read_at: Option<Instant>) {
         if let Some(read_at) = read_at {
             self.followed = Some((self.deliveries.len(), read_at));
@@ -125,7 +125,7 @@ impl ShardBatch {
         self.deliveries.push(Delivery::Acknowledged { frame: frame.clone(), targets: Arc::clone(targets) });
     }
 
-    /// Adds a message for a member of a group, or for whichever the shard finds.
+    /// Adds a message for a member of a shared subscription. Without a member, the receiving shard picks one.
     pub fn push_dealt(
         &mut self,
         dealt: &DealtMessage<'_>,
@@ -143,39 +143,37 @@ impl ShardBatch {
     }
 }
 
-/// Something for one connection of the shard that is not a message.
+/// A request or notification for a shard, other than an MQTT message.
 #[derive(Debug)]
 pub enum Control {
     /// End the connection.
     Close(LocalSlot, CloseReason),
     /// End every connection of the shard.
     CloseAll(CloseReason),
-    /// The log has ended the session of a connection.
+    /// A Raft entry has ended the session of a connection.
     End {
-        /// The connection.
         target: LocalSlot,
-        /// The epoch in which the session was opened; a connection of another is left alone.
+        /// The epoch in which the session was opened. A connection from another epoch is not closed.
         epoch: u64,
-        /// Why.
         reason: CloseReason,
-        /// Kept until the connection has ended.
+        /// Keeps the entry from being in effect until the connection has closed.
         guard: EffectGuard,
     },
-    /// The whole state was replaced: the log has ended all sessions of the shard but these.
+    /// A snapshot was installed: close all sessions except `kept`.
     Keep {
-        /// Their slots, with the epochs in which they were opened.
+        /// The slots of the surviving sessions, with the epochs in which they were opened.
         kept: Arc<BTreeMap<OutboxSlot, u64>>,
-        /// Kept until the connections of the others have ended.
+        /// Keeps the snapshot from being in effect until the other connections have closed.
         guard: Arc<EffectGuard>,
     },
-    /// The message that the connection published is stored, or cannot be.
+    /// The result of storing a message that a connection has published.
     Stored {
         /// The PUBACK that waits for this.
         pending: PendingSlot,
-        /// Why it could not be stored.
+        /// An error closes the connection.
         result: Result<(), String>,
     },
-    /// The message that the connection published is not stored, and the connection stays.
+    /// The store has rejected a published message, and the connection stays open.
     Refused {
         /// The PUBACK that waits for this.
         pending: PendingSlot,
@@ -186,28 +184,28 @@ pub enum Control {
     },
     /// The message that the connection published is not stored. The connection closes after its other PUBACKs.
     RefusedAndClosed(PendingSlot, CloseReason),
-    /// A newer session has the login and client identifier of a connection. If that has just ended, the entry takes
-    /// effect when its will is out.
+    /// A Raft entry has opened a newer session with this connection's username and client ID. If the connection has
+    /// just closed, the entry is not in effect until the last will is delivered.
     AwaitWill(LocalSlot, EffectGuard),
-    /// The catalog is done with a will that this node has to count.
+    /// Count the outcome of a last will in this node's metrics.
     CountWill(Box<WillFate>),
-    /// A partition has applied a batch that these PUBACKs and wills wait for, and these connections.
+    /// A partition has applied a batch. Lists the PUBACKs, last wills and QoS 2 exchanges that waited for it.
     Queued(Vec<PendingSlot>, Vec<(LocalSlot, Recorded)>),
-    /// The log has handed a command to a connection.
+    /// The catalog has assigned a device command to a connection.
     Command(Arc<Handover>),
     /// The next page of the connection's queue.
     Fed(LocalSlot, QueuePage),
-    /// The thread has looked at its sockets, so work that is paced may go on.
+    /// The thread has polled its sockets, so the next round of paced work can start.
     NextRound,
-    /// The members of a group have changed, or it has ended.
+    /// The members of a shared subscription have changed, or it has ended.
     GroupChanged(QueueId),
-    /// The answer to a request for messages of a group.
+    /// The answer to a request for messages of a shared subscription.
     Taken(Box<TakenPage>),
     /// It is time to tell the queues what their clients have acknowledged.
     ReportProgress,
-    /// What the connection did not handle yet can be handled now.
+    /// Resume a paused connection.
     GoOn(LocalSlot),
-    /// Asks what waits for a client; there is no answer if its connection has ended.
+    /// Requests a connection's backlog. There is no response if the connection has closed.
     Inspect(LocalSlot, oneshot::Sender<Inspection>),
     /// Asks for at most this many connections, the largest backlog first.
     Backlogs(usize, oneshot::Sender<Vec<(OutboxSlot, Inspection)>>),
@@ -221,41 +219,41 @@ pub enum Control {
     LinkChanged,
 }
 
-/// What the queue of a session has on record now.
+/// QoS 2 state that a persistent session's queue has committed.
 #[derive(Debug, Clone, Copy)]
 pub enum Recorded {
-    /// The PUBRECs of this report.
+    /// The PUBRECs in the progress report with this number.
     Report(u64),
-    /// The serials below this one.
+    /// All serials (deduplication keys) below this one.
     Serials(u64),
-    /// That the message with this serial was refused.
+    /// The rejection of the message with this serial.
     Refusal(u64),
 }
 
-/// Messages from one queue of a group.
+/// Messages from one queue of a shared subscription.
 #[derive(Debug)]
 pub struct TakenPage {
-    /// The group.
+    /// The shared subscription.
     pub group: QueueId,
     /// The consumer, partition and sequence of the request.
     pub request: (u64, u16, u64),
-    /// `None` if the answer cannot be read.
+    /// `None` if the response cannot be decoded.
     pub page: Option<QueuePage>,
 }
 
-/// A member of a group is slow when a message has waited this long for its acknowledgement, in seconds.
+/// A member of a shared subscription is slow when a message has waited this long for its acknowledgement, in seconds.
 pub const SLOW_AFTER_S: u32 = 5;
 
-/// What waits for a client.
+/// The backlog of one connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Inspection {
-    /// Sent and not acknowledged.
+    /// Messages that are sent but not acknowledged.
     pub in_flight_messages: usize,
-    /// Waiting for room in the in-flight window, or behind a SUBACK and its stored messages.
+    /// Messages that wait for room in the in-flight window, or behind a SUBACK and its stored messages.
     pub queued_messages: usize,
-    /// The bytes of all these, plus those not yet written to the socket.
+    /// The size of the in-flight and queued messages, plus the unwritten output.
     pub bytes: usize,
-    /// How long the oldest message in flight has been so, in seconds. The session's own queue is left out.
+    /// The age of the oldest in-flight message, in seconds. Excludes messages from the persistent session's queue.
     pub oldest_in_flight_s: u32,
 }
 
@@ -268,11 +266,11 @@ struct Inbox {
     refused_shards: Vec<u16>,
     /// Whether a sender that is not a shard waits for room.
     is_awaited: bool,
-    /// What other nodes have acknowledged: the last ticket of each.
+    /// The latest acknowledgement from each other node.
     settled: Vec<Ticket>,
 }
 
-/// What a shard took out of its inbox.
+/// The contents of a drained inbox.
 #[derive(Debug, Default)]
 pub struct InboxContents {
     /// The batches, in the order of their arrival.
@@ -281,7 +279,7 @@ pub struct InboxContents {
     pub controls: Vec<Control>,
     /// Shards that wait for room in this one.
     pub refused_shards: Vec<u16>,
-    /// What other nodes have acknowledged: the last ticket of each.
+    /// The latest acknowledgement from each other node.
     pub settled: Vec<Ticket>,
 }
 
@@ -294,7 +292,6 @@ pub struct ShardHandle {
     room: Notify,
     /// Whether the shard needs to know what other nodes have acknowledged.
     waits_for_nodes: AtomicBool,
-    /// What the shard counts.
     pub counters: ShardCounters,
     /// Latency from a PUBLISH to the socket of a subscriber on this node; sampled.
     pub delivery_times: Histogram,
@@ -344,7 +341,7 @@ impl ShardHandle {
         Ok(())
     }
 
-    /// Hands over a batch whatever the inbox holds: for threads that are not shards and have bounds of their own.
+    /// Adds a batch even if the inbox is full. For threads other than shards that limit their own rate.
     pub fn push(&self, batch: ShardBatch) {
         {
             let mut pending = self.pending.lock();
@@ -354,8 +351,8 @@ impl ShardHandle {
         self.waker.wake();
     }
 
-    /// Another node has acknowledged everything up to the ticket, or never will. Dropped unless the shard has asked for
-    /// it by [`Self::wait_for_nodes`].
+    /// Reports that a node has acknowledged everything up to the ticket, or never will. Ignored unless enabled by
+    /// [`Self::wait_for_nodes`].
     pub fn settle(&self, ticket: Ticket) {
         if !self.waits_for_nodes.load(Ordering::Acquire) {
             return;
@@ -370,7 +367,7 @@ impl ShardHandle {
         self.waker.wake();
     }
 
-    /// Whether the shard needs what [`Self::settle`] brings. Must be called before anything is sent to a node.
+    /// Enables or disables [`Self::settle`] notifications. Enable them before sending anything to a node.
     pub fn wait_for_nodes(&self, waits: bool) {
         self.waits_for_nodes.store(waits, Ordering::Release);
     }
@@ -386,7 +383,7 @@ impl ShardHandle {
         self.waker.register(waker);
     }
 
-    /// Takes everything out.
+    /// Drains the inbox.
     pub fn take(&self) -> InboxContents {
         let mut pending = self.pending.lock();
         let taken = std::mem::take(&mut *pending);

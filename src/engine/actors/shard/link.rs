@@ -1,4 +1,4 @@
-//! What the parts of one connection share on its thread: the stream, the task that reads it, and unfinished packets.
+//! The state that a connection's actor, read stream and outbox share.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::task::Waker;
@@ -7,26 +7,26 @@ use super::buffer::Transport;
 use crate::actors::close::CloseReason;
 use crate::mqtt::version::Version;
 
-/// Whether a connection is still to be sent retained messages for new subscriptions, then the live ones that were held
-/// back, and then what has come of its queue.
+/// Whether a connection has a backlog to send: retained messages, held live messages, device commands or queued
+/// messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RetainedTurn {
-    /// It is not.
+    /// There is nothing to send.
     Over,
-    /// The next ones are due.
+    /// The connection should send more now.
     Due,
-    /// The next ones wait until the client has taken some of what it was sent.
+    /// The client must first read or acknowledge earlier messages.
     Waits,
 }
 
-/// Whether a connection without a session waits for its turn to read.
+/// The pacing state of a new connection, whose reads are rationed until it has a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadTurn {
-    /// It has not asked.
+    /// No read is requested.
     None,
-    /// It does.
+    /// The connection waits for permission to read.
     Awaited,
-    /// It may read once.
+    /// The connection may read once.
     Given,
 }
 
@@ -44,16 +44,15 @@ pub struct Link {
     /// While set, nothing is read either: too many publishes wait for the disk or other nodes. Reading resumes when at
     /// most this many PUBACKs are pending.
     pub read_again_at: Cell<Option<usize>>,
-    /// Maximum number of bytes in one read. It is small before the login, because what cannot be handled yet is kept in
-    /// memory.
+    /// The maximum size of one read. Small before authentication, because packets that follow CONNECT must be buffered.
     pub read_bytes_max: Cell<usize>,
     /// The epoch of this node in which a session was asked for; 0 before that.
     pub epoch: Cell<u64>,
-    /// Whether the session is open and the client knows it, or is about to.
+    /// Whether the connection is established: its CONNACK is sent, or about to be.
     pub is_live: Cell<bool>,
     /// The version of MQTT that the client speaks.
     pub version: Cell<Version>,
-    /// Whether the log has ended the session already, so that no command has to.
+    /// Whether the catalog has already ended the session, so that no close has to be proposed.
     pub is_ended: Cell<bool>,
     /// Set by [`Self::resume`] until the stream has seen it.
     resumed: Cell<bool>,
@@ -63,14 +62,11 @@ pub struct Link {
     pub tail: RefCell<Vec<u8>>,
     /// The outbox has bytes that the socket did not take.
     pub write_blocked: Cell<bool>,
-    /// Retained messages that are still to be sent.
     pub retained: Cell<RetainedTurn>,
-    /// Before it is live.
     pub read_turn: Cell<ReadTurn>,
 }
 
 impl Link {
-    /// A link over `transport`.
     pub fn new(transport: Box<dyn Transport>) -> Self {
         Self {
             transport: RefCell::new(transport),
@@ -92,7 +88,7 @@ impl Link {
         }
     }
 
-    /// Remembers whom to wake.
+    /// Registers the waker of the connection's task.
     pub fn register(&self, waker: &Waker) {
         let mut known = self.waker.borrow_mut();
         if !known.as_ref().is_some_and(|known| known.will_wake(waker)) {
@@ -112,7 +108,7 @@ impl Link {
         }
     }
 
-    /// The client has taken something: there may be room for more retained messages.
+    /// Resumes sending a waiting backlog, because the client may have room again.
     pub fn note_room(&self) {
         if self.retained.get() == RetainedTurn::Waits {
             self.retained.set(RetainedTurn::Due);
@@ -120,8 +116,8 @@ impl Link {
         }
     }
 
-    /// Asks the connection to end. The first reason counts, unless it waits for a lease and this one does not. Returns
-    /// whether this is the first.
+    /// Asks the connection to close. The first reason wins, unless it must wait for a lease and the new one need not.
+    /// Returns whether this is the first request.
     pub fn request_close(&self, reason: CloseReason) -> bool {
         let first = self.note_close(reason);
         self.wake();
@@ -143,23 +139,24 @@ impl Link {
         self.paused.get() || self.read_again_at.get().is_some()
     }
 
-    /// Whether it has a reason to end.
+    /// Whether a close has been requested.
     pub fn is_closing(&self) -> bool {
         self.close.borrow().is_some()
     }
 
-    /// Takes the reason to end, if there is one.
+    /// Takes the reason of the requested close, if any.
     pub fn take_close(&self) -> Option<CloseReason> {
         self.close.borrow_mut().take()
     }
 
-    /// Resumes: first with what waits in `tail`, then with reading.
+    /// Unpauses the connection, which handles `tail` first and then reads again.
     pub fn resume(&self) {
         self.paused.set(false);
         self.go_on();
     }
 
-    /// The node serves again: what waits in `tail` is handled, unless the connection is paused for another reason.
+    /// Wakes the connection to handle `tail`, without clearing `paused`. Used when the node regains its lease, for
+    /// example.
     pub fn go_on(&self) {
         self.resumed.set(true);
         self.wake();

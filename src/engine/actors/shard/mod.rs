@@ -1,21 +1,26 @@
-//! Shards: one per arbiter thread, and the path of all messages.
+//! Shards: the delivery state of each connection thread. Every MQTT message passes through a shard.
 //!
-//! A connection registers its outbox with the shard of its thread. A message for a connection of the same thread is
-//! an index and an append; for another thread it is an append to a batch, handed over once per turn. One flusher
-//! per shard writes each connection at most once per turn, after the reads that were ready.
+//! A connection registers its *outbox* (send buffer) with its thread's shard. Delivery on the same thread is an index
+//! lookup and an append. Messages for another thread are batched, and handed over once per *turn* of the event loop.
+//! The shard's flusher writes to each connection at most once per turn, after the reads that were ready.
 //!
-//! Reading order: [`state`] is what a thread keeps, above all an [`outbox`] per connection, which holds [`frame`]s in a
-//! [`buffer`] and writes them through a [`link`]. [`delivery`] (with [`held`] for new subscriptions) fills outboxes,
-//! [`flusher`] empties them, [`acknowledgement`] follows QoS 1 and 2. [`transfer`] and [`inbox`] lead to other shards,
-//! [`forwarding`] to other nodes, [`queueing`] (in [`batches`]) to the queues of persistent sessions and
-//! [`session_feeds`] back from them; [`numbering`] assigns serials to the QoS 2 messages that those sessions publish.
-//! Shared subscriptions are served by [`clean_groups`], or from queues by [`persistent_groups`]. These four are
-//! [`components`] with their own types. [`commands`] come from the log. [`pacing`] makes a waking fleet take turns with
-//! the other clients. [`deadline`] has the timeouts, on a [`wheel`]; [`wills`] and [`fence`] deal with ended
-//! connections and a lost lease. [`counters`], [`sampler`] and [`backlog`] measure. [`shedding`] frees memory.
+//! Reading order:
 //!
-//! Invariants: a shard never waits for a client; it resolves no topic, and asks the catalog only whether a group may
-//! still read one; nothing here locks on the path from a PUBLISH to an outbox of the same thread.
+//! - [`state`] has one [`outbox`] per connection, which keeps [`frame`]s in a [`buffer`] and writes to a [`link`].
+//! - [`delivery`] fills outboxes and the [`flusher`] drains them. [`held`] delays live messages for new subscriptions,
+//!   and [`acknowledgement`] tracks QoS 1 and 2.
+//! - [`transfer`] and [`inbox`] reach other shards, and [`forwarding`] reaches other nodes.
+//! - [`queueing`] submits [`batches`] to the queue partitions, as urgently as [`publish_pace`] decides.
+//! - There are four delivery [`components`]. [`session_feeds`] delivers the queues of persistent sessions, and
+//!   [`numbering`] deduplicates their QoS 2 publishes. [`clean_groups`] and [`persistent_groups`] serve shared
+//!   subscriptions without and with queues.
+//! - [`commands`] delivers device commands. [`pacing`] keeps a reconnecting fleet from stalling other clients.
+//! - [`deadline`] runs timeouts on a timer [`wheel`]. [`wills`] tracks last wills, and [`fence`] handles a lost lease.
+//! - [`counters`], [`sampler`] and [`backlog`] provide metrics, and [`shedding`] frees memory.
+//!
+//! Invariants: a shard never waits for a client. It resolves no topics, and reads the catalog only to check device
+//! commands and the permissions of shared subscriptions. The path from a PUBLISH to an outbox on the same thread takes
+//! no lock.
 
 mod acknowledgement;
 mod backlog;

@@ -1,4 +1,4 @@
-//! Commits the serials of the QoS 2 messages that a persistent session publishes, in the session's queue.
+//! Assigns *serials* (deduplication keys) to a persistent session's QoS 2 publishes, and commits them in its queue.
 //!
 //! A message is published once its serial is committed, and PUBCOMP is sent once its release is committed. Otherwise
 //! the next connection could mistake a duplicate for a new message, or a new message for a duplicate.

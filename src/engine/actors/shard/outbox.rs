@@ -31,7 +31,7 @@ use crate::store::queues::PendingRequest;
 /// Maximum size in bytes of a CONNACK, DISCONNECT, PUBACK or PUBREC without its reason string.
 const REASON_BYTES: usize = 16;
 
-/// The answer to a PUBLISH, PUBACK or PUBREC; or a PUBCOMP that waits like them.
+/// A PUBACK, PUBREC or PUBCOMP for a publisher.
 #[derive(Debug, Clone, Copy)]
 pub struct PublishAnswer {
     packet_type: PacketType,
@@ -40,86 +40,83 @@ pub struct PublishAnswer {
 }
 
 impl PublishAnswer {
-    /// To a message with QoS 1 or 2.
+    /// The PUBACK or PUBREC for a QoS 1 or 2 message.
     pub fn new(qos: QoS, packet_identifier: PacketIdentifier, reason: Reason) -> Self {
         let packet_type = if qos == QoS::ExactlyOnce { PacketType::Pubrec } else { PacketType::Puback };
         Self { packet_type, packet_identifier, reason }
     }
 
-    /// To a PUBREL.
+    /// The PUBCOMP for a PUBREL.
     pub fn completing(packet_identifier: PacketIdentifier) -> Self {
         Self { packet_type: PacketType::Pubcomp, packet_identifier, reason: Reason::Success }
     }
 
-    /// The bytes of the packet, and how many of them there are.
+    /// The encoded packet and its length.
     #[inline]
     pub fn packet(&self, version: Version) -> ([u8; 5], usize) {
         acknowledgement(version, self.packet_type, self.packet_identifier, self.reason)
     }
 }
 
-/// An answer that cannot be sent yet: its message is not on the disk or on other nodes, or an earlier answer waits.
-/// They go out in the order of their PUBLISH packets (MQTT-4.6.0-2, MQTT-4.6.0-3).
+/// An acknowledgement that waits until its message has reached the disk or other nodes, or behind an earlier one.
+/// Acknowledgements are sent in PUBLISH order (MQTT-4.6.0-2, MQTT-4.6.0-3).
 #[derive(Debug)]
 pub struct PendingAcknowledgement {
-    /// The answer.
     pub answer: PublishAnswer,
-    /// How many receivers do not have the message yet: the disk, or other nodes.
+    /// The number of destinations (the disk, partitions or other nodes) that have not confirmed the message.
     pub missing: u16,
 }
 
-/// How a refusal changes a pending answer.
+/// How a rejection changes a pending acknowledgement.
 #[derive(Debug)]
 pub enum RefusalAnswer {
-    /// The answer carries this Reason String.
+    /// The acknowledgement carries this Reason String.
     Explained(Box<str>),
-    /// The answer is not sent, because it cannot express a refusal. The connection closes instead.
+    /// The acknowledgement is not sent, because it cannot express an error. The connection closes instead.
     Omitted,
 }
 
-/// The rarely used parts, on the heap only while they are in use.
+/// A connection's QoS 1 and 2 state, allocated on first use.
 #[derive(Debug, Default)]
 pub struct Acknowledgements {
-    /// What the client has still to acknowledge.
+    /// The messages that the client has not acknowledged.
     pub window: Window<AcknowledgedFrame>,
     /// PUBACKs that the client waits for.
     pub pending: VecDeque<PendingAcknowledgement>,
-    /// The number of the first of `pending`. The first of the connection has 0; the numbers wrap around.
+    /// The sequence number of the first entry in `pending`. Starts at 0 and wraps around.
     pub first_pending: u32,
-    /// QoS 2 messages whose PUBREC says that they are refused: no PUBREL follows, and their identifiers are free
-    /// (MQTT5-4.3.3-9). The connection takes them before its next such message.
+    /// The packet IDs of rejected QoS 2 messages, which are free without a PUBREL (MQTT5-4.3.3-9). The connection
+    /// releases them before it handles its next QoS 2 message.
     pub refused: Vec<PacketIdentifier>,
-    /// By the number of the pending answer.
+    /// Rejections, by the sequence number of their pending acknowledgement.
     pub refusal_answers: BTreeMap<u32, RefusalAnswer>,
-    /// Why the connection closes as soon as no answer is pending.
+    /// If set, the connection closes for this reason once no acknowledgement is pending.
     pub closing: Option<Box<CloseReason>>,
-    /// The tick at which the queue was last searched for expired messages. Until the next one no more expire.
+    /// The tick of the last scan for expired messages. No more messages expire until the next tick.
     pub searched_tick: Option<u32>,
-    /// One bit for each partition that was given a message since no PUBACK was pending.
+    /// A bit mask of the partitions that the client has published to since `pending` was last empty.
     pub partitions: u64,
-    /// The messages in the window that come from the queues of groups, and the commands.
+    /// The in-flight messages that come from a shared subscription's queue or the device's mailbox.
     pub taken: VecDeque<TakenMessage>,
 }
 
 /// An in-flight message whose PUBACK must be reported to its source.
 #[derive(Debug)]
 pub struct TakenMessage {
-    /// Its packet identifier.
     pub packet_identifier: u16,
-    /// The source of the message.
     pub source: TakenFrom,
 }
 
 /// The source of a [`TakenMessage`].
 #[derive(Debug)]
 pub enum TakenFrom {
-    /// A queue of a group.
+    /// A queue of a shared subscription.
     Group {
-        /// The group.
+        /// The shared subscription.
         group: QueueId,
         /// The consumer that holds the message.
         consumer: u64,
-        /// The message's location in the group's queues.
+        /// The message's location in the shared subscription's queues.
         place: GroupPlace,
     },
     /// The mailbox of the device.
@@ -129,7 +126,7 @@ pub enum TakenFrom {
 impl Acknowledgements {
     #[cold]
     fn new(is_persistent: bool) -> Box<Self> {
-        // It begins anywhere, so that a late PUBACK for the last connection's message does not find one of this.
+        // Start at a random packet ID, so that a late PUBACK from the previous connection is unlikely to match.
         let upper_half = || Window::above(SESSION_IDENTIFIERS as u16, rand::random());
         Box::new(Self { window: is_persistent.then(upper_half).unwrap_or_default(), ..Self::default() })
     }
@@ -145,7 +142,7 @@ impl Acknowledgements {
         self.first_pending.wrapping_add(pending)
     }
 
-    /// The message that answer `number` waits for is refused. Returns its packet identifier if it has QoS 2.
+    /// Marks pending acknowledgement `number` as a rejection. Returns the packet ID if the message has QoS 2.
     pub fn refuse(&mut self, number: u32, reason: Reason) -> Option<PacketIdentifier> {
         let answer = &mut self.pending.get_mut(number.wrapping_sub(self.first_pending) as usize)?.answer;
         answer.reason = reason;
@@ -154,7 +151,7 @@ impl Acknowledgements {
         freed
     }
 
-    /// Appends the answers at the front that wait for no receiver any more.
+    /// Encodes pending acknowledgements in order, up to the first one that still waits for a destination.
     #[inline]
     pub fn encode_due(&mut self, version: Version, out: &mut Vec<u8>) {
         while let Some(PendingAcknowledgement { answer, .. }) =
@@ -179,7 +176,7 @@ impl Acknowledgements {
         refusal.is_some()
     }
 
-    /// One more receiver has the message that PUBACK `number` waits for. Returns whether PUBACKs can be sent.
+    /// Records that one more destination has the message of PUBACK `number`. Returns whether PUBACKs can be sent.
     pub fn settle(&mut self, number: u32) -> bool {
         let at = number.wrapping_sub(self.first_pending) as usize;
         if let Some(pending) = self.pending.get_mut(at) {
@@ -193,7 +190,6 @@ impl Acknowledgements {
 pub struct ConnectionFeed {
     /// The fetched and in-flight messages.
     pub feed: Feed,
-    /// The queue.
     pub address: QueueAddress,
     /// When the connection was opened.
     pub connection: Stamp,
@@ -201,7 +197,7 @@ pub struct ConnectionFeed {
     pub epoch: u64,
     /// The request for the next page.
     pub request: Option<PendingRequest>,
-    /// The serials of what the client publishes with QoS 2; `None` until the first page has come.
+    /// The serials (deduplication keys) of the client's QoS 2 publishes; `None` until the first page arrives.
     pub numbering: Option<Numbering>,
     /// Whether the connection is paused until its serials are loaded, or until more serials are committed.
     pub is_awaited: bool,
@@ -224,11 +220,11 @@ pub struct Deadlines {
 
 /// One connection's outbox.
 pub struct Outbox {
-    /// Counts the users of this position in the slab.
+    /// Incremented each time this position in the slab is reused.
     pub generation: u32,
     /// The connection; `None` while the position is free.
     pub link: Option<Rc<Link>>,
-    /// The connection among those of its space, once it has a session.
+    /// Counts the connection and its traffic for its topic space, once it has a session.
     pub presence: Option<Presence>,
     /// Maximum number of QoS 1 and 2 messages in flight to the client (MQTT5-3.1.2.11.3).
     pub receive_maximum: u16,
@@ -238,25 +234,24 @@ pub struct Outbox {
     pub wants_problem_information: bool,
     /// Bytes to write.
     pub output: OutputBuffer,
-    /// Whether the outbox is in the shard's list of those to be written.
+    /// Whether the outbox is in the shard's list of connections to flush.
     pub dirty: bool,
     /// QoS 1 and 2 in both directions.
     pub acknowledgements: Option<Box<Acknowledgements>>,
     /// Live messages that wait behind a SUBACK and the stored messages that follow it; `None` at all other times.
     pub held: Option<Box<Held>>,
-    /// If the session is persistent. All its messages with QoS 1 and 2 come this way, but those of groups.
+    /// Delivers a persistent session's queue, which carries all its QoS 1 and 2 messages except shared subscriptions.
     pub feed: Option<Box<ConnectionFeed>>,
     /// How often the client publishes messages that are queued or stored.
     pub pace: PublishPace,
     /// When the client times out.
     pub deadlines: Deadlines,
-    /// Entries of the log that ended the session: they take effect when the connection has ended, and this slot is
-    /// freed.
+    /// Guards of the Raft entries that ended the session. The entries are in effect once this slot is freed.
     pub ended_by: Vec<Arc<EffectGuard>>,
 }
 
 impl Outbox {
-    /// A free position.
+    /// An unused slab entry.
     pub fn free(generation: u32) -> Self {
         Self {
             generation,
@@ -276,7 +271,7 @@ impl Outbox {
         }
     }
 
-    /// Whether the client knows that its session is open: from then on nothing is written to it without a lease.
+    /// Whether the connection is established. From then on, writing to it requires a lease.
     pub fn is_live(&self) -> bool {
         self.link.as_ref().is_some_and(|link| link.is_live.get())
     }
@@ -286,7 +281,7 @@ impl Outbox {
         self.link.as_ref().map_or_else(Version::default, |link| link.version.get())
     }
 
-    /// The reason string for a reason code, unless the client takes smaller packets only (MQTT5-3.2.2-19,
+    /// `text` as a Reason String, unless it would exceed the client's Maximum Packet Size (MQTT5-3.2.2-19,
     /// MQTT5-3.14.2-3).
     pub fn words<'a>(&self, text: &'a str) -> Option<&'a str> {
         (text.len() + REASON_BYTES <= self.packet_bytes_max as usize).then_some(text)
@@ -310,7 +305,7 @@ impl Outbox {
         (messages, bytes)
     }
 
-    /// What waits for the client at this tick.
+    /// The connection's backlog at `tick`.
     pub fn inspect(&self, tick: u32) -> Inspection {
         let window = self.acknowledgements.as_ref().map(|state| &state.window);
         let feed = self.feed.as_ref().map(|fed| &fed.feed);
@@ -343,11 +338,11 @@ impl Outbox {
         }
     }
 
-    /// The limits of the window, with what the client allows.
+    /// Reduces the window limits to the client's Receive Maximum.
     pub fn window_limits(&self, limits: WindowLimits) -> WindowLimits {
         let mut in_flight_messages_max = limits.in_flight_messages_max.min(self.receive_maximum);
         if let Some(fed) = &self.feed {
-            // The feed has the lower half of the packet identifiers, and its share of the client's maximum.
+            // The session's queue uses the lower half of the packet IDs, and part of the Receive Maximum.
             let open = fed.feed.in_flight_messages() as u16;
             in_flight_messages_max =
                 in_flight_messages_max.saturating_sub(open).min(SESSION_IDENTIFIERS as u16 - 2);

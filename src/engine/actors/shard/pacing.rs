@@ -1,9 +1,9 @@
-//! Work that comes by the thousand when a fleet wakes: CONNECTs, SUBACKs, and the pages of queues.
+//! Paces the bulk work of a reconnecting fleet: CONNECTs, SUBACKs and queue pages.
 //!
-//! A thread runs its tasks in the order in which they become ready, so all its other clients would wait behind that
-//! work. Therefore only a little of it is done in each *round*, that is between two looks at the sockets. The allowance
-//! grows with the time that a round takes, so that a busy thread still lets everybody in. Half of it goes to live
-//! messages first, which so never wait behind the backlogs of others.
+//! A thread runs tasks in the order in which they become ready, so its other clients would wait behind all that work.
+//! Each *round*, the time between two polls of the sockets, therefore has a small time allowance for it. The allowance
+//! grows with the duration of a round, so that a busy thread still admits all clients. Live messages have priority for
+//! half of the allowance, so they never wait behind other clients' backlogs.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use crate::actors::address::slot::LocalSlot;
 use crate::clock;
 use crate::domain::queue::feed::{PAGE_BYTES_MIN, QueuePage};
 
-/// About what a step of a CONNECT takes, or a write to a socket, and what a queued message adds.
+/// The estimated cost of a CONNECT step or socket write, and the extra cost per queued message.
 const STEP: Duration = Duration::from_micros(25);
 const MESSAGE: Duration = Duration::from_micros(1);
-/// The least allowance of a round, and what part of the last round's time it is otherwise.
+/// A round's allowance is the last round's duration divided by [`ALLOWANCE_DIVISOR`], but at least this.
 const ALLOWANCE_MIN: Duration = Duration::from_micros(300);
 const ALLOWANCE_DIVISOR: u32 = 4;
 
@@ -42,7 +42,8 @@ fn enqueue_step(queue: &mut VecDeque<Paced>) -> oneshot::Receiver<()> {
 }
 
 impl ShardState {
-    /// Whether the round has an allowance left, of which `cost` is then taken. The round that uses it up ends soon.
+    /// Charges `cost` to the round, or returns false if its allowance is exhausted. Exhausting it schedules the next
+    /// round.
     fn spend(&mut self, cost: Duration) -> bool {
         let pacing = &mut self.pacing;
         if pacing.exhausted_at.is_some() {
@@ -60,9 +61,9 @@ impl ShardState {
         true
     }
 
-    /// A page has come for a connection.
+    /// Delivers a fetched queue page to its connection, now or in a later round.
     pub(super) fn fed(&mut self, target: LocalSlot, page: QueuePage) {
-        // A page that is not full is the end of its queue. The first one is part of waking, whatever it holds.
+        // A partial page means that the client has caught up. A connection's first page always counts as bulk work.
         let is_live = page.end().offset - page.first.offset < u64::from(PAGE_BYTES_MIN)
             && self
                 .get(target)
@@ -97,17 +98,17 @@ impl ShardState {
         }
     }
 
-    /// What a step of a CONNECT has to wait for, if anything.
+    /// `None` if a CONNECT step may run now; otherwise a receiver that completes when it may.
     pub fn await_turn(&mut self) -> Option<oneshot::Receiver<()>> {
         (!self.spend(STEP)).then(|| enqueue_step(&mut self.pacing.waiting))
     }
 
-    /// What a SUBACK has to wait for, if anything. One commit of the catalog can release hundreds of SUBACKs.
+    /// As [`Self::await_turn`], for a SUBACK. One commit of the catalog can release hundreds of SUBACKs.
     pub fn await_suback_turn(&mut self) -> Option<oneshot::Receiver<()>> {
         (!self.spend(STEP)).then(|| enqueue_step(&mut self.pacing.subacks))
     }
 
-    /// The thread has looked at its sockets.
+    /// Starts a round and runs deferred work, after the thread has polled its sockets.
     pub(super) fn next_round(&mut self) {
         let round = self.pacing.exhausted_at.take().map(|at| at.elapsed()).unwrap_or_default();
         self.pacing.allowance = ALLOWANCE_MIN.max(round / ALLOWANCE_DIVISOR);
@@ -118,7 +119,7 @@ impl ShardState {
             self.spend(work.cost());
             self.perform(work);
         }
-        // Those who are in already go twice as fast as new ones come, who still never wait behind all backlogs.
+        // Admitted clients advance twice as fast as new ones, but new ones never wait behind all backlogs.
         while self.pacing.exhausted_at.is_none() {
             let Pacing { newcomers, subacks, live, waiting, .. } = &mut self.pacing;
             let next = [
@@ -142,7 +143,7 @@ impl ShardState {
     fn perform(&mut self, work: Paced) {
         match work {
             Paced::Page(target, page) => self.feeds().take_page(target, page),
-            // Its connection may have ended.
+            // The connection may have closed.
             Paced::Step(sender) => sender.send(()).unwrap_or_default(),
             Paced::Read(target) => {
                 if let Some(link) = self.get(target).and_then(|outbox| outbox.link.as_ref()) {

@@ -1,7 +1,7 @@
-//! Delivers the queues of persistent shared subscriptions (groups) to their members on this shard.
+//! Delivers the queues of persistent shared subscriptions to their members on this shard.
 //!
-//! The shard is one consumer of each group that has a member here. It requests as many messages as those members have
-//! room for, distributes the messages round-robin, and returns the ones that no member accepts.
+//! The shard is one consumer of each shared subscription that has a member here. It requests as many messages as those
+//! members have room for, distributes the messages round-robin, and returns the ones that no member accepts.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -25,7 +25,7 @@ use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 use crate::store::{CatalogHandle, Urgency};
 
-/// The maximum number of group messages in flight to one member. Other members cannot take over what a slow one holds.
+/// The maximum number of messages in flight to one member. Other members cannot take over a slow member's messages.
 const IN_FLIGHT_MAX: usize = 100;
 /// Messages that no member has accepted within this many ticks are returned to the leader.
 const WAIT_TICKS_MAX: u32 = 2;
@@ -36,13 +36,13 @@ pub struct PersistentGroups<'a> {
 }
 
 impl PersistentGroups<'_> {
-    /// Gives the shard access to the node's groups and catalog.
+    /// Gives the shard access to the node's shared subscriptions and catalog.
     pub fn use_groups(self, groups: &Arc<LiveGroups>, catalog: &CatalogHandle) {
         let new = || GroupContext { groups: Arc::clone(groups), catalog: catalog.clone() };
         self.shard.groups.context.get_or_insert_with(new);
     }
 
-    /// Updates the shard's consumer after the members of a group have changed.
+    /// Updates the shard's consumer after the members of a shared subscription have changed.
     pub(super) fn update_members(mut self, id: QueueId) {
         let group = self.shard.groups.context.as_ref().and_then(|context| context.groups.get(id));
         let is_here =
@@ -66,7 +66,7 @@ impl PersistentGroups<'_> {
         }
     }
 
-    /// Modifies the consumer of a group, and schedules the consumer for the end of the turn.
+    /// Modifies the consumer of a shared subscription, and schedules the consumer for the end of the turn.
     fn with_consumer(&mut self, id: QueueId, change: impl FnOnce(&mut GroupConsumer)) {
         let Some(consumer) = self.shard.groups.consumers.get_mut(&id) else { return };
         self.shard.bytes -= consumer.feed.waiting_bytes();
@@ -92,7 +92,7 @@ impl PersistentGroups<'_> {
         });
     }
 
-    /// Handles a PUBACK, which may be for a group's queued message or for a device command.
+    /// Handles a PUBACK, which may be for a shared subscription's queued message or for a device command.
     #[inline(never)]
     pub(super) fn acknowledge(mut self, target: LocalSlot, packet_identifier: u16) {
         let Some(state) = self.shard.get(target).and_then(|outbox| outbox.acknowledgements.as_mut()) else {
@@ -106,13 +106,13 @@ impl PersistentGroups<'_> {
         }
         self.finish_taken(taken, GroupFeed::acknowledge);
         self.shard.schedule_progress_report();
-        // The member may now have room for messages of its other groups.
+        // The member may now have room for messages of its other shared subscriptions.
         if self.shard.groups.consumers.len() > 1 {
             self.shard.persistent_groups().mark_member_ready(target);
         }
     }
 
-    /// Drops a group's message that a member has answered with an error code (MQTT5-4.8.2-6).
+    /// Drops a shared subscription's message that a member has answered with an error code (MQTT5-4.8.2-6).
     pub(super) fn reject(mut self, target: LocalSlot, packet_identifier: u16) {
         let now = self.shard.time();
         let Some(state) = self.shard.get(target).and_then(|outbox| outbox.acknowledgements.as_mut()) else {
@@ -137,7 +137,7 @@ impl PersistentGroups<'_> {
         });
     }
 
-    /// Schedules the groups of a connection that may have room for more messages.
+    /// Schedules the shared subscriptions of a connection that may have room for more messages.
     pub(super) fn mark_member_ready(mut self, target: LocalSlot) {
         let mut from = Bound::Included((target, QueueId(0)));
         let to = Bound::Included((target, QueueId(u64::MAX)));
@@ -156,7 +156,7 @@ impl PersistentGroups<'_> {
         }
     }
 
-    /// Serves the groups whose members or messages have changed in this turn.
+    /// Serves the shared subscriptions whose members or messages have changed in this turn.
     pub(super) fn serve(mut self) {
         for id in std::mem::take(&mut self.shard.groups.due) {
             let Some(mut consumer) = self.shard.groups.consumers.remove(&id) else { continue };
@@ -193,7 +193,7 @@ impl PersistentGroups<'_> {
         let unwritten_max = self.shard.queued_delivery_limit();
         let outbox = self.shard.get(target)?;
         let (messages, bytes) = outbox.queued();
-        // The session's own queue goes first, because nobody else can take its messages.
+        // The session's own queue goes first, because no other client can receive its messages.
         let is_busy = !outbox.is_live()
             || outbox.held.is_some()
             || outbox.feed.as_ref().is_some_and(|fed| fed.feed.has_waiting())
@@ -372,7 +372,7 @@ impl PersistentGroups<'_> {
         }
     }
 
-    /// Reports the acknowledgements of all groups to their queues.
+    /// Reports the acknowledgements of all shared subscriptions to their queues.
     pub(super) fn report(mut self) {
         let mut consumers = std::mem::take(&mut self.shard.groups.consumers);
         consumers

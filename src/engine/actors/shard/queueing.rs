@@ -32,7 +32,7 @@ const PROGRESS_WAIT: Duration = Duration::from_millis(100);
 /// The publisher of a queued message.
 #[derive(Debug, Clone, Copy)]
 pub struct QueuePublisher<'a> {
-    /// The partition in which groups and outputs get the message.
+    /// The partition in which shared subscriptions and outputs get the message.
     pub home: u16,
     /// The epoch of this node.
     pub epoch: u64,
@@ -232,7 +232,7 @@ impl ShardState {
         self.persistent_groups().report();
     }
 
-    /// Serves the groups and submits all batches, at the end of the turn.
+    /// Serves the shared subscriptions and submits all batches, at the end of the turn.
     #[inline(never)]
     pub(super) fn finish_queueing(&mut self) {
         self.persistent_groups().serve();

@@ -1,7 +1,7 @@
-//! How long messages take from their publisher's socket to a subscriber's, measured on a few of them.
+//! Samples the delivery latency from a publisher's socket to a subscriber's socket.
 //!
-//! A shard follows one message at a time: it notes when the PUBLISH was read, into which outbox the first copy went,
-//! and when the last byte of it was written to the socket.
+//! A shard samples one message at a time. It records when the PUBLISH was read, which outbox got the first copy, and
+//! when the last byte of that copy was written to the socket.
 
 use std::time::{Duration, Instant};
 
@@ -9,19 +9,19 @@ use super::state::ShardState;
 use crate::actors::address::slot::LocalSlot;
 use crate::clock;
 
-/// One in this many PUBLISH packets of a shard is followed, unless another one is being followed: reading the clock for
-/// each would cost more than the message.
+/// One in this many PUBLISH packets is sampled, unless a sample is in progress. Reading the clock for each packet would
+/// cost more than delivering it.
 const ONE_OF: u32 = 64;
 
-/// After this time a message counts as delivered, although it is not written: its subscriber is not reading.
+/// After this time an unfinished sample is recorded as it is, because its subscriber is not reading.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(10);
 
-/// What a shard follows at the moment.
+/// The state of a shard's current sample.
 #[derive(Debug, Default)]
 pub struct Sampler {
     /// PUBLISH packets handled since the last sample was due.
     handled: u32,
-    /// When the message that is being delivered was read, until its first copy is in an outbox.
+    /// When the sampled message was read. Cleared once its first copy is in an outbox.
     read_at: Option<Instant>,
     followed: Option<Followed>,
 }
@@ -35,7 +35,8 @@ struct Followed {
 }
 
 impl ShardState {
-    /// This many PUBLISH packets are about to be delivered together; [`Self::end_sample`] must follow.
+    /// Counts packets that are about to be delivered together, and may start a sample. [`Self::end_sample`] must
+    /// follow.
     #[inline]
     pub fn begin_sample(&mut self, packets: u32) {
         self.sampler.handled += packets;
@@ -57,26 +58,26 @@ impl ShardState {
         }
     }
 
-    /// The message was delivered to all its subscribers.
+    /// Called after the message has been handed to all its subscribers.
     #[inline]
     pub fn end_sample(&mut self) {
         self.sampler.read_at = None;
     }
 
-    /// A message that another shard follows is about to be delivered.
+    /// Continues another shard's sample with the message that is delivered next.
     pub(super) fn take_sample(&mut self, read_at: Instant) {
         if self.sampler.followed.is_none() {
             self.sampler.read_at = Some(read_at);
         }
     }
 
-    /// The message that is being delivered leaves for another shard: that one follows it if this one does.
+    /// Hands the current sample over to the shard that the message is sent to. Returns the read time.
     #[inline]
     pub(super) fn hand_on_sample(&mut self) -> Option<Instant> {
         self.sampler.read_at.take()
     }
 
-    /// A copy of the message that is being delivered is at the end of an outbox.
+    /// Called after a copy of the current message is appended to outbox `index`.
     #[inline]
     pub(super) fn sample_delivered(&mut self, index: u32) {
         if self.sampler.read_at.is_some() {
@@ -93,7 +94,7 @@ impl ShardState {
         self.sampler.followed = Some(Followed { read_at, target, pending_bytes });
     }
 
-    /// `written` bytes of an outbox were written.
+    /// Called after `written` bytes of outbox `index` are written to the socket.
     #[inline]
     pub(super) fn sample_written(&mut self, index: u32, written: usize) {
         if self.sampler.followed.is_some() {
@@ -114,7 +115,7 @@ impl ShardState {
         }
     }
 
-    /// A connection has ended; its outbox is dropped.
+    /// Abandons the sample if it belongs to a connection that has closed.
     pub(super) fn forget_sample(&mut self, target: LocalSlot) {
         self.sampler.followed.take_if(|followed| followed.target == target);
     }

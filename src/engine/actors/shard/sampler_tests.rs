@@ -1,4 +1,4 @@
-//! Which messages are followed, and how far.
+//! Tests which messages are sampled, and when a sample completes.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const LIMITS: OutboxLimits = OutboxLimits {
     qos2_in_flight_messages_max: 20,
 };
 
-/// A shard, and a connection whose client takes `window` bytes unless it reads.
+/// A shard with one connection, whose socket buffers `window` bytes.
 fn shard(number: u16, window: usize) -> (ShardState, OutboxSlot, tokio::io::DuplexStream) {
     let mut shard = ShardState::new(number, shards(2), LIMITS, FakeLinks::default().forwarding(1024));
     let (near, far) = tokio::io::duplex(window);

@@ -178,7 +178,7 @@ impl SessionFeeds<'_> {
         has_ledger.into_iter().for_each(|has_ledger| self.shard.count_unsent(reason, has_ledger));
     }
 
-    /// Handles the client's answer to a queued message.
+    /// Handles the client's acknowledgement to a queued message.
     ///
     /// # Errors
     /// [`Unexpected`] if the answer is not valid for the message.
@@ -218,7 +218,7 @@ impl SessionFeeds<'_> {
         Some(result)
     }
 
-    /// Reports the client's answers to its queue.
+    /// Reports the client's acknowledgements to its queue.
     pub(super) fn report(self, target: LocalSlot, urgency: Urgency) {
         let Some(fed) = self.shard.get(target).and_then(|outbox| outbox.feed.as_mut()) else { return };
         let FeedReport { changes, awaited } = fed.feed.report();

@@ -1,4 +1,4 @@
-//! What one arbiter thread keeps for its connections: the slab of outboxes, their bytes and their limits.
+//! The state of one connection thread: the slab of outboxes, their memory use and their limits.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -30,7 +30,7 @@ pub struct OutboxLimits {
     pub window: WindowLimits,
     /// Bytes in all outboxes of the shard above which `overloaded_bytes_max` replaces both limits.
     pub shard_bytes_max: usize,
-    /// What one connection may hold while the shard is above `shard_bytes_max`.
+    /// The byte limit per connection while the shard is above `shard_bytes_max`.
     pub overloaded_bytes_max: usize,
     /// Ticks after which an unacknowledged message is sent again; 0 = never within a connection.
     pub redelivery_ticks: u32,
@@ -40,11 +40,11 @@ pub struct OutboxLimits {
 
 /// The state of a shard. It belongs to one thread; nothing here locks or awaits.
 pub struct ShardState {
-    /// Which shard this is.
+    /// This shard's index in [`Shards`].
     pub number: u16,
     pub(super) outboxes: Vec<Outbox>,
-    /// The generation of the first user of each position. A random number: sessions of an earlier process of this node
-    /// are in the index until the node registers again, and a message for one must not find a client of this process.
+    /// The initial generation of each slot. It is random, because sessions from before a restart stay in the
+    /// subscription index until the node registers again, and their messages must not reach new clients.
     first_generation: u32,
     free: Vec<u32>,
     pub(super) dirty: Vec<u32>,
@@ -52,17 +52,17 @@ pub struct ShardState {
     pub(super) wheel: Wheel,
     /// The wills of connections that have ended.
     pub(super) wills: Wills,
-    /// What the other shards are still to get, by shard number.
+    /// Unsent batches for other shards, by shard number.
     pub(super) outgoing: Vec<ShardBatch>,
-    /// What the other nodes are still to get.
+    /// The send buffers for other nodes.
     pub(super) nodes: Outgoing,
     /// Commands that are waiting to be submitted to the partitions.
     pub(super) queueing: Queueing,
     /// The shared subscriptions that have members on this shard.
     pub(super) groups: ShardGroups,
-    /// The commands that connections have yet to send.
+    /// Device commands that wait to be sent, by connection.
     pub(super) commands: BTreeMap<LocalSlot, VecDeque<Arc<Handover>>>,
-    /// What waits so that other clients do not have to.
+    /// Bulk work that is deferred so that it does not stall other clients.
     pub(super) pacing: Pacing,
     pub(super) congested: bool,
     /// Connections that exceed their rate, or wait for another shard; they are read again from the next tick on.
@@ -77,18 +77,18 @@ pub struct ShardState {
     pub(super) shards: Shards,
     /// Bytes in all outboxes.
     pub(super) bytes: usize,
-    /// How long messages take.
+    /// Samples the delivery latency.
     pub(super) sampler: Sampler,
-    /// Working space for what other nodes have settled.
+    /// A reusable buffer for the pending PUBACKs that other nodes have confirmed.
     pub(super) settled: Vec<PendingSlot>,
-    /// Working space for PUBACKs that are due.
+    /// A reusable buffer for encoding PUBACKs.
     pub(super) pubacks: Vec<u8>,
-    /// Working space for encoding; taken and put back by its users.
+    /// A reusable buffer for encoding packets. Callers take it and put it back.
     pub scratch: Vec<u8>,
-    /// The time of day, read at most once per chunk.
+    /// The cached time, until the next [`Self::start_chunk`].
     time: Option<Timestamp>,
     wake: Option<std::task::Waker>,
-    /// The flusher is at work, or will be: no need to wake it again.
+    /// Whether the flusher is running or scheduled, so that it needs no further wake-up.
     pub(super) woken: bool,
 }
 
@@ -148,17 +148,17 @@ impl ShardState {
         self.wheel.now()
     }
 
-    /// A new chunk is being handled: the time is read again when it is needed.
+    /// Invalidates the cached time before a new batch of packets is handled.
     pub fn start_chunk(&mut self) {
         self.time = None;
     }
 
-    /// The time of day, as exact as the chunk being handled.
+    /// The current time, read at most once per batch of packets.
     pub fn time(&mut self) -> Timestamp {
         *self.time.get_or_insert_with(clock::now)
     }
 
-    /// Remembers how the flusher is woken.
+    /// Registers the flusher's waker.
     pub(super) fn set_waker(&mut self, waker: &std::task::Waker) {
         if !self.wake.as_ref().is_some_and(|known| known.will_wake(waker)) {
             self.wake = Some(waker.clone());
@@ -193,7 +193,7 @@ impl ShardState {
         OutboxSlot { shard: self.number, index, generation }
     }
 
-    /// Frees the slot of a connection; what was still to be written is dropped.
+    /// Frees a connection's slot, and discards its unwritten output.
     pub fn remove(&mut self, slot: OutboxSlot) {
         let Some(outbox) = self.get(LocalSlot::from(slot)) else { return };
         let mut ended = std::mem::replace(outbox, Outbox::free(slot.generation.wrapping_add(1)));
@@ -263,9 +263,9 @@ impl ShardState {
         self.dirty = marked.map(|(_, index)| index).collect();
     }
 
-    /// Maximum unwritten bytes of one connection. Well-behaved clients stay far below it: QoS 0 messages stop at their
-    /// own limit, and unacknowledged ones, even sent twice, at that of the window. It is for clients that do not read
-    /// and yet send acknowledgements or requests.
+    /// The hard limit on a connection's unwritten bytes. It stops clients that send acknowledgements or requests
+    /// without reading. Other clients stay below it: QoS 0 messages have their own limit, and the window limits
+    /// unacknowledged messages, even if they are sent twice.
     pub(super) fn output_limit(&self) -> usize {
         self.limits.plain_bytes_max + 2 * self.limits.window.bytes_max
     }
@@ -292,7 +292,7 @@ impl ShardState {
         limits
     }
 
-    /// The connection is not read until the next tick: it publishes too often.
+    /// Pauses a connection that exceeds its publish rate until the next tick.
     pub fn slow_down(&mut self, slot: OutboxSlot) {
         self.handle().counters.publishers_slowed.add(1);
         self.slowed.push(LocalSlot::from(slot));
@@ -307,7 +307,7 @@ impl ShardState {
         }
     }
 
-    /// Wakes every connection of the shard, so that it reads again: none was read meanwhile.
+    /// Wakes all connections after the shard has paused reading, and restarts their keep-alive timers.
     pub(super) fn wake_all(&mut self) {
         let tick = self.wheel.now();
         for outbox in &mut self.outboxes {

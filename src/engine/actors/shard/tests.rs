@@ -1,4 +1,4 @@
-//! One shard alone, without a node around it.
+//! Tests a single shard in isolation.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -66,7 +66,7 @@ fn tick(shard: &mut ShardState, ticks: u64) {
     }
 }
 
-/// A client hit its keep-alive timeout while the server had paused reading to wait for its disk.
+/// A client must not time out while the server has paused reading to wait for its disk.
 #[test]
 fn nobody_is_silent_whom_the_server_does_not_listen_to() {
     let (mut shard, link, slot) = shard_with_one();
@@ -79,7 +79,7 @@ fn nobody_is_silent_whom_the_server_does_not_listen_to() {
     assert_eq!(link.take_close(), Some(CloseReason::KeepAliveTimeout));
 }
 
-/// Only publishes to permanent topics were bounded; ordinary ones piled up behind a single one without limit.
+/// PUBACKs of ordinary publishes must not pile up without limit behind one stored message.
 #[test]
 fn acknowledgements_that_wait_behind_a_slow_disk_stop_the_reading() {
     let (mut shard, link, slot) = shard_with_one();
@@ -101,7 +101,7 @@ fn acknowledgements_that_wait_behind_a_slow_disk_stop_the_reading() {
 #[test]
 fn a_burst_meets_the_limits_of_an_outbox_as_its_packets_would() {
     let pair = b"\x30\x03\0\x01a\x30\x06\0\x01axyz";
-    // Pairs, the largest packet of the client, whether messages are held back; then packets sent, and held.
+    // Input: packet pairs, Maximum Packet Size, whether messages are held. Expected: packets sent, packets held.
     let cases = [
         (10, 1000, false, (20, 0)),
         (100, 2000, false, (154, 0)),
@@ -126,7 +126,7 @@ fn expiring(seconds: u8) -> AcknowledgedFrame {
     encode_acknowledged(&mut Vec::new(), "a/b", &message, &PacketOptions::new(Version::V5, []), false)
 }
 
-/// A subscriber was closed as slow although all that waited for it had expired.
+/// Expired messages must not cause a subscriber to be closed as slow.
 #[test]
 fn expired_messages_make_room_in_the_queue_and_among_the_held_ones() {
     for (is_held, expired) in [(false, 1), (true, 3)] {
@@ -139,7 +139,7 @@ fn expired_messages_make_room_in_the_queue_and_among_the_held_ones() {
         }
         let first = if is_held { &[1, 1, 1][..] } else { &[1, 1, 9, 1][..] };
         first.iter().for_each(|seconds| shard.deliver_acknowledged(target, &expiring(*seconds)));
-        // No check of the connection comes in between.
+        // Advance the clock without running the connection's periodic check.
         (0..1000 / TICK_MS).for_each(|_| drop(shard.wheel.advance()));
         for _ in 0..expired {
             shard.deliver_acknowledged(target, &expiring(9));
@@ -166,7 +166,7 @@ fn puback(packet_identifier: PacketIdentifier) -> PublishAnswer {
     PublishAnswer::new(QoS::AtLeastOnce, packet_identifier, Reason::Success)
 }
 
-/// Publishes to nodes 2 and 3, as far as they are in `nodes`.
+/// Publishes a QoS 1 message that has subscribers on `nodes`.
 fn publish(shard: &mut ShardState, slot: OutboxSlot, packet_identifier: u16, nodes: &[u64]) {
     let nodes: Vec<_> = nodes.iter().map(|node_id| (*node_id, QoS::AtLeastOnce)).collect();
     let route = Route::to_nodes(SpaceId::Broker(BrokerId::new("b1")), "a", &nodes);
@@ -306,7 +306,7 @@ fn after_a_snapshot_only_sessions_that_it_has_go_on() {
     assert_eq!((link.take_close(), link.is_ended.get()), (Some(CloseReason::Behind), false));
 }
 
-/// A client hit its keep-alive timeout while the server was not allowed to read.
+/// A client must not time out while the server is not allowed to read.
 #[test]
 fn nobody_is_silent_on_a_node_without_a_lease() {
     let (mut shard, link, slot) = shard_with_one();
@@ -318,7 +318,7 @@ fn nobody_is_silent_on_a_node_without_a_lease() {
     assert_eq!(link.take_close(), None);
 }
 
-/// The first check after a slow CONNECT was up to 15 seconds away.
+/// After a slow CONNECT, the next scheduled check can be 15 seconds away, so it must be rescheduled.
 #[test]
 fn a_keep_alive_is_looked_at_from_its_beginning_on() {
     for waited in 0..60 {
@@ -350,8 +350,8 @@ fn a_keep_alive_that_begins_while_nothing_is_read_counts_from_the_first_reading_
     }
 }
 
-/// The connection in `slot` ends. Its will is in flight to the nodes in `nodes`. Returns whether it has left the log,
-/// and the guard of an entry that has ended its session.
+/// Closes the connection in `slot` with its last will in flight to `nodes`. Returns a flag that is set when the session
+/// closes, and the guard of an entry that has ended the session.
 fn end_with_will(
     shard: &mut ShardState,
     slot: OutboxSlot,
@@ -377,7 +377,7 @@ fn end_with_will(
 #[test]
 fn a_session_leaves_the_log_when_every_node_has_its_will() {
     let (mut shard, _link, slot, _links) = shard_with_links();
-    // What it has published before is waited for under the same connection.
+    // The acknowledgement of an earlier publish on the same connection must not count for the last will.
     publish(&mut shard, slot, 1, &[2]);
     shard.ship();
     let (has_left, guard) = end_with_will(&mut shard, slot, &[2, 3]);
@@ -418,7 +418,7 @@ fn a_will_for_a_shard_that_is_behind_is_waited_for_until_it_is_handed_over() {
     assert!(has_left.get());
 }
 
-/// When a fleet connected at once, the other clients of the thread waited behind all its CONNECTs.
+/// When a fleet connects at once, the thread's other clients must not wait behind all its CONNECTs.
 #[actix_rt::test]
 async fn connects_wait_for_the_next_round_and_then_all_get_their_turn_in_order() {
     let (mut shard, _, slot) = shard_with_one();
@@ -449,7 +449,7 @@ async fn subacks_are_spread_over_rounds_but_do_not_wait_for_all_connects() {
     }
 }
 
-/// Past the runtime's budget of 128 writes, connections counted as blocked although their sockets had room.
+/// Connections beyond tokio's budget of 128 writes must not count as blocked if their sockets have room.
 #[test]
 fn one_turn_writes_to_every_connection_that_has_room() {
     actix_rt::System::new().block_on(async {
@@ -490,7 +490,7 @@ fn a_live_message_does_not_wait_behind_a_fleet_that_wakes() {
             shard.fed(waking.into(), page());
         }
         shard.fed(awake.into(), page());
-        // The least allowance, however long this has taken.
+        // Gives the next round the minimum allowance, however slow the machine is.
         shard.pacing.exhausted_at = None;
         shard.next_round();
     });

@@ -1,4 +1,4 @@
-//! Between shards: collecting for another one during a turn, handing over at its end, and taking in.
+//! Transfers messages between shards, in batches that are handed over at the end of each turn of the event loop.
 
 use std::sync::Arc;
 
@@ -47,19 +47,19 @@ impl ShardState {
         batch
     }
 
-    /// Whether another shard is too far behind to take more: sockets of this shard are not read meanwhile.
+    /// Whether another shard's inbox is full. This shard does not read its sockets meanwhile.
     pub fn congested(&self) -> bool {
         self.congested
     }
 
-    /// Hands over and ships what was collected so far, ahead of a message that takes another way to the same
-    /// subscribers. Returns what other nodes have yet to take; `None` if another shard has no room, or queues
-    /// lack the earlier messages; the connection is then resumed at the next tick at the latest.
+    /// Sends all buffered messages now, so that a message that goes through the Raft log cannot overtake them. Returns
+    /// the tickets that other nodes must still acknowledge. Returns `None` if another shard's inbox is full or earlier
+    /// messages are not yet committed to queues; the connection then resumes by the next tick.
     pub fn send_ahead(&mut self, slot: OutboxSlot) -> Option<Vec<Ticket>> {
         if self.waits_for_queues(slot) {
             return None;
         }
-        // Only the flusher ends a congestion: it wakes the connections then.
+        // Only the flusher may clear `congested`, because it also wakes the connections.
         if !self.congested {
             self.hand_over();
         }

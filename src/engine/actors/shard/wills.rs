@@ -1,12 +1,12 @@
-//! Wills in flight, of connections that have ended.
+//! Keeps the last wills of closed connections in order with their clients' other messages.
 //!
-//! The catalog publishes a will when the end of its connection is reported. That report waits here until the earlier
-//! messages of the connection are out, so that the will follows them.
+//! The catalog publishes a last will when the disconnect is committed. The proposal waits here until the connection's
+//! earlier messages are delivered, so that the will follows them.
 //!
-//! Below format 3 the connection publishes its will itself, and that is waited for as a PUBACK is: until every node
-//! with a subscriber has acknowledged it, and the log has stored it if its topic is permanent. Only then does the
-//! session leave the log, and only then do the entries that have ended it take effect. So the CONNACK of a client that
-//! reconnects, on any node, follows its own will: no subscriber gets the will after what the client publishes next.
+//! Before data format 3, the connection publishes its last will itself. The shard then waits, as for a PUBACK, until
+//! every node with a subscriber has acknowledged the will, or the Raft log has stored it if its topic is permanent.
+//! Only then does the session close, and do the entries that ended it take effect. So a client that reconnects to any
+//! node gets its CONNACK after the will, and no subscriber receives the will after the client's new messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,42 +18,43 @@ use crate::actors::forward::Forwarding;
 use crate::domain::catalog::WillFate;
 use crate::store::EffectGuard;
 
-/// Longest wait for a will, in ticks (five seconds): entries that are not in effect hold up the whole cluster, which
-/// evicts a node that makes no progress for twice as long. A lost node is evicted earlier; a live one that has not
-/// acknowledged the will by then gets it late.
+/// The longest wait for a last will, in ticks (5 s). Entries that are not in effect stall the whole cluster, which
+/// evicts a node after twice this time without progress. A failed destination node is evicted sooner, and a slow one
+/// gets the will late.
 const WAIT_TICKS_MAX: u32 = 10;
 
 /// A will that was just published, or that the catalog is about to publish.
 #[derive(Debug, Clone, Copy)]
 pub struct SentWill {
-    /// Its number, which follows those of the connection's PUBACKs.
+    /// The will's position in the connection's sequence of pending PUBACKs.
     pub pending: PendingSlot,
-    /// How many receivers do not have it yet, or the messages that it has to follow. Each settles `pending`.
+    /// The number of destinations that have not confirmed the will, or the messages before it. Each settles `pending`.
     pub missing: u16,
-    /// Whether the entries that end its session wait for it. They never do if it may wait for a partition.
+    /// Whether the Raft entries that end the session wait for the will. False if the will may wait for a partition.
     pub holds_entries: bool,
 }
 
-/// The wills of a shard that are waited for.
+/// A shard's last wills in flight.
 #[derive(Default)]
 pub(super) struct Wills {
-    /// By the connection that has ended.
+    /// The wills, by closed connection.
     waiting: BTreeMap<LocalSlot, Waiting>,
-    /// Those that only other shards of this node do not have yet.
+    /// Fully confirmed wills that only wait for the handover to this node's other shards.
     taken: Vec<LocalSlot>,
 }
 
 struct Waiting {
     sent: SentWill,
     since_tick: u32,
-    /// Entries of the log that have ended the session; they take effect when this is dropped.
+    /// Guards of the Raft entries that ended the session. Dropping them lets the entries take effect.
     ended_by: Vec<Arc<EffectGuard>>,
-    /// Ends the session in the log.
+    /// Proposes the end of the session.
     leave: Box<dyn FnOnce()>,
 }
 
 impl ShardState {
-    /// Begins to wait for what a connection has published, before its will may follow in the catalog.
+    /// Starts waiting for a connection's earlier messages, which must be delivered before the catalog publishes its
+    /// will.
     pub fn await_earlier_messages(
         &mut self,
         slot: OutboxSlot,
@@ -84,7 +85,7 @@ impl ShardState {
         }
     }
 
-    /// As [`Self::remove`], for a connection whose will was published: `leave` is called when the will is out.
+    /// As [`Self::remove`], for a connection with a last will. Calls `leave` once the wait for `sent` is over.
     pub fn remove_after_will(&mut self, slot: OutboxSlot, sent: SentWill, leave: Box<dyn FnOnce()>) {
         let target = LocalSlot::from(slot);
         let ended_by = self
@@ -102,23 +103,24 @@ impl ShardState {
         self.wake_flusher();
     }
 
-    /// Another entry has ended the session of a connection that is gone: it takes effect when the will is out.
+    /// Keeps a Raft entry from taking effect until the last will of a closed connection is delivered.
     pub(super) fn hold_for_will(&mut self, target: LocalSlot, guard: Arc<EffectGuard>) {
         if let Some(waiting) = self.wills.waiting.get_mut(&target).filter(|it| it.sent.holds_entries) {
             waiting.ended_by.push(guard);
         }
     }
 
-    /// The same for all wills in flight: a snapshot may stand for such entries.
+    /// As [`Self::hold_for_will`] for all wills in flight, because a snapshot may cover entries that end their
+    /// sessions.
     pub(super) fn hold_for_wills(&mut self, guard: &Arc<EffectGuard>) {
         for waiting in self.wills.waiting.values_mut().filter(|it| it.sent.holds_entries) {
             waiting.ended_by.push(Arc::clone(guard));
         }
     }
 
-    /// One more receiver has a will.
+    /// Records that one more destination has confirmed a last will.
     pub(super) fn settle_will(&mut self, pending: PendingSlot) {
-        // What the connection published before has other numbers.
+        // Ignore confirmations of the connection's earlier publishes, which have other numbers.
         let Some(waiting) =
             self.wills.waiting.get_mut(&pending.target).filter(|it| it.sent.pending == pending)
         else {

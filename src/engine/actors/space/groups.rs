@@ -1,4 +1,4 @@
-//! The groups of the cluster, as the message path needs them: with the connections of their members.
+//! A view of the cluster's shared subscriptions and their connected members, for routing.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,30 +17,29 @@ use crate::mqtt::version::Version;
 /// A member that is connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConnectedMember {
-    /// Its node, unless that is this one.
+    /// The member's node; `None` for this node.
     pub node_id: Option<u64>,
-    /// Its connection there.
+    /// The member's connection on its node.
     pub slot: OutboxSlot,
-    /// The epoch of that node.
+    /// The epoch of the member's node.
     pub epoch: u64,
-    /// The version of MQTT that it speaks.
     pub version: Version,
-    /// What it was granted.
+    /// The granted subscription options.
     pub options: SubscriptionOptions,
 }
 
-/// A group at one moment.
+/// A snapshot of one shared subscription.
 #[derive(Debug)]
 pub struct LiveGroup {
-    /// Names the group, and its queues.
+    /// Identifies the shared subscription and its queues.
     pub id: QueueId,
-    /// Its login.
+    /// The identity that the members connect with.
     pub principal: Principal,
-    /// How many queues it has.
+    /// The number of queues, one per partition; 0 if the subscription is not persistent.
     pub partitions: u16,
-    /// In the order in which they have joined, which all nodes agree on.
+    /// The connected members in join order, which is the same on all nodes.
     pub members: Vec<ConnectedMember>,
-    /// Whose turn it is. Shared by all publishers of the node, or each would begin with the first member.
+    /// The round-robin position. All publishers on the node share it, or each would start with the first member.
     turn: AtomicUsize,
 }
 
@@ -74,7 +73,7 @@ impl LiveGroup {
         Some(self.turn.load(Ordering::Relaxed)).filter(|turn| *turn < self.members.len()).unwrap_or(0)
     }
 
-    /// The member at this position has had its turn. If two threads race, one member has two.
+    /// Advances the round-robin past `position`. If two threads race, one member gets two messages in a row.
     #[inline]
     pub fn end_turn(&self, position: usize) {
         self.turn.store(position + 1, Ordering::Relaxed);
@@ -87,22 +86,21 @@ impl LiveGroup {
     }
 }
 
-/// All groups. The observer of the catalog writes it; its lock is taken last.
+/// All shared subscriptions, maintained by the catalog observer. This lock is always taken last.
 #[derive(Debug, Default)]
 pub struct LiveGroups(RwLock<HashMap<QueueId, Arc<LiveGroup>>>);
 
 impl LiveGroups {
-    /// The group, unless it has ended.
+    /// The shared subscription, unless it has ended.
     pub fn get(&self, id: QueueId) -> Option<Arc<LiveGroup>> {
         self.0.read().get(&id).cloned()
     }
 
-    /// The ids of all.
     pub fn ids(&self) -> Vec<QueueId> {
         self.0.read().keys().copied().collect()
     }
 
-    /// Brings one group up to the catalog.
+    /// Refreshes one shared subscription from the catalog.
     pub fn update(&self, id: QueueId, catalog: &Catalog, own_node: Option<u32>) {
         let turn = self.get(id).map_or(0, |before| before.turn.load(Ordering::Relaxed));
         let after =

@@ -1,11 +1,12 @@
-//! The shared part of a topic space on this node: the subscriptions of the whole cluster in it, and the epochs by which
-//! cached routes are known to be current.
+//! The state of a topic space that this node's threads share: an index of its subscriptions on all nodes, and the epoch
+//! counters that invalidate cached routes.
 //!
-//! [`table`] has the spaces in use, [`traffic`] the load of each, and [`reindex`] follows a change of topic rules.
-//!
-//! [`namesakes`] tracks sessions of a registry or broker that have the same client identifier. [`groups`] has the
-//! members of shared subscriptions, and [`seen`] keeps repeated messages with QoS 2 from clean sessions.
-//! [`connection_share`] divides the node's connection limit between spaces.
+//! - [`table`] holds the spaces in use, and [`traffic`] counts the load of each.
+//! - [`reindex`] updates the index after topic rules change.
+//! - [`namesakes`] tracks registry or broker sessions that share a client ID.
+//! - [`groups`] has the members of shared subscriptions.
+//! - [`seen`] deduplicates QoS 2 messages for clean sessions.
+//! - [`connection_share`] divides the node's connection limit between spaces.
 
 pub mod connection_share;
 pub mod groups;
@@ -40,7 +41,7 @@ use crate::store::queues::QueueAllowance;
 
 const LOG_TARGET: &str = "rookery::actors::space";
 
-/// What a cached route depends on. It is current while both numbers are unchanged.
+/// The versions of a space's state. A cached route is valid while both are unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SpaceEpochs {
     /// Changes with every change of the subscription index.
@@ -49,37 +50,36 @@ pub struct SpaceEpochs {
     pub names: u64,
 }
 
-/// In seconds; longer than last-seen times wait before they are proposed to the catalog.
+/// How long [`Space::repeat_monitoring`] lasts, in seconds. Exceeds the interval at which last-seen times are proposed.
 const REPEAT_S: u64 = 10;
 
 /// The state of the catalog right after a change of subscriptions; empty until the change is applied. `None` if the
 /// space had no stored message.
 pub type SnapshotOfChange = Arc<OnceLock<Option<Box<Catalog>>>>;
 
-/// A topic space on this node. The observer of the catalog writes its index while entries are applied, or has it
-/// written ([`Self::reindex`]); connections only read.
+/// A topic space on this node. Only the catalog observer and [`Self::reindex`] write the index; connections read it.
 #[derive(Debug)]
 pub struct Space {
-    /// Whose space it is.
+    /// The registry or broker that owns the space.
     pub id: SpaceId,
-    /// The traffic of its clients on this node.
+    /// The traffic of the space's clients on this node.
     pub traffic: Arc<Traffic>,
-    /// Whether its queues may grow.
+    /// Whether the space's queues may grow.
     pub queue_allowance: Arc<QueueAllowance>,
-    /// Which sessions of its own login publish their will.
+    /// Decides which of the registry's or broker's own sessions may publish their last will.
     pub namesakes: namesakes::Namesakes,
-    /// Those of all spaces.
+    /// The shared subscriptions of all spaces.
     pub groups: Arc<LiveGroups>,
     own_node: OwnNode,
     index: RwLock<SubscriptionIndex<SessionId>>,
     reindexing: Reindexing,
     index_epoch: AtomicU64,
     names_epoch: AtomicU64,
-    /// Subscriptions to monitoring topics, of the whole cluster.
+    /// The number of subscriptions to monitoring topics, on all nodes.
     monitoring: AtomicUsize,
-    /// Until when monitoring messages are repeated on this node, in seconds of the time of day.
+    /// The end of [`Self::repeat_monitoring`], in seconds since 1970.
     repeats_until_s: AtomicU64,
-    /// When its clients together may publish at full speed again, see [`Rate`].
+    /// When the rate limit bucket that the space's clients share is full again, see [`Rate`].
     full_at_ns: AtomicU64,
     /// Sessions of this node that wait for a change of their subscriptions, and will be sent stored messages.
     snapshots: Mutex<HashMap<SessionId, SnapshotOfChange>>,
@@ -106,18 +106,18 @@ impl Space {
         }
     }
 
-    /// Whether one more message of its clients is within `rate`.
+    /// Charges one message to the space's rate limit. Returns false if it exceeds `rate`.
     pub fn admits(&self, rate: Rate, now_ns: u64) -> bool {
         let take = |full_at_ns| rate.admit(full_at_ns, now_ns);
         self.full_at_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 
-    /// The node that this is, if it is known.
+    /// This node's ID, once it is assigned.
     pub fn own_node(&self) -> Option<u32> {
         self.own_node.get()
     }
 
-    /// The epochs now. A route computed after this call is at least as new as they say.
+    /// The current epochs. A route that is computed after this call is at least as new.
     pub fn epochs(&self) -> SpaceEpochs {
         SpaceEpochs {
             index: self.index_epoch.load(Ordering::Acquire),
@@ -128,7 +128,7 @@ impl Space {
     /// Changes the subscriptions of a session: removals first, then additions. For the observer only, which holds the
     /// catalog's lock: that lock is always taken before the one of the index.
     pub fn change(&self, session: SessionId, removed: &[Interest], added: &[(Interest, Grant)]) {
-        // Every change makes all cached routes of the space stale: no client may cause that by asking for nothing.
+        // An empty change must not invalidate all cached routes of the space.
         if removed.is_empty() && added.is_empty() {
             return;
         }
@@ -146,7 +146,7 @@ impl Space {
         self.index_epoch.fetch_add(1, Ordering::Release);
     }
 
-    /// Replaces what the session of a device gets of the free topics. For the observer only, as [`Self::change`].
+    /// Replaces the custom topic patterns of a device's session. For the observer only, like [`Self::change`].
     pub fn select_free(&self, session: SessionId, selection: FreeSelection) {
         self.reindexing.skip(session);
         if self.index.write().select_free(session, selection) {
@@ -154,7 +154,7 @@ impl Space {
         }
     }
 
-    /// Does [`Self::select_free`] for all sessions of a registry by the rules of this state, in the background.
+    /// Runs [`Self::select_free`] in the background for all sessions of a registry, with the topic rules in `catalog`.
     pub fn reindex(self: &Arc<Self>, catalog: &Catalog) {
         if !self.reindexing.request(catalog) {
             return;
@@ -174,7 +174,7 @@ impl Space {
             for session in catalog.device_sessions(registry, None) {
                 fresh.select_free(session.id, catalog.free_selection(session));
             }
-            // `fresh` takes what is replaced, and frees it when no lock is held.
+            // The swap moves the old patterns into `fresh`, which frees them after the locks are released.
             self.reindexing
                 .commit(|changed| self.index.write().swap_free(&mut fresh, changed.iter().copied()));
             self.index_epoch.fetch_add(1, Ordering::Release);
@@ -199,13 +199,12 @@ impl Space {
         drop(old);
     }
 
-    /// The names of the space have changed; called while the change is applied to the catalog.
+    /// Invalidates the space's cached routes. Called while a change that affects them is applied to the catalog.
     pub fn names_changed(&self) {
         self.names_epoch.fetch_add(1, Ordering::Release);
     }
 
-    /// The subscribers of the topic on all nodes, and the names they get it under. The caller holds the lock of the
-    /// catalog.
+    /// The subscribers of the topic on all nodes, and the names they get it under. The caller holds the catalog's lock.
     pub fn matches(&self, topic: &CanonicalTopic, catalog: &Catalog) -> Matches<SessionId> {
         let aliases = topic.device().map(|device| catalog.aliases_of(device)).unwrap_or_default();
         let may_be_outdated = topic.is_free() && self.reindexing.is_running();
@@ -230,14 +229,14 @@ impl Space {
         self.monitoring.load(Ordering::Relaxed) > 0
     }
 
-    /// A session of this node has just subscribed to monitoring topics. Other nodes may have sent messages before, and
-    /// propose their content to the catalog only now and then. So for some seconds whatever the catalog stores is sent
-    /// again here.
+    /// Called when a local session subscribes to monitoring topics. It may have missed recent updates from other nodes,
+    /// which reach the catalog only periodically. So for a few seconds, each update that the catalog stores is also
+    /// published on this node.
     pub fn repeat_monitoring(&self) {
         self.repeats_until_s.store(clock::now().seconds() + REPEAT_S, Ordering::Relaxed);
     }
 
-    /// Whether last-seen times that the catalog stores are to be sent again here.
+    /// Whether [`Self::repeat_monitoring`] is active.
     pub fn repeats_monitoring(&self) -> bool {
         let until_s = self.repeats_until_s.load(Ordering::Relaxed);
         until_s != 0 && clock::now().seconds() <= until_s
@@ -251,16 +250,16 @@ impl Space {
         snapshot
     }
 
-    /// The change was answered, or the session has ended.
+    /// Cancels [`Self::snapshot_at_change`], once the change has completed or the session has ended.
     pub fn forget_snapshot(&self, session: SessionId) {
         self.snapshots.lock().remove(&session);
     }
 
-    /// The session's subscriptions have just changed to this state. For the observer only.
+    /// Takes the requested snapshot, right after the session's subscriptions have changed. For the observer only.
     pub fn keep_snapshot(&self, session: SessionId, catalog: &Catalog) {
         if let Some(snapshot) = self.snapshots.lock().get(&session) {
-            // Only the first change after the request is the one that was asked for.
-            // Without sessions, or the next CONNECT would have to copy parts of their tables.
+            // Keep only the first change after the request. Omit the sessions, or the next CONNECT would have to copy
+            // parts of their copy-on-write tables.
             snapshot.get_or_init(|| {
                 catalog.has_stored_messages(&self.id).then(|| Box::new(catalog.without_sessions()))
             });

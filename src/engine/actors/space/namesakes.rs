@@ -1,8 +1,8 @@
-//! Sessions of a registry or broker that have the same client identifier.
+//! Tracks *namesakes*: sessions of a registry or broker that share a client ID.
 //!
-//! They exist side by side (U-M6), but mostly the older one is what is left of a client that has come back. Its will
-//! would say that a connected client is gone, so only the newest of them publishes one. The catalog sees to that for
-//! the wills that it keeps; this is for those that stay with their connection, below format 3.
+//! Such sessions coexist (U-M6), but the older one is usually the stale connection of a client that has reconnected.
+//! Its last will would report a connected client as offline, so only the newest session publishes a will. The catalog
+//! enforces this for the wills that it stores. This module covers wills that connections hold, before data format 3.
 
 use std::collections::HashMap;
 
@@ -12,17 +12,17 @@ use smol_str::SmolStr;
 use crate::domain::principal::Principal;
 use crate::domain::session::SessionId;
 
-/// Whether a session can have namesakes: that of a device is taken over instead.
+/// Whether a session can have namesakes. A device's session is taken over instead.
 pub fn is_shared(principal: &Principal, client_id: &str) -> bool {
     principal.device().is_none() && !client_id.is_empty()
 }
 
-/// By client identifier, the sessions of this node that no newer one has followed. Written in the order of the log.
+/// The newest session for each client ID, if it is on this node. Updated in Raft log order.
 #[derive(Debug, Default)]
 pub struct Namesakes(Mutex<HashMap<SmolStr, SessionId>>);
 
 impl Namesakes {
-    /// A session was opened: `own`, or one of another node. Returns the session of this node that it supersedes.
+    /// Records a new session; `own` is `None` if it is on another node. Returns the local session that it supersedes.
     pub fn opened(&self, client_id: &SmolStr, own: Option<SessionId>) -> Option<SessionId> {
         match own {
             Some(session) => self.0.lock().insert(client_id.clone(), session),
@@ -30,7 +30,7 @@ impl Namesakes {
         }
     }
 
-    /// A session has left the log.
+    /// Removes a session that has ended.
     pub fn closed(&self, client_id: &str, session: SessionId) {
         let mut newest = self.0.lock();
         if newest.get(client_id) == Some(&session) {
@@ -38,7 +38,7 @@ impl Namesakes {
         }
     }
 
-    /// Whether no session with its client identifier was opened after this one of this node.
+    /// Whether this local session is the newest with its client ID.
     pub fn is_newest(&self, client_id: &str, session: SessionId) -> bool {
         self.0.lock().get(client_id) == Some(&session)
     }

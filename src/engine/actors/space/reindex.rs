@@ -1,12 +1,12 @@
-//! After a change of topic rules: brings the subscriptions of a large registry up to date, on a thread of its own.
+//! Updates a large registry's subscription index on a background thread, after its topic rules change.
 //!
-//! For 50,000 sessions that takes some tenths of a second. Under the lock of the catalog it would stop every client of
-//! the node. So a *pass* reindexes the free topics from a copy of the catalog, and locks the index only to swap them
-//! in. Changing it in small slices would not do: each route that a connection thread computes would wait for a slice.
+//! For 50,000 sessions this takes several hundred milliseconds, which under the catalog's lock would stall every client
+//! of the node. So a *pass* reindexes the custom topics from a copy of the catalog, and locks the index only to swap in
+//! the result. Small incremental updates would not help, because each route computation would wait for one.
 //!
-//! Until the pass ends, the index may select more than the rules allow, and routes check the rights of each subscriber
-//! ([`Reindexing::is_running`]). So a revoked right is gone at once, an unchanged one is never interrupted, and a new
-//! one counts when the pass ends.
+//! Until the pass ends, the index may match more than the rules allow, so routes check each subscriber's permissions
+//! ([`Reindexing::is_running`]). A revocation thus applies immediately, unchanged permissions are never interrupted,
+//! and new ones apply when the pass ends.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +21,7 @@ use crate::domain::session::SessionId;
 pub struct Reindexing {
     /// Changed under the lock of `passes` only.
     is_running: AtomicBool,
-    /// Taken before the lock of the index.
+    /// Taken before the index's lock.
     passes: Mutex<Passes>,
 }
 
@@ -33,13 +33,12 @@ struct Passes {
 }
 
 impl Reindexing {
-    /// Whether the index may still follow older rules. Ask before the index is read.
+    /// Whether the index may still reflect older rules. Call this before reading the index.
     pub fn is_running(&self) -> bool {
         self.is_running.load(Ordering::Acquire)
     }
 
-    /// Asks for a pass over this state, in place of one that has not begun. Returns whether the caller must start a
-    /// worker.
+    /// Requests a pass over `catalog`, replacing any waiting pass. Returns whether the caller must start a worker.
     pub fn request(&self, catalog: &Catalog) -> bool {
         let mut passes = self.passes.lock();
         passes.waiting = Some((Box::new(catalog.clone()), HashSet::new()));
@@ -55,7 +54,7 @@ impl Reindexing {
         catalog
     }
 
-    /// The session is about to be indexed by a newer state than any pass has.
+    /// Excludes a session from all current passes, because it is about to be indexed from a newer catalog.
     pub fn skip(&self, session: SessionId) {
         if self.is_running() {
             let Passes { running, waiting } = &mut *self.passes.lock();
@@ -65,7 +64,7 @@ impl Reindexing {
         }
     }
 
-    /// The whole index is about to be replaced.
+    /// Cancels all passes, because the whole index is about to be replaced.
     pub fn cancel(&self) {
         *self.passes.lock() = Passes::default();
     }
@@ -83,7 +82,7 @@ impl Reindexing {
 mod tests {
     use super::*;
 
-    /// Of three sessions, the nodes of those whose results are written.
+    /// Which of three test sessions the running pass would write, by node ID.
     fn written(reindexing: &Reindexing) -> Vec<u32> {
         let mut nodes = Vec::new();
         reindexing.commit(|changed| {

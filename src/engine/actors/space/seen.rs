@@ -1,6 +1,6 @@
-//! Which messages with QoS 2 of persistent sessions the clean sessions of this node have had.
+//! Deduplicates the QoS 2 messages that persistent sessions publish to this node's clean sessions.
 //!
-//! Their publisher may repeat them on any node. It is kept in memory only, as those sessions are.
+//! A publisher may retransmit through any node. The table is kept only in memory, like the clean sessions themselves.
 
 use std::collections::HashMap;
 
@@ -10,22 +10,22 @@ use crate::domain::queue::QueueAddress;
 use crate::domain::queue::once::{PublishTag, Seen};
 use crate::store::CatalogHandle;
 
-/// Sessions that have ended are looked for when the table has grown by a quarter, and by at least this many.
+/// Ended sessions are swept out when the table has grown by a quarter, and by at least this many entries.
 const SWEPT_FROM: usize = 1024;
 
-/// By publisher.
+/// The delivered messages, by publisher.
 #[derive(Debug, Default)]
 pub struct SeenMessages(Mutex<Table>);
 
 #[derive(Debug, Default)]
 struct Table {
-    /// With whether the publisher was there at the last sweep.
+    /// The flag says whether the entry already existed at the last sweep.
     publishers: HashMap<QueueAddress, (Seen, bool)>,
     left_by_sweep: usize,
 }
 
 impl SeenMessages {
-    /// Notes a message. Returns whether it is new. The caller does not hold the lock of the catalog.
+    /// Records a message, and returns whether it is new. The caller must not hold the catalog's lock.
     pub fn insert(&self, tag: &PublishTag, catalog: &CatalogHandle) -> bool {
         let mut table = self.0.lock();
         let is_new = table.publishers.entry(tag.publisher).or_default().0.insert(tag);

@@ -14,18 +14,18 @@ use crate::actors::space::seen::SeenMessages;
 use crate::domain::principal::SpaceId;
 use crate::domain::session::ClientName;
 
-/// Clients share this many places in which their last will is noted. Who shares one waits for little, and rarely.
+/// The number of hash buckets in `last_wills`. A collision only makes a CONNECT wait briefly for another client's will.
 const WILL_PLACES: usize = 1024;
 
-/// The spaces. They are made when they are first used, by a session on any node, and stay: one without sessions costs
-/// about a kilobyte. They do not depend on their actors: an actor that ends because of a bug takes no subscription with
-/// it, and its successor goes on with the same space.
+/// All topic spaces. A space is created when a session on any node first uses it, and is never removed; an unused one
+/// costs about 1 kB. Spaces outlive their actors, so a panic loses no subscriptions, and the replacement actor
+/// continues with the same space.
 pub struct Spaces {
-    /// The groups of all spaces.
+    /// The shared subscriptions of all spaces.
     pub groups: Arc<LiveGroups>,
-    /// What the sessions of this node have had with QoS 2 from persistent ones.
+    /// Deduplicates persistent sessions' QoS 2 messages for this node's subscribers.
     pub seen: SeenMessages,
-    /// What this node has dealt of that to groups without queues.
+    /// As `seen`, for the messages that this node assigns to shared subscriptions without queues.
     pub dealt: SeenMessages,
     /// The connection limit of this node, which the spaces share. Set when the listeners open.
     pub connections_max: OnceLock<u64>,
@@ -38,7 +38,6 @@ pub struct Spaces {
 }
 
 impl Spaces {
-    /// None yet, on node `own_node`.
     pub fn new(own_node: OwnNode) -> Self {
         let last_wills = (0..WILL_PLACES).map(|_| AtomicU64::new(0)).collect();
         let (groups, seen, dealt) = Default::default();
@@ -54,23 +53,24 @@ impl Spaces {
         }
     }
 
-    /// An entry has ended a session that its connection did not close itself. For the observer only.
+    /// Records a Raft entry that has ended a session whose connection may still be open. For the observer only.
     pub fn note_end(&self, index: u64) {
         self.last_end.fetch_max(index, Ordering::AcqRel);
     }
 
-    /// The last entry that did so, of those that are applied here; 0 if none.
+    /// The highest index passed to [`Self::note_end`], or 0.
     pub fn last_end(&self) -> u64 {
         self.last_end.load(Ordering::Acquire)
     }
 
-    /// An entry has published the will of a client; `None` if it may be that of any. For the observer only.
+    /// Records a Raft entry that has published a client's last will; `None` stands for any client. For the observer
+    /// only.
     pub fn note_will(&self, client: Option<&ClientName>, index: u64) {
         let places = client.map_or(&*self.last_wills, |client| std::slice::from_ref(self.will_place(client)));
         places.iter().for_each(|place| place.store(index, Ordering::Release));
     }
 
-    /// No entry after this one has published a will of the client, of those that are applied here; 0 if none has.
+    /// An upper bound for the index of the last applied entry that published the client's will; 0 if there is none.
     pub fn last_will(&self, client: &ClientName) -> u64 {
         self.will_place(client).load(Ordering::Acquire)
     }
@@ -80,7 +80,7 @@ impl Spaces {
             [BuildHasherDefault::<DefaultHasher>::default().hash_one(client) as usize % WILL_PLACES]
     }
 
-    /// The space with this id, made if it is not in use yet.
+    /// The space with this ID, made if it is not in use yet.
     pub fn space(&self, id: &SpaceId) -> Arc<Space> {
         if let Some(space) = self.find(id) {
             return space;
@@ -90,7 +90,7 @@ impl Spaces {
         Arc::clone(spaces.entry(id.clone()).or_insert_with(made))
     }
 
-    /// The space with this id, if it is in use.
+    /// The space with this ID, if it is in use.
     pub fn find(&self, id: &SpaceId) -> Option<Arc<Space>> {
         self.by_id.read().get(id).cloned()
     }

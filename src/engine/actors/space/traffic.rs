@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The numbers of one space. Counted once per read and once per write of a socket, by any thread.
+/// The counters of one space. Any thread updates them, once per socket read or write.
 #[derive(Debug, Default)]
 pub struct Traffic {
     connections: AtomicU64,
@@ -19,23 +19,21 @@ impl Traffic {
         self.messages.load(Ordering::Relaxed)
     }
 
-    /// Counts some.
     #[inline]
     pub fn note_messages(&self, messages: u64) {
         self.messages.fetch_add(messages, Ordering::Relaxed);
     }
 
-    /// Refused messages, and refused CONNECTs of clients that are known to belong here.
+    /// Rejected messages, plus rejected CONNECTs that can be attributed to this space.
     pub fn refusals(&self) -> u64 {
         self.refusals.load(Ordering::Relaxed)
     }
 
-    /// Counts one.
     pub fn note_refusal(&self) {
         self.refusals.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Connections with a session, now.
+    /// The current number of connections with a session.
     pub fn connections(&self) -> u64 {
         self.connections.load(Ordering::Relaxed)
     }
@@ -51,23 +49,22 @@ impl Traffic {
     }
 }
 
-/// One connection of a space: it counts while this lives.
+/// Counts as one connection of a space until it is dropped.
 #[derive(Debug)]
 pub struct Presence(Arc<Traffic>);
 
 impl Presence {
-    /// One connection more.
     pub fn new(traffic: &Arc<Traffic>) -> Self {
         traffic.connections.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(traffic))
     }
 
-    /// Bytes came from the client.
+    /// Counts bytes received from the client.
     pub fn received(&self, bytes: usize) {
         self.0.received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Bytes were written to the client.
+    /// Counts bytes sent to the client.
     pub fn sent(&self, bytes: usize) {
         self.0.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }

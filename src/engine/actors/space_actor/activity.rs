@@ -28,14 +28,12 @@ pub struct Reporter {
     online: Cell<Option<Timestamp>>,
 }
 
-/// What a device did.
+/// The kind of packet that a device has sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Activity {
-    /// It published.
     Publish,
-    /// It subscribed.
+    /// SUBSCRIBE or UNSUBSCRIBE.
     Subscribe,
-    /// It sent something else.
     Other,
 }
 
@@ -51,7 +49,7 @@ impl Reporter {
         })
     }
 
-    /// Notes an activity.
+    /// Records an activity for the next report.
     pub fn note(self: &Rc<Self>, activity: Activity, now: Timestamp) {
         match activity {
             Activity::Publish => self.published.set(Some(now)),

@@ -1,4 +1,4 @@
-//! What the actor of a topic space is sent, and what it answers.
+//! The requests, responses and notifications of a topic space's actor.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -23,25 +23,20 @@ use crate::mqtt::packet::subscribe::RetainHandling;
 use crate::mqtt::qos::{PacketIdentifier, QoS};
 use crate::mqtt::version::Version;
 
-/// Begin a session.
+/// Requests a session for an authenticated client.
 pub struct Attach {
-    /// The session that is asked for.
     pub session_lease: Arc<SessionLease>,
-    /// The client identifier, possibly empty.
+    /// The client ID, possibly empty.
     pub client_id: SmolStr,
-    /// Who it is.
     pub identity: ClientIdentity,
-    /// The version of MQTT that it speaks.
     pub version: Version,
-    /// Where it comes from.
     pub peer: SocketAddr,
-    /// What it asks of a persistent session.
+    /// Set if the client may resume or create a persistent session.
     pub request: Option<SessionRequest>,
-    /// Whether its keep-alive is above 0.
+    /// Whether the client's keep-alive is above 0.
     pub has_keep_alive: bool,
-    /// Its will, for the catalog.
+    /// The last will, which the catalog stores.
     pub will: Option<Will>,
-    /// Where the answer goes.
     pub reply: Reply<Attached>,
 }
 
@@ -49,7 +44,7 @@ impl Message for Attach {
     type Result = ();
 }
 
-/// The answer to [`Attach`]: the session is open, and any that it replaces has ended; or there is none.
+/// The response to [`Attach`]. On success, the session is open and any session that it replaces has ended.
 pub struct Attached {
     /// The space, or why the session may not begin.
     pub result: Result<Arc<Space>, NotAttached>,
@@ -59,24 +54,21 @@ impl Message for Attached {
     type Result = ();
 }
 
-/// Why there is no session.
+/// Why a session was not opened.
 #[derive(Debug)]
 pub enum NotAttached {
-    /// The cluster has no leader at the moment. Nothing was changed, and asking again helps.
+    /// The cluster has no leader. Nothing was changed, so the caller can retry.
     NoLeader,
-    /// Sessions with this client identifier take over from each other too often.
+    /// Sessions with this client ID take over from each other too often.
     TakenOverTooOften(LoginRefusal),
-    /// For any other reason.
+    /// Any other rejection.
     Refused(LoginRefusal),
 }
 
 /// A device has a new session.
 pub struct DeviceConnected {
-    /// The device.
     pub device: DeviceId,
-    /// Where it comes from.
     pub peer: IpAddr,
-    /// When.
     pub at: Timestamp,
 }
 
@@ -86,7 +78,6 @@ impl Message for DeviceConnected {
 
 /// A session of a device has ended.
 pub struct DeviceDisconnected {
-    /// The device.
     pub device: DeviceId,
 }
 
@@ -94,11 +85,9 @@ impl Message for DeviceDisconnected {
     type Result = ();
 }
 
-/// The catalog is done with a will that this node has to report.
+/// The outcome of a last will, which this node must log or count.
 pub struct WillEnded {
-    /// The will.
     pub will: Arc<PendingWill>,
-    /// What became of it.
     pub fate: WillFate,
 }
 
@@ -132,7 +121,7 @@ impl Message for MonitoringStored {
 pub struct FilterRequest {
     /// The filter as sent.
     pub filter: SmolStr,
-    /// What is to be granted.
+    /// The requested subscription options.
     pub options: SubscriptionOptions,
     /// Whether stored messages are wanted.
     pub retain_handling: RetainHandling,
@@ -140,17 +129,14 @@ pub struct FilterRequest {
 
 /// Add subscriptions.
 pub struct Subscribe {
-    /// The session.
     pub session_lease: Arc<SessionLease>,
-    /// The identifier of the SUBSCRIBE.
     pub packet_identifier: PacketIdentifier,
-    /// In the order of the packet.
+    /// The filters, in packet order.
     pub requests: Vec<FilterRequest>,
-    /// When it came.
+    /// When the SUBSCRIBE arrived.
     pub at: Instant,
-    /// Ends with the SUBACK.
+    /// The trace span, which ends with the SUBACK.
     pub span: Span,
-    /// Where the answer goes.
     pub reply: Reply<Subscribed>,
 }
 
@@ -158,21 +144,20 @@ impl Message for Subscribe {
     type Result = ();
 }
 
-/// The answer to [`Subscribe`]: all nodes that serve have the subscriptions.
+/// The response to [`Subscribe`], sent once all serving nodes have the subscriptions.
 pub struct Subscribed {
-    /// The identifier of the SUBSCRIBE.
     pub packet_identifier: PacketIdentifier,
-    /// As asked.
+    /// The filters of the request.
     pub requests: Vec<FilterRequest>,
     /// For each request the QoS that was granted, or why none was.
     pub decisions: Vec<Result<QoS, SubscriptionFault>>,
-    /// The position of the command that began the subscriptions, if there are any.
+    /// The Raft log position of the command that added the subscriptions, if any were added.
     pub position: LogPosition,
-    /// What to send right after the SUBACK.
+    /// The stored messages to send right after the SUBACK.
     pub stored: Vec<StoredDelivery>,
-    /// When the SUBSCRIBE came.
+    /// When the SUBSCRIBE arrived.
     pub at: Instant,
-    /// Ends with the SUBACK.
+    /// The trace span, which ends with the SUBACK.
     pub span: Span,
 }
 
@@ -183,27 +168,23 @@ impl Message for Subscribed {
 /// A stored message on its way to a new subscription.
 #[derive(Debug, Clone)]
 pub struct StoredDelivery {
-    /// The name under which it is delivered.
+    /// The topic name that the subscriber receives.
     pub name: Arc<str>,
-    /// The message.
     pub payload: Bytes,
-    /// Its properties, in the encoding of MQTT 5.
+    /// The properties, in MQTT 5 encoding.
     pub properties: Bytes,
     /// min(stored QoS, granted QoS).
     pub qos: QoS,
-    /// U-T19.
+    /// Whether the packet has the RETAIN flag (U-T19).
     pub retain: bool,
 }
 
 /// End subscriptions.
 pub struct Unsubscribe {
-    /// The session.
     pub session_lease: Arc<SessionLease>,
-    /// The identifier of the UNSUBSCRIBE.
     pub packet_identifier: PacketIdentifier,
     /// The filters as they were subscribed.
     pub filters: Vec<SmolStr>,
-    /// Where the answer goes.
     pub reply: Reply<Unsubscribed>,
 }
 
@@ -211,9 +192,8 @@ impl Message for Unsubscribe {
     type Result = ();
 }
 
-/// The answer to [`Unsubscribe`].
+/// The response to [`Unsubscribe`].
 pub struct Unsubscribed {
-    /// The identifier of the UNSUBSCRIBE.
     pub packet_identifier: PacketIdentifier,
     /// For each filter, whether it was subscribed to.
     pub existed: Vec<bool>,
@@ -233,15 +213,14 @@ impl Message for ActivityReport {
     type Result = ();
 }
 
-/// What one device connection did since its last report.
+/// The activity of one device connection since its last report.
 #[derive(Debug, Clone)]
 pub struct DeviceActivity {
-    /// The device.
     pub device: DeviceId,
-    /// Its last PUBLISH.
+    /// The time of the last PUBLISH.
     pub published: Option<Timestamp>,
-    /// Its last SUBSCRIBE or UNSUBSCRIBE.
+    /// The time of the last SUBSCRIBE or UNSUBSCRIBE.
     pub subscribed: Option<Timestamp>,
-    /// Its last packet.
+    /// The time of the last packet.
     pub online: Option<Timestamp>,
 }

@@ -1,13 +1,12 @@
 //! The actor of a topic space: one per registry (with its devices) or broker on this node.
 //!
-//! It has sessions opened and subscriptions changed in the log, answers the connections that asked for it, and sends
-//! the monitoring messages. It keeps no session and no subscription: those are the catalog's, and the space's index
-//! follows the catalog ([`crate::actors::observer`]). No message of a client ever passes through it.
+//! The actor proposes new sessions and subscription changes to the Raft log, responds to the requesting connections,
+//! and publishes monitoring messages. It stores no sessions or subscriptions: the catalog owns them, and
+//! [`crate::actors::observer`] updates the space's index. Clients' messages never pass through the actor.
 //!
-//! [`messages`] is what it is sent, `sessions` answers CONNECT, `subscriptions` SUBSCRIBE and UNSUBSCRIBE, `monitoring`
-//! notes when devices were last seen, `running` tracks which of these actors exist.
-//!
-//! [`activity`] gathers what devices have done for the monitoring messages.
+//! [`messages`] defines its requests and responses. `sessions` handles CONNECT, and `subscriptions` handles SUBSCRIBE
+//! and UNSUBSCRIBE. `monitoring` tracks when devices were last seen, from the reports of [`activity`]. `running` starts
+//! and finds the actors.
 
 pub mod activity;
 pub mod messages;
@@ -35,14 +34,14 @@ use monitoring::MonitoringTable;
 pub use running::SpaceActors;
 pub use subscriptions::SubscriptionsApplied;
 
-/// Maximum number of messages in the actor's mailbox; beyond it CONNECT is answered with code 3 and SUBSCRIBE with
-/// 0x80.
+/// Maximum number of messages in the actor's mailbox; beyond it CONNECT is rejected with return code 3 and SUBSCRIBE
+/// with 0x80.
 const MAILBOX_MESSAGES_MAX: usize = 65_536;
 
 /// How often monitoring data is scanned: at most one message per device and second (U-T23).
 const TICK: Duration = Duration::from_secs(1);
 
-/// What the actors have to know of the configuration.
+/// The settings that apply to subscriptions.
 #[derive(Debug, Clone)]
 pub struct SubscriptionSettings {
     /// Maximum number of subscriptions of a device's session, and of shared subscriptions of any session.
@@ -51,15 +50,14 @@ pub struct SubscriptionSettings {
     pub backend_subscriptions_max: usize,
     /// Maximum number of stored messages sent for one SUBSCRIBE.
     pub stored_messages_per_subscribe_max: usize,
-    /// RETAIN on messages from storage (U-T19).
+    /// Whether stored messages are sent with the RETAIN flag (U-T19).
     pub retain_flag_on_stored: bool,
-    /// Switches of the topic rules.
+    /// The options for resolving topics.
     pub topics: TopicOptions,
 }
 
 /// The services that all space actors of a node share.
 pub struct SpaceServices {
-    /// Sessions, subscriptions and names.
     pub catalog: CatalogHandle,
     /// Sends monitoring messages.
     pub dispatcher: Arc<Dispatcher>,
@@ -69,7 +67,6 @@ pub struct SpaceServices {
     pub barrier: Barrier,
     /// Logs filters that nothing can match.
     pub event_log: Arc<EventLog>,
-    /// Settings.
     pub settings: SubscriptionSettings,
 }
 
@@ -81,7 +78,6 @@ pub struct SpaceActor {
 }
 
 impl SpaceActor {
-    /// The actor of `space`.
     pub fn new(space: Arc<Space>, services: Arc<SpaceServices>) -> Self {
         Self { space, services, monitoring: MonitoringTable::default() }
     }
@@ -97,8 +93,8 @@ impl Actor for SpaceActor {
 }
 
 impl Drop for SpaceActor {
-    /// The connections of the space on this node know this actor, and would ask it in vain. They are closed, so that
-    /// they find its successor when they reconnect.
+    /// Closes the space's connections on this node, because they hold this actor's address. When the clients reconnect,
+    /// they get a new actor.
     fn drop(&mut self) {
         let Some(own_node) = self.space.own_node() else { return };
         let filter = SessionFilter {

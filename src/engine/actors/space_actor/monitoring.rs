@@ -28,10 +28,10 @@ const PROPOSAL_TICKS: u32 = 5;
 /// Maximum number of devices whose times wait to be proposed; beyond it they are proposed at once.
 const UNPROPOSED_MAX: usize = 10_000;
 
-/// What happened since the last message and since the last proposal.
+/// Device activity that is not yet published or proposed.
 #[derive(Default)]
 pub struct MonitoringTable {
-    /// What the catalog does not have yet.
+    /// Updates that have not been proposed to the catalog.
     unproposed: HashMap<DeviceId, MonitoringRecord>,
     /// Devices whose next message is sent at the next tick.
     due: HashSet<DeviceId>,
@@ -41,7 +41,7 @@ pub struct MonitoringTable {
 }
 
 impl MonitoringTable {
-    /// The device is gone.
+    /// Removes a deleted device.
     pub fn forget(&mut self, device: &DeviceId) {
         self.unproposed.remove(device);
         self.due.remove(device);
@@ -78,7 +78,7 @@ impl SpaceActor {
         }
     }
 
-    /// All that is known of a device: what the catalog has, and what it does not have yet.
+    /// A device's record from the catalog, merged with its unproposed updates.
     fn record(&self, device: &DeviceId) -> MonitoringRecord {
         let known = self.services.catalog.read(|catalog| catalog.monitoring(device).cloned());
         let mut record = known.map(|known| (*known).clone()).unwrap_or_default();
@@ -102,8 +102,8 @@ impl SpaceActor {
         self.services.dispatcher.deliver(&route, &message);
     }
 
-    /// The catalog has new times of a device. Another node may have sent them before a subscriber of this one existed,
-    /// so they are sent again to the sessions of this node.
+    /// Publishes a device's newly stored times to local subscribers only. They may have subscribed after another node
+    /// published those times.
     fn send_message_here(&self, device: &DeviceId) {
         let Some(registry) = self.registry_id() else { return };
         let topic = CanonicalTopic::monitoring(device);
@@ -113,7 +113,7 @@ impl SpaceActor {
         fan_out::deliver_on_this_node(&self.services.dispatcher.shards, &route, &message);
     }
 
-    /// The tick: sends the messages that have waited, and proposes what the catalog does not have.
+    /// Runs on each tick: publishes the delayed messages, and periodically proposes the updates.
     pub(super) fn flush_monitoring(&mut self) {
         let due = std::mem::take(&mut self.monitoring.due);
         for device in &due {
@@ -127,7 +127,7 @@ impl SpaceActor {
         }
     }
 
-    /// What cannot be proposed now (the disk is full, for example) is dropped: later activity brings later times.
+    /// Proposes the pending updates. On failure, such as a full disk, they are dropped; later activity replaces them.
     fn propose_last_seen(&mut self) {
         let unproposed = std::mem::take(&mut self.monitoring.unproposed);
         if unproposed.is_empty() {
@@ -140,7 +140,7 @@ impl SpaceActor {
         self.services.catalog.last_seen(entries);
     }
 
-    /// The current snapshot, once, for a new subscription to monitoring (U-T23).
+    /// Adds the current record of each matching device to `found`, for a new monitoring subscription (U-T23).
     pub(super) fn monitoring_snapshots(&self, interest: &Interest, found: &mut Vec<StoredDelivery>) {
         let (Some(scope), Some(registry)) = (interest.monitoring(), self.registry_id()) else { return };
         let room = self.services.settings.stored_messages_per_subscribe_max.saturating_sub(found.len());

@@ -1,4 +1,4 @@
-//! Which actors of topic spaces run on this node.
+//! Starts and finds the actors of topic spaces on this node.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,12 +18,12 @@ pub struct SpaceActors {
 }
 
 impl SpaceActors {
-    /// None yet; they are started on `arbiters`, at least one, spread by the id of the space.
+    /// Actors are spread over `arbiters`, which must not be empty, by a hash of the space ID.
     pub fn new(arbiters: Vec<ArbiterHandle>) -> Self {
         Self { running: RwLock::default(), arbiters }
     }
 
-    /// The actor of a space, started if it does not run (any more).
+    /// Returns a space's actor, and starts one if none is running.
     pub fn get_or_start(&self, space: Arc<Space>, services: &Arc<SpaceServices>) -> Addr<SpaceActor> {
         if let Some(address) = self.find(&space.id) {
             return address;
@@ -46,7 +46,7 @@ impl SpaceActors {
     }
 }
 
-/// A number that spreads spaces over arbiters: FNV-1a of the id.
+/// A number that spreads spaces over arbiters: FNV-1a of the ID.
 fn spread(id: &SpaceId) -> usize {
     let hash = id.as_str().bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)

@@ -1,4 +1,4 @@
-//! CONNECT: the session is opened in the log, which ends the older one of the same client (U-M6).
+//! Opens the session for a CONNECT through the Raft log, taking over any older session of the same client (U-M6).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -47,7 +47,7 @@ async fn prefer_empty(
 }
 
 impl SpaceActor {
-    /// The sessions of which one has to make room for this client; usually none.
+    /// The persistent sessions that could be evicted to make room for this client. Empty unless a quota is reached.
     fn displacement_candidates(&self, attach: &Attach) -> Vec<DisplacementCandidate> {
         let principal = &attach.identity.principal;
         if attach.request.is_none_or(|it| it.expiry_s == 0) || !self.services.catalog.writes_format_4() {
@@ -67,7 +67,7 @@ impl SpaceActor {
             // The connection is gone, and must not end an older session.
             return reply.release();
         }
-        // Counts while the log decides, so that a burst of CONNECTs cannot pass the check together.
+        // Count the connection while the proposal is pending, so that a burst of CONNECTs cannot all pass the check.
         let connecting = Presence::new(&self.space.traffic);
         if !self.is_within_share(&identity, &client_id, session_lease.id.node) {
             let reason =
@@ -128,7 +128,7 @@ impl SpaceActor {
         })
     }
 
-    /// Whether the client may open a session, if that takes over from another.
+    /// Applies the takeover rate limit. Returns `Ok(None)` for a kind of session that never takes over another.
     fn admit(
         &self,
         identity: &ClientIdentity,
@@ -147,7 +147,7 @@ impl SpaceActor {
             (takes_over, of_device.or_else(|| catalog.persistence(known?)?.connection))
         };
         let (true, rival) = catalog.read(find) else { return Ok(None) };
-        // A client that has left is not a rival, though the log may not know that yet.
+        // Replacing a disconnected session is not a takeover, even if its close is not committed yet.
         let has_rival = rival.is_some_and(|rival| !session_leases.is_closing(rival));
         session_leases.takeovers.admit(client, has_rival, clock::monotonic()).map(Some)
     }

@@ -1,16 +1,16 @@
-//! SUBSCRIBE and UNSUBSCRIBE: the log changes the subscriptions, on all nodes; the answer waits until the change is in
-//! effect on all nodes that serve.
+//! Applies SUBSCRIBE and UNSUBSCRIBE through the Raft log. SUBACK waits until the change is in effect on all serving
+//! nodes.
 //!
 //! A subscription begins when its entry is applied here: under the catalog's write lock the observer puts it into the
 //! index, and keeps a snapshot of the catalog for the stored messages. A permanent message is applied, and delivered
 //! live, under the same lock. So each reaches a new subscription exactly once: as a stored one if it is older than the
 //! snapshot, as a live one if it is newer. The connection holds live ones back until the stored ones are sent.
 //!
-//! Retained messages of free topics can be many more: the connection reads them by itself (`connection::retained`).
+//! Custom topics can have many more retained messages, so the connection reads those itself (`connection::retained`).
 //!
-//! A persistent subscription with QoS 1 or 2 gets both kinds through its queue, by an item in the spool. Its SUBACK
-//! waits until that is taken, so that the stored messages are queued before those that are published afterwards.
-//! A shared subscription gets neither (MQTT5-4.8.2).
+//! A persistent QoS 1 or 2 subscription gets both kinds of stored messages through its queue, triggered by an item in
+//! the spool (the catalog's outbox to the partitions). Its SUBACK waits until the partition has consumed that item, so
+//! that stored messages are queued before later publishes. A shared subscription gets no stored messages (MQTT5-4.8.2).
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -41,21 +41,21 @@ use crate::mqtt::packet::subscribe::{RetainHandling, SubackCode};
 use crate::mqtt::qos::QoS;
 use crate::store::{ChangedSubscriptions, StoreError};
 
-/// Filters of up to this many bytes in total are resolved under the catalog's lock, which costs less than a view. A
-/// packet may hold many thousands.
+/// Filters up to this total size are resolved under the catalog's lock, which is cheaper than taking a snapshot. Larger
+/// requests use a snapshot, because a packet can hold thousands of filters.
 const LOCKED_FILTER_BYTES_MAX: usize = 256;
 
 /// How long a SUBACK waits for the session's partition, which may be stopped.
 const SPOOL_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The result of a [`Subscribe`] in the log.
+/// The result of proposing a [`Subscribe`].
 pub struct SubscriptionsApplied {
-    /// The session that holds the subscriptions, as it was before.
+    /// The subscribing session, before the change.
     session: Arc<Session>,
     request: Subscribe,
-    /// For each request, why it was not proposed, if it was not.
+    /// For each filter, the error if it was rejected before the proposal.
     refused: Vec<Option<SubscriptionFault>>,
-    /// If some of the filters select stored messages.
+    /// The catalog at the time of the change; requested only if a filter can match stored messages.
     snapshot: Option<SnapshotOfChange>,
     result: Result<ChangedSubscriptions, StoreError>,
 }
@@ -64,7 +64,8 @@ impl Message for SubscriptionsApplied {
     type Result = ();
 }
 
-/// What a filter selects for a session, or why it is refused. `has_groups` says whether the cluster has those yet.
+/// Resolves a filter and checks its permissions. `has_groups` says whether the data format supports shared
+/// subscriptions.
 fn interest_of(
     session: &Session,
     filter: &str,
@@ -75,7 +76,7 @@ fn interest_of(
         None if filter.starts_with("$share/") => return Err(SubscriptionFault::Malformed),
         None => filter,
         Some(_) if !has_groups => return Err(SubscriptionFault::SharedUnsupported),
-        // Who looks on with an API token must not take messages from the members.
+        // A live view must not take messages away from the members of a shared subscription.
         Some(_) if matches!(session.credential, CredentialReference::Token(_)) => {
             return Err(SubscriptionFault::NotAllowed);
         }
@@ -139,7 +140,7 @@ fn stored_messages(
 }
 
 impl SpaceActor {
-    /// What each filter means. Those that nothing can match are logged.
+    /// Resolves each filter, and logs the filters that can never match.
     fn interests(&self, session: &Session, request: &Subscribe) -> Vec<Result<Interest, SubscriptionFault>> {
         let (services, principal) = (&self.services, &session.principal);
         let options = (services.settings.topics, services.catalog.writes_sessions());
@@ -166,7 +167,8 @@ impl SpaceActor {
         interests
     }
 
-    /// The session that holds the subscriptions of a connection, while that lasts.
+    /// The clean or persistent session that holds a connection's subscriptions; `None` if the connection's session has
+    /// ended.
     fn subscriber(&self, connection: &SessionLease) -> Option<Arc<Session>> {
         self.services.catalog.read(|catalog| {
             catalog.session(connection.id).filter(|it| it.epoch == connection.epoch)?;
@@ -174,7 +176,7 @@ impl SpaceActor {
         })
     }
 
-    /// For each valid filter, whether it is to get stored messages and can select some.
+    /// For each valid filter, whether it requests stored messages and can match any.
     fn wants_stored(
         &self,
         request: &Subscribe,
@@ -193,7 +195,7 @@ impl SpaceActor {
     fn subscribe(&self, mut request: Subscribe, context: &Context<Self>) {
         let (services, id) = (&self.services, request.session_lease.id);
         let Some(session) = self.subscriber(&request.session_lease) else {
-            // Its connection is being closed for the actual reason, unless that is lost.
+            // The session has ended, so the connection is normally already closing. This reason is only a fallback.
             return request.reply.close(CloseReason::NodeGone);
         };
         let known: HashSet<&str> = session.subscriptions.iter().map(|(filter, _)| filter).collect();
@@ -279,7 +281,7 @@ impl SpaceActor {
         });
     }
 
-    /// What new subscriptions are sent at once.
+    /// The stored and monitoring messages to send right after the SUBACK.
     fn stored_for(
         &mut self,
         session: &Session,
@@ -324,7 +326,7 @@ impl SpaceActor {
         let Some(session) = self.subscriber(&session_lease) else {
             return reply.close(CloseReason::NodeGone);
         };
-        // Each once, found in one pass: a packet may name a hundred thousand.
+        // Match and deduplicate the filters in one pass, because a packet may have 100,000 of them.
         let mut known: HashSet<&str> = session.subscriptions.iter().map(|(filter, _)| filter).collect();
         let existed: Vec<bool> = filters.iter().map(|filter| known.remove(filter.as_str())).collect();
         let removed = filters.into_iter().zip(&existed).filter(|(_, existed)| **existed);
@@ -368,7 +370,7 @@ fn finish_unsubscribe(
     }
 }
 
-/// One copy per delivered name at the highest QoS, also of stored messages (U-T7).
+/// Keeps one stored message per topic name, at the highest QoS, as for live messages (U-T7).
 fn deduplicate(stored: &mut Vec<StoredDelivery>) {
     let mut kept: Vec<StoredDelivery> = Vec::with_capacity(stored.len());
     let mut positions = std::collections::HashMap::new();

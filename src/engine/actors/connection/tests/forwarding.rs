@@ -1,4 +1,4 @@
-//! Publishers and subscribers on different nodes: this one is real, the others are what their links see.
+//! Tests publishers and subscribers on different nodes. This node is real, and fake links stand in for the others.
 
 use super::*;
 use crate::actors::publisher::{self, PublisherError};
@@ -46,7 +46,7 @@ fn message(topic: &str, qos: QoS, payload: &[u8]) -> (String, QoS, Vec<u8>) {
     (topic.to_owned(), qos, payload.to_vec())
 }
 
-/// The answer comes at the end of a turn in which everything before was handled and shipped.
+/// Waits for a PINGRESP, which shows that all earlier packets were handled and forwarded.
 pub(super) async fn ping(client: &mut DuplexStream) {
     client.write_all(&[0xc0, 0]).await.expect("the server reads");
     assert_eq!(read(client, 2).await, [0xd0, 0], "PINGRESP");
@@ -103,7 +103,7 @@ async fn a_message_of_another_node_reaches_the_sessions_here_and_goes_no_further
     world.deliver("a/next", b"x", QoS::AtMostOnce).await;
     let next = publish("a/next", b"x", QoS::AtMostOnce);
     assert_eq!(read(&mut plain, next.len()).await, next, "a topic that clients hang up at is left out");
-    // A session that comes later gets what comes later still.
+    // A new subscriber gets later messages, although the route was cached.
     let mut late = world.subscriber("a/b", QoS::AtMostOnce).await;
     world.deliver("a/b", b"y", QoS::AtMostOnce).await;
     let expected = publish("a/b", b"y", QoS::AtMostOnce);

@@ -1,4 +1,4 @@
-//! Sessions as the log has them, and connections of a node that must not serve.
+//! Tests how the catalog tracks sessions, and how connections behave on a node without a lease.
 
 use super::*;
 use crate::actors::observer::Observer;
@@ -63,7 +63,7 @@ async fn a_session_is_in_the_log_as_long_as_its_connection() {
     until("its end is in the log", || world.sessions() == 0).await;
 }
 
-/// The session was opened after its connection had ended, so nothing closed it.
+/// A session that opens after its connection has ended must still be closed.
 #[actix_rt::test]
 async fn a_connection_that_ends_while_its_session_is_opened_leaves_none_behind() {
     let world = World::new().await;
@@ -108,7 +108,7 @@ async fn nothing_is_handled_or_acknowledged_without_a_lease() {
     })
     .await;
     assert_eq!(world.counter(|counters| counters.messages_received.get()), 0);
-    // An answer that is decided on now goes out with the lease only.
+    // A response that is buffered now must not be written until the lease returns.
     let slot = world.environment.catalog.read(|catalog| {
         let mut sessions = catalog.all_sessions();
         sessions.find(|session| !session.subscriptions.is_empty()).map(|session| OutboxSlot::from(session.id))
@@ -126,7 +126,7 @@ async fn nothing_is_handled_or_acknowledged_without_a_lease() {
     assert_eq!(read(&mut witness, expected.len()).await, expected);
 }
 
-/// A will that fell due between two leaders was lost.
+/// A last will that becomes due during a leader election must not be lost.
 #[actix_rt::test]
 async fn a_connection_that_ends_without_a_lease_publishes_its_will_when_there_is_one() {
     let world = World::new().await;
@@ -146,7 +146,7 @@ async fn a_connection_that_ends_without_a_lease_publishes_its_will_when_there_is
     assert_eq!(world.counter(|counters| counters.wills_lost.get()), 0);
 }
 
-/// What the server answers to a CONNECT, once `meanwhile` has happened.
+/// Sends a CONNECT, runs `meanwhile`, and returns the server's response.
 async fn answer(world: &World, meanwhile: impl FnOnce()) -> Vec<u8> {
     let (mut near, far) = tokio::io::duplex(4096);
     world.accept(Box::new(far));

@@ -1,4 +1,4 @@
-//! Wills that the catalog keeps, as the connections of one node see them.
+//! Tests last wills that are stored in the catalog.
 
 use super::forwarding::{OTHER, ping};
 use super::sessions::until;
@@ -20,7 +20,7 @@ async fn the_end_is_reported_when_other_nodes_have_what_the_client_has_published
     client.write_all(&publish("a", b"last", QoS::AtMostOnce)).await.expect("the server reads");
     drop(client);
     until("it is closed", || world.counter(|counters| counters.connections_open.get()) == 1).await;
-    // This goes through the log behind a report that was not held back.
+    // If the disconnect had been proposed too early, it would be applied before this SUBSCRIBE.
     subscribe(&mut witness, "other", QoS::AtMostOnce).await;
     assert!(world.environment.catalog.read(Catalog::has_wills));
     world.peers.acknowledged(OTHER, 1);
