@@ -1,35 +1,37 @@
-//! Replicates opaque commands with Raft, keeps them on disk, and carries opaque deliveries between nodes.
+//! Replicates opaque commands with Raft, stores them on disk, and carries opaque messages between nodes.
 //!
-//! A [`ClusterNode`] owns one data directory. It accepts commands (bytes it never looks into), commits them to a log
-//! that is on disk before the caller gets an answer, and hands them in log order to a [`Replica`], the deterministic
-//! machine that the caller provides. Typed responses never leave the process: they go from the replica straight to the
-//! waiting caller.
+//! A [`ClusterNode`] owns one data directory. It commits commands to a log that is fsynced before the caller gets a
+//! response, and applies them in log order to a [`Replica`], the deterministic state machine that the application
+//! provides. Responses never leave the process: they go from the replica straight to the waiting caller.
 //!
-//! This package knows Raft, gRPC and disks. It knows no MQTT, no device, no actor and nothing of the package that uses
-//! it; and no type of the Raft library appears in its interface. Disk formats, threads and invariants: `DESIGN.md`.
+//! This package has no knowledge of MQTT, devices or actors, and its API exposes no openraft types. `DESIGN.md`
+//! describes the disk formats, threads and invariants.
+//!
+//! Three terms recur. An *incarnation* numbers one run of a node's process. An *epoch* is one period in which a node
+//! serves clients, from the log entry that registers the node to the entry that evicts it. A *lease* is the leader's
+//! time-limited permission to serve within that epoch.
 //!
 //! # Modules
 //!
-//! A module imports modules of lower rank only; those of equal rank do not see each other. Each begins with a `mod.rs`
-//! that names its files in reading order.
+//! A module may import only modules of a lower rank. Each has a `mod.rs` that lists its files in reading order.
 //!
-//! | Rank | Module | What it is | Must never know |
+//! | Rank | Module | Responsibility | Must not depend on |
 //! | --- | --- | --- | --- |
-//! | 0 | [`interface`] | what the owner of a node provides, sets and sees | Raft, gRPC, where files are |
-//! | 0 | `pki` | the cluster's authority, certificates and TLS | files, sockets |
-//! | 1 | `entries` | what the log consists of, and its bytes on disk and between nodes | files, connections |
+//! | 0 | [`interface`] | the public traits, options and status types | Raft, gRPC, file locations |
+//! | 0 | `pki` | the cluster CA, certificates and TLS | files, sockets |
+//! | 1 | `entries` | log entries and their encoding | files, connections |
 //! | 2 | `storage` | the data directory: identity, certificates, log, snapshots | other nodes |
-//! | 2 | `transport` | connections between nodes | what is sent over them |
-//! | 3 | [`link`] | carries the owner's deliveries to other nodes, in order and once | the log |
-//! | 3 | `proposer` | how commands get into the log | what a command does |
-//! | 3 | [`recovery`] | makes a new cluster out of files while no node runs | running nodes |
-//! | 4 | `machine` | applies the log to the replica, and notifies what follows it | who leads |
-//! | 5 | `consensus` | who leads, and how the log gets to the followers | leases, who may be a member |
-//! | 5 | `liveness` | leases: which nodes may serve clients | elections, who may be a member |
-//! | 5 | `reader` | lets a read see everything that was acknowledged | elections, who grants leases |
-//! | 6 | `membership` | how nodes join, leave, and get or lose a vote | leases, the owner's commands |
+//! | 2 | `transport` | connections between nodes | message contents |
+//! | 3 | [`link`] | carries application data to other nodes, in order and exactly once | the log |
+//! | 3 | `proposer` | batches commands and sends them to the leader | command contents |
+//! | 3 | [`recovery`] | creates a new cluster from files, offline | running nodes |
+//! | 4 | `machine` | applies the log to the replica, and publishes the applied state | leadership |
+//! | 5 | `consensus` | elections and log replication | leases, membership rules |
+//! | 5 | `liveness` | leases: which nodes may serve clients | elections, membership rules |
+//! | 5 | `reader` | linearizable reads | elections, lease grants |
+//! | 6 | `membership` | bootstrapping, joining, promotion and removal | leases, application commands |
 //! | 6 | [`partitions`] | further Raft groups, on some nodes each, that share a log and streams | the first group's log, leases |
-//! | 7 | `node` | builds a node from the modules above and outlives failures of its disk | |
+//! | 7 | `node` | assembles a node and recovers from disk failures | |
 
 pub mod interface;
 pub mod link;

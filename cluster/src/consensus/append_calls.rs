@@ -31,8 +31,8 @@ pub(super) struct AppendStream {
 }
 
 impl AppendCalls {
-    /// Sends a request and waits for its answer. If that fails, or the caller gives up, the stream is dropped: a late
-    /// answer must not be taken for that of the next request.
+    /// Sends a request and waits for the response. On failure or cancellation the stream is dropped, so that a late
+    /// response cannot be matched to the next request.
     pub(super) async fn call(
         &mut self,
         mut client: RaftClient<Channel>,

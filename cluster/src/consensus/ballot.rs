@@ -2,8 +2,8 @@
 //!
 //! If no voter has lost data, a quorum decides, and openraft does the rest. A voter that has just started may
 //! have lost data ([`crate::consensus::history`]): a quorum that includes it could elect a node that lacks acknowledged
-//! entries. Then *all* voters must have answered, and the one with the longest log campaigns. A node that is
-//! destroyed while the others lose power never answers, so after [`WAIT_MAX`] a quorum is enough again.
+//! entries. Then *all* voters must have responded, and the one with the longest log campaigns. A node that is
+//! destroyed while the others lose power never responds, so after [`WAIT_MAX`] a quorum is enough again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -172,7 +172,7 @@ impl PreVoteResults {
         self.sets.iter().all(is_majority)
     }
 
-    /// Whether a quorum, including this node, hears no leader.
+    /// Whether a quorum, including this node, reports having no leader.
     pub(crate) fn reaches_quorum(&self) -> bool {
         self.is_quorum(|_| true)
     }
@@ -182,7 +182,7 @@ impl PreVoteResults {
         !self.own().is_unverified && self.is_quorum(|answer| !answer.is_unverified)
     }
 
-    /// Whether every voter has answered.
+    /// Whether every voter has responded.
     pub(crate) fn is_complete(&self) -> bool {
         self.sets.iter().flatten().all(|voter| self.answers.contains_key(voter))
     }
@@ -196,12 +196,12 @@ impl PreVoteResults {
         &self.answers[&self.own_id]
     }
 
-    /// Whether a voter that answers has a longer log.
+    /// Whether a voter that responses has a longer log.
     fn has_longer_log_elsewhere(&self) -> bool {
         self.answers.values().any(|answer| answer.last > self.own().last)
     }
 
-    /// Whether this node is the best candidate among the voters that answered. With equal logs the highest identifier
+    /// Whether this node is the best candidate among the voters that responseed. With equal logs the highest ID
     /// wins, so that the voters do not compete.
     fn is_first(&self) -> bool {
         let own = (self.own().last, self.own_id);

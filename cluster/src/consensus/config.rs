@@ -4,19 +4,19 @@ use openraft::{Config, SnapshotPolicy};
 
 use crate::interface::error::ClusterStartError;
 
-/// Time between two heartbeats, also openraft's limit for one call to a peer. The library checks its timers
+/// Time between two heartbeats, also openraft's limit for one call to a peer. openraft checks its timers
 /// every 375 ms, 1.5 times this interval.
 const HEARTBEAT_INTERVAL_MS: u64 = 250;
-/// A follower that hears nothing for [`ELECTION_TIMEOUT_MAX_MS`] (before that it refuses to vote) and then for a time
-/// between these two asks for votes: 1.7 to 2.4 s after the leader's last sign of life, the clock's granularity
-/// included. Usually [`super::election`] has found a leader by then.
+/// A follower refuses to vote for [`ELECTION_TIMEOUT_MAX_MS`] after a heartbeat. It then waits for a random time
+/// between these two limits, and campaigns: 1.7 to 2.4 s after the last heartbeat, including timer granularity. Usually
+/// [`super::election`] has elected a leader by then.
 const ELECTION_TIMEOUT_MIN_MS: u64 = 700;
 pub(crate) const ELECTION_TIMEOUT_MAX_MS: u64 = 1000;
-/// Entries in one message to a peer. The bytes that one read returns are limited as well, so that a message is written
-/// and synced within one heartbeat interval; a peer too slow for it gets fewer entries at a time.
+/// Maximum number of entries per append. Log reads are also limited in bytes, so that a follower can write and fsync an
+/// append within one heartbeat interval. A slower follower gets smaller appends.
 const PAYLOAD_ENTRIES_MAX: u64 = 64;
 
-/// The settings of the Raft core of a cluster's member, which keeps `kept_entries` behind a snapshot.
+/// Builds the Raft configuration. `kept_entries` entries stay in the log although a snapshot covers them.
 pub(crate) fn config(cluster_id: &str, kept_entries: u64) -> Result<Config, ClusterStartError> {
     let config = Config {
         cluster_name: cluster_id.to_owned(),

@@ -1,17 +1,16 @@
 //! Drives catalog elections, so that this node campaigns only after winning a pre-vote.
 //!
-//! Asking for votes begins a new term. A node that is cut off raises its term again and again, and when it is back a
-//! healthy leader has to step down: writes stop for the duration of an election. The same happens after a pause of the
-//! process. So elections are switched off while a leader is heard. When none is heard, and a quorum of the voters has
-//! answered several times in a row that it hears none either, the voter with the longest log asks for votes at once. If
-//! it fails, the others fall back on openraft's timeouts. The leases of the previous leader must last until
-//! there is a new one, or all clients would have to wait.
+//! Without a pre-vote, a partitioned or suspended node would keep raising its term and depose a healthy leader on its
+//! return, which stops writes for one election. Elections are therefore disabled while heartbeats arrive. Once they
+//! stop, and a quorum has reported no leader several times in a row, the voter with the longest log campaigns
+//! immediately. If it fails, the others fall back on openraft's timeouts. The election must finish before the previous
+//! leader's leases expire, or all clients would have to wait.
 //!
 //! A leader that still sends heartbeats can be unfit ([`LeaderHealth`]). Its followers then run pre-votes too, but keep
 //! following until a quorum agrees. Each of them then ends the term locally, which needs no help from the leader.
 //!
-//! On a busy machine this node may have been delayed, not the leader: then it starts counting rounds again. A wrong
-//! guess here makes an election late or unnecessary, never unsafe.
+//! On a busy machine, this node rather than the leader may have been delayed, so a late check resets the count. A wrong
+//! guess makes an election late or unnecessary, never unsafe.
 //!
 //! [`crate::consensus::ballot`] has the pre-vote rules, including the rules after a restart of the whole cluster.
 
@@ -32,12 +31,11 @@ use crate::interface::lease::now_ns;
 const ROUND: Duration = Duration::from_millis(100);
 /// A check that comes later than this after the previous one does not count.
 const LATE: Duration = Duration::from_millis(200);
-/// Rounds between two heartbeats of a leader; the library sends them less often.
+/// Rounds between two heartbeats of a leader; openraft sends them less often.
 const BEAT_ROUNDS: u32 = 2;
 /// Number of rounds in a row that must find a quorum.
 const ROUNDS: u32 = 3;
-/// Delay between campaigns after a cluster restart. Voters reject candidates for one second after they last heard a
-/// leader.
+/// Delay between campaigns after a cluster restart. Voters reject candidates for one second after a heartbeat.
 const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(1000);
 
 /// Switches the elections of one Raft core on and off.
@@ -108,7 +106,7 @@ impl ElectionGuard {
         }
     }
 
-    /// Whether no leader is heard. If this node leads, it also sends heartbeats to its followers.
+    /// Whether this node has lost its leader. On the leader, this also triggers heartbeats.
     async fn misses_leader(&self, round: u32) -> bool {
         let leads = self.leads();
         if leads {

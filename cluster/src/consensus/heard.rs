@@ -1,4 +1,4 @@
-//! Failure detection: when a follower last heard from a leader, and whether a leader still has its quorum.
+//! Failure detection: a follower's last contact with its leader, and whether a leader still has its quorum.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,17 +11,18 @@ use crate::entries::raft::{Metrics, Raft};
 use crate::interface::health::LeaderHealth;
 use crate::interface::lease::now_ns;
 
-/// A leader that was silent for this long may be gone. Not shorter than the time in which voters
-/// refuse to vote.
+/// A leader is presumed dead after this long without contact. Must be at least the time for which voters refuse to vote
+/// after a heartbeat.
 pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_millis(ELECTION_TIMEOUT_MAX_MS);
 /// A leader that was silent for this long is no longer shown in the status.
 const FORGOTTEN: Duration = Duration::from_secs(3);
-/// A leader that has heard from no quorum for this long commits nothing at the moment.
+/// A leader has lost its quorum after this long without acknowledgements from a majority.
 const QUORUM_LOST_MS: u64 = 2000;
-/// How long after its last heartbeat an unfit leader is denied pre-votes. The others may need it after all.
+/// How long after its last heartbeat an unfit leader is denied pre-votes. Limited, because it may be the only electable
+/// node.
 const UNFIT_FOR: Duration = Duration::from_secs(5);
 
-/// When a leader was heard last.
+/// Tracks this node's last contact with a leader.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderContact {
     at_ns: AtomicU64,
@@ -36,7 +37,7 @@ impl LeaderContact {
         self.at_ns.store(now_ns(), Ordering::Relaxed);
     }
 
-    /// Whether a leader was heard lately.
+    /// Whether the last contact is recent enough to show the leader in the status.
     pub(crate) fn is_recent(&self) -> bool {
         self.silence() < FORGOTTEN
     }
@@ -70,13 +71,13 @@ impl LeaderContact {
         self.silence() >= LEADER_TIMEOUT + slack || self.unfit_leader().is_some_and(has_no_successor)
     }
 
-    /// For how long no leader was heard.
+    /// The time since the last contact with a leader.
     pub(crate) fn silence(&self) -> Duration {
         Duration::from_nanos(now_ns().saturating_sub(self.at_ns.load(Ordering::Relaxed)))
     }
 }
 
-/// Whether a leader commits nothing at the moment, because it has lost its quorum.
+/// Whether this leader has lost contact with its quorum and cannot commit.
 pub(crate) fn lost_quorum(metrics: &Metrics) -> bool {
     let has_peers = metrics.membership_config.membership().voter_ids().nth(1).is_some();
     has_peers && metrics.millis_since_quorum_ack.is_some_and(|silence| silence > QUORUM_LOST_MS)

@@ -28,11 +28,11 @@ pub(crate) struct History {
     verified: watch::Sender<Option<u64>>,
     /// Whether a Raft core of this process has opened the log before: the log cannot have been replaced since.
     has_begun: AtomicBool,
-    /// Since when a quorum has reported no leader; 0 while that is not so.
+    /// Since when a quorum has reported no leader, or 0.
     leaderless_since_ns: AtomicU64,
-    /// The log of the Raft core that runs.
+    /// The log of the current Raft core.
     log: Mutex<Option<LogStore>>,
-    /// Why the node must not follow the cluster any more.
+    /// The error message, once this node's log is found to have diverged from the leader's.
     contradiction: watch::Sender<Option<String>>,
 }
 
@@ -121,8 +121,7 @@ impl History {
         }
     }
 
-    /// Compares what a leader sends with what this node has applied. openraft takes for granted that both
-    /// agree.
+    /// Checks an append against the entries committed on this node. openraft assumes that they never conflict.
     pub(crate) fn contradiction(
         &self,
         request: &AppendEntriesRequest<TypeConfig>,
@@ -138,19 +137,19 @@ impl History {
         compare(sent, committed, |index| log.position(index))
     }
 
-    /// Stops this node from following the cluster.
+    /// Reports a diverged log, which makes the supervisor stop replication.
     pub(crate) fn contradict(&self, reason: &str) {
         self.contradiction.send_replace(Some(reason.to_owned()));
     }
 
-    /// Why the node must not follow the cluster any more; notifies when a reason is set.
+    /// Watches the reason passed to [`Self::contradict`].
     pub(crate) fn watch_contradiction(&self) -> watch::Receiver<Option<String>> {
         self.contradiction.subscribe()
     }
 }
 
-/// Looks for the last of the positions `sent` that this node has committed. If that is the same entry here, so are all
-/// before it: no two entries have the same leader, term and index.
+/// Compares the last log ID in `sent` whose index is committed here with the local entry. If they match, so do all
+/// earlier entries, because (term, leader, index) identifies an entry uniquely.
 pub(crate) fn compare<'a>(
     sent: impl Iterator<Item = &'a LogId>,
     committed: LogId,
@@ -175,7 +174,7 @@ pub(crate) fn verified_index(request: &AppendEntriesRequest<TypeConfig>) -> Opti
 }
 
 impl Contradiction {
-    /// The text for operators.
+    /// The error message for operators.
     pub(crate) fn explain(&self, node_name: &str) -> String {
         let Contradiction { theirs, committed } = self;
         format!(
@@ -198,7 +197,7 @@ mod tests {
         LogId::new(CommittedLeaderId::new(term, 1), index)
     }
 
-    /// A log of the terms 1 (up to entry 5) and 2, of which the entries before 3 are gone.
+    /// A log with term 1 up to index 5 and term 2 after it. Entries before index 3 are purged.
     fn own(index: u64) -> Option<LogId> {
         (3..=9).contains(&index).then(|| id(if index <= 5 { 1 } else { 2 }, index))
     }

@@ -1,10 +1,10 @@
 //! Leader election, and replication of the log from the leader to its followers.
 //!
-//! openraft decides; this module gives it its [`config`], its calls to other nodes ([`raft_client`], [`append_calls`])
-//! and the snapshots that arrive ([`snapshot_intake`]), and handles what the library leaves open: [`heard`] (is there a
-//! leader), [`history`] (what a process can rely on after a restart), [`vote_recovery`] (which leader it may follow
-//! then), [`ballot`] (can an election be held) and [`election`] (when to ask for votes).
-//! [`assumptions`] lists the undocumented behaviour of openraft that the catalog and the partitions rely on.
+//! openraft implements the protocol. This module supplies its [`config`], its RPC client ([`raft_client`],
+//! [`append_calls`]) and incoming snapshots ([`snapshot_intake`]). It adds leader failure detection ([`heard`]),
+//! protection against rolled-back data directories ([`history`], [`vote_recovery`]), pre-votes ([`ballot`]) and the
+//! timing of campaigns ([`election`]). [`assumptions`] lists the undocumented behaviour of openraft that the catalog
+//! and the partitions rely on.
 
 mod append_calls;
 pub(crate) mod assumptions;
@@ -37,7 +37,7 @@ pub(crate) struct ElectionContext {
     /// Whether this process can trust the Raft state that it found on disk.
     pub(crate) history: Arc<History>,
     pub(crate) vote_recovery: Arc<VoteRecovery>,
-    /// When a leader was heard last.
+    /// The last contact with a leader.
     pub(crate) heard: Arc<LeaderContact>,
 }
 

@@ -26,7 +26,7 @@ use crate::entries::convert::{self, ConvertError};
 use crate::entries::raft::{RaftMember, Snapshot, TypeConfig, Vote};
 use crate::transport::{ChannelError, Channels, MESSAGE_BYTES_MAX, Purpose};
 
-/// Bytes of a snapshot in one message.
+/// The size of a snapshot chunk.
 const CHUNK_BYTES: usize = 1024 * 1024;
 /// The transfer is abandoned if the receiver accepts no chunk for this long.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,17 +39,17 @@ const OUTAGE_MIN: Duration = Duration::from_secs(3);
 
 type CallError = RPCError<u64, RaftMember, RaftError<u64>>;
 
-/// Makes the clients of one Raft core.
+/// Creates the RPC clients of one Raft core.
 pub(crate) struct RaftClients {
     pub(crate) channels: Channels,
 }
 
-/// Calls one node.
+/// The RPC client for one peer.
 pub(crate) struct RaftPeer {
     channels: Channels,
     target: u64,
     appends: AppendCalls,
-    /// `None` if the last call to replicate was answered.
+    /// `None` if the last append got a response.
     outage: Option<Outage>,
     /// The last index of an append that timed out, which the follower may still be writing.
     timed_out_at: Option<u64>,
@@ -141,8 +141,8 @@ impl RaftPeer {
 }
 
 impl RaftNetwork<TypeConfig> for RaftPeer {
-    /// openraft gives up after one heartbeat interval and sends the same again. On a connection too slow for
-    /// that, nothing would ever arrive; so a message that takes long is split.
+    /// openraft times out after one heartbeat interval and resends the same entries. A slow connection would never make
+    /// progress that way, so an append that times out is halved.
     async fn append_entries(
         &mut self,
         mut request: AppendEntriesRequest<TypeConfig>,
@@ -206,7 +206,7 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
     }
 }
 
-/// Why a snapshot did not arrive.
+/// Why a snapshot transfer failed.
 #[derive(Debug, thiserror::Error)]
 enum SnapshotFailure {
     #[error("the snapshot cannot be read: {0}")]
@@ -259,7 +259,7 @@ async fn read_chunks(
         file.read_exact(&mut data).await?;
         left -= data.len() as u64;
         let chunk = SnapshotChunk { head: head.take(), data: Bytes::from(data) };
-        // A closed channel means that the call has ended; its answer says why.
+        // A closed channel means that the RPC has ended. Its result carries the error.
         match timeout(CHUNK_TIMEOUT, chunks.send(chunk)).await {
             Ok(Ok(())) => {}
             Ok(Err(_gone)) => return std::future::pending().await,
@@ -273,7 +273,7 @@ async fn read_chunks(
 mod tests {
     use super::*;
 
-    /// Every first start of a cluster warned of the members that it had just admitted.
+    /// Regression test: a new cluster must not warn about members that it has only just admitted.
     #[test]
     fn an_outage_is_warned_of_once_and_only_if_it_lasts() {
         let since = Instant::now();

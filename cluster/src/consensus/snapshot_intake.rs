@@ -28,7 +28,7 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// is considered missing.
 const BEAT: Duration = Duration::from_millis(250);
 
-/// What is needed to receive and install a snapshot.
+/// The dependencies for receiving and installing a snapshot.
 pub(crate) struct Receiver {
     pub(crate) raft: Raft,
     pub(crate) snapshots: Arc<SnapshotStore>,
@@ -65,7 +65,7 @@ impl Beat {
         }
     }
 
-    /// Counts heartbeats while `work` runs; it ends with the leader's call at the latest.
+    /// Records heartbeats until `work` completes or the leader's RPC is cancelled.
     async fn during<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         let mut beats = tokio::time::interval(BEAT);
@@ -94,8 +94,8 @@ impl SnapshotIntake {
         Ok(SnapshotIntake { receiver, chunks, first, head, vote })
     }
 
-    /// Receives the rest, keeps it and installs it. Returns the vote of this node, which is higher than the leader's if
-    /// it has seen a newer one.
+    /// Receives the remaining chunks, then stores and installs the snapshot. Returns this node's vote, which is higher
+    /// than the sender's if the sender is a stale leader.
     pub(crate) async fn run(self) -> Result<Vote, Status> {
         let SnapshotIntake { receiver, mut chunks, first, head, vote } = self;
         let Receiver { raft, snapshots, guard, heard, applied, slot } = receiver;
@@ -106,7 +106,7 @@ impl SnapshotIntake {
         let last_log_id = head.last_log_id.map(convert::log_id);
         let is_known = last_log_id <= applied.last();
         if is_known || !is_of_leader {
-            // Nothing is installed: the Raft core only has to answer.
+            // Install nothing. The Raft core is called only to process the vote.
             let meta =
                 SnapshotMeta { last_log_id: last_log_id.filter(|_| is_known), ..SnapshotMeta::default() };
             let nothing = Snapshot { meta, snapshot: Box::new(SnapshotFile { path: PathBuf::new() }) };
@@ -123,7 +123,7 @@ impl SnapshotIntake {
     }
 }
 
-/// Keeps a snapshot that has arrived and has the Raft core install it.
+/// Stores a complete snapshot and passes it to the Raft core for installation.
 async fn take_over(
     raft: Raft,
     vote: Vote,
@@ -171,7 +171,7 @@ async fn receive(
     Ok(arriving)
 }
 
-/// Does work that waits for the disk.
+/// Runs disk I/O on the blocking pool.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
     tokio::task::spawn_blocking(work).await.map_err(unavailable)
 }

@@ -1,9 +1,9 @@
 //! Vote recovery: a starting process relearns any vote that its data directory may have lost.
 //!
-//! A directory that was restored from a copy may have helped to elect a leader, and not know it. If it followed the
-//! leader before that one, both would have a quorum: reads would be stale, and acknowledged entries could be lost. So a
-//! process follows nobody until it has the newest vote of the other voters. A voter may be lost permanently, so after
-//! [`WAIT_MAX`] the votes of those that answer are enough.
+//! A node whose directory was restored from a copy may have lost the vote with which it elected the current leader. If
+//! it followed the previous leader, both leaders would have a quorum: reads would be stale, and acknowledged entries
+//! could be lost. A starting process therefore rejects all leaders until it has adopted the newest vote of the other
+//! voters. A voter may be lost permanently, so after [`WAIT_MAX`] the reachable voters are enough.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -23,14 +23,15 @@ use crate::entries::convert;
 use crate::entries::raft::Vote;
 use crate::transport::Purpose;
 
-/// The pause before voters that have not answered are asked again.
+/// The retry delay for voters that have not responded.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 
 /// Vote recovery state of one process, which outlives its Raft cores.
 #[derive(Default)]
 pub(crate) struct VoteRecovery {
     is_done: watch::Sender<bool>,
-    /// When another node was first heard. The wait counts from then, or a node that starts cut off would not wait.
+    /// The first contact with another node. The timeout starts then, so that it cannot elapse while this node is
+    /// isolated.
     first_contact_at: OnceLock<Instant>,
 }
 
@@ -46,7 +47,7 @@ impl VoteRecovery {
         self.is_done.subscribe()
     }
 
-    /// Asks the voters until enough of them have answered.
+    /// Asks the voters until enough of them have responded.
     pub(crate) async fn run(self: Arc<Self>, voters: Voters) {
         // Ask the core directly, because its metrics are briefly empty after it starts.
         let sets = voters

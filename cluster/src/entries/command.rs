@@ -1,4 +1,4 @@
-//! The commands of a log entry: the owner's, which are opaque bytes here, and this package's own. As with records,
+//! The payload of a log entry: opaque application commands, and system commands that change the node table. Protobuf
 //! field numbers are never reused.
 
 use std::time::Duration;
@@ -9,19 +9,19 @@ use prost::Message;
 /// Commands of one process, in the order in which it submitted them.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct CommandGroup {
-    /// The node that submitted them.
+    /// The node that submitted the commands.
     #[prost(uint64, tag = "1")]
     pub(crate) node_id: u64,
-    /// Which start of that node's process.
+    /// Identifies the run of that node's process.
     #[prost(uint64, tag = "2")]
     pub(crate) incarnation: u64,
     /// Sequence of the first command; the others follow without gaps.
     #[prost(uint64, tag = "3")]
     pub(crate) first_sequence: u64,
-    /// The commands.
     #[prost(bytes = "bytes", repeated, tag = "4")]
     pub(crate) commands: Vec<Bytes>,
-    /// The group takes effect only if the process's command of this sequence did, or a later one; 0 demands nothing.
+    /// The group is applied only if this sequence number or a later one of the same process has been applied. 0 means
+    /// no precondition.
     #[prost(uint64, tag = "5")]
     pub(crate) after_sequence: u64,
 }
@@ -32,40 +32,40 @@ pub(crate) struct CommandBatch {
     /// One group per submitting process.
     #[prost(message, repeated, tag = "1")]
     pub(crate) groups: Vec<CommandGroup>,
-    /// A command of this package; applied before the groups.
+    /// Applied before the groups.
     #[prost(message, optional, tag = "2")]
     pub(crate) system: Option<SystemCommand>,
 }
 
-/// A change to the table of nodes. Applied by `nodes`; each is idempotent.
+/// An idempotent change to the node table ([`super::nodes`]).
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SystemCommand {
     #[prost(oneof = "SystemChange", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub(crate) change: Option<SystemChange>,
 }
 
-/// What a [`SystemCommand`] does.
+/// The operation of a [`SystemCommand`].
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(crate) enum SystemChange {
-    /// A process of the node serves from now on: a new epoch begins.
+    /// Starts a new epoch, in which the node may serve clients.
     #[prost(message, tag = "1")]
     Register(RegisterNode),
-    /// The node is evicted: its epoch ends.
+    /// Ends the node's epoch.
     #[prost(message, tag = "2")]
     Evict(EvictNode),
-    /// A new node gets a Raft identifier that was never used before.
+    /// Allocates an unused Raft ID to a joining node.
     #[prost(message, tag = "3")]
     Admit(AdmitNode),
-    /// The identifier is refused from now on, permanently.
+    /// Retires a Raft ID permanently.
     #[prost(message, tag = "4")]
     Remove(RemoveNode),
-    /// The cluster writes a newer format from here on.
+    /// Switches the cluster to a newer data format.
     #[prost(message, tag = "5")]
     SetFormat(SetFormat),
-    /// Leases last longer or shorter from here on. Format 2.
+    /// Changes the lease length. Requires format 2.
     #[prost(message, tag = "6")]
     SetLease(SetLease),
-    /// All leases granted before the last change have expired. Format 2.
+    /// Records that all leases granted before the last `SetLease` have expired. Requires format 2.
     #[prost(message, tag = "7")]
     SettleLease(SettleLease),
 }
@@ -76,7 +76,8 @@ pub(crate) struct RegisterNode {
     pub(crate) node_id: u64,
     #[prost(uint64, tag = "2")]
     pub(crate) incarnation: u64,
-    /// The epoch that the node knows of, 0 if none: a late duplicate must not end the epoch that the original began.
+    /// The last epoch change that the node has seen ([`super::nodes::last_epoch`]), or 0. Keeps a delayed duplicate of
+    /// this command from replacing the epoch that the first copy started.
     #[prost(uint64, tag = "3")]
     pub(crate) after_epoch: u64,
 }
@@ -85,17 +86,17 @@ pub(crate) struct RegisterNode {
 pub(crate) struct EvictNode {
     #[prost(uint64, tag = "1")]
     pub(crate) node_id: u64,
-    /// Only this epoch is ended.
+    /// The epoch to end. The command has no effect on any other epoch.
     #[prost(uint64, tag = "2")]
     pub(crate) epoch: u64,
-    /// For operators.
+    /// Only shown to operators.
     #[prost(enumeration = "EvictionReason", tag = "3")]
     pub(crate) reason: i32,
-    /// The term of the leader that made the decision, 0 if the node evicts itself. The decision counts only in an entry
-    /// of that leader: another leader may have let the node keep serving.
+    /// The term of the leader that decided the eviction, or 0 if the node evicts itself. The command is ignored if
+    /// another leader appended it, because that leader may have renewed the node's lease.
     #[prost(uint64, tag = "4")]
     pub(crate) decided_in_term: u64,
-    /// Its Raft identifier.
+    /// The Raft ID of the deciding leader.
     #[prost(uint64, tag = "5")]
     pub(crate) decided_by: u64,
 }
@@ -104,17 +105,17 @@ pub(crate) struct EvictNode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub(crate) enum EvictionReason {
-    /// An older version did not say.
+    /// No reason was recorded, for example by an older release.
     Unspecified = 0,
-    /// Its lease has run out.
+    /// The node's lease has expired.
     Silent = 1,
-    /// It and another node that serves cannot talk to each other.
+    /// The node and another serving node cannot reach each other.
     Unreachable = 2,
-    /// It is behind and makes no progress.
+    /// The node lags behind the log and makes no progress.
     Stalled = 3,
-    /// It shut down cleanly.
+    /// The node shut down cleanly.
     Left = 4,
-    /// Its process has ended: another one has the lock of its data directory.
+    /// The process has exited, and a new one has locked the data directory.
     Restarted = 5,
 }
 
@@ -133,7 +134,7 @@ impl std::fmt::Display for EvictionReason {
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct AdmitNode {
-    /// Random; the same request gets the same identifier.
+    /// A random idempotency key: a retried request gets the same Raft ID.
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) request_id: Bytes,
     #[prost(string, tag = "2")]
@@ -144,7 +145,8 @@ pub(crate) struct AdmitNode {
 pub(crate) struct RemoveNode {
     #[prost(uint64, tag = "1")]
     pub(crate) node_id: u64,
-    /// No process of the node is running: its epoch ends here. Otherwise it ends when its lease has run out.
+    /// Whether the node is known to be stopped, so that its epoch can end immediately instead of when its lease
+    /// expires.
     #[prost(bool, tag = "2")]
     pub(crate) is_dead: bool,
 }
@@ -154,12 +156,12 @@ pub(crate) struct SetFormat {
     /// See [`crate::interface::formats`].
     #[prost(uint32, tag = "1")]
     pub(crate) format: u32,
-    /// How long leases last, if the table does not say so yet. Comes with format 2.
+    /// The initial lease length, used if the node table has none yet. Since format 2.
     #[prost(message, optional, tag = "2")]
     pub(crate) lease: Option<SetLease>,
 }
 
-/// A duration in the unit that records use.
+/// Converts a duration to milliseconds, saturating at `u32::MAX`.
 pub(crate) fn milliseconds(time: Duration) -> u32 {
     u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
 }
@@ -168,20 +170,20 @@ pub(crate) fn milliseconds(time: Duration) -> u32 {
 pub(crate) struct SetLease {
     #[prost(uint32, tag = "1")]
     pub(crate) lease_ms: u32,
-    /// The longest lease that may still be running although the table does not record it; 0 if it does.
+    /// The longest lease that may still be valid without being recorded in the node table, or 0.
     #[prost(uint32, tag = "2")]
     pub(crate) outstanding_ms: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct SettleLease {
-    /// The change that is settled: its [`super::record::LeaseRecord::changed_index`].
+    /// The [`super::record::LeaseRecord::changed_index`] of the change to settle.
     #[prost(uint64, tag = "1")]
     pub(crate) changed_index: u64,
 }
 
 impl CommandBatch {
-    /// Bytes of all commands.
+    /// The total size of the application commands.
     pub(crate) fn command_bytes(&self) -> usize {
         self.groups.iter().flat_map(|group| &group.commands).map(Bytes::len).sum()
     }

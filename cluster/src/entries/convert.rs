@@ -1,4 +1,4 @@
-//! Turns the Raft library's requests and answers into messages and back. Its types never leave this package.
+//! Converts openraft's requests and responses to and from protobuf messages.
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use rookery_proto::rookery::cluster::v1 as proto;

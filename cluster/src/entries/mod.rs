@@ -1,8 +1,7 @@
-//! The entries of the log, and their encoding.
+//! Log entries and their encoding.
 //!
-//! [`command`] is what entries carry. [`raft`] names the types that the Raft library works with. [`record`] turns them
-//! into the bytes on disk, [`convert`] into the messages between nodes. [`nodes`] is the replicated table of nodes,
-//! which entries of the log change.
+//! [`command`] defines the payload of an entry, and [`raft`] the openraft types. [`record`] encodes them for storage,
+//! and [`convert`] for peer messages. [`nodes`] is the replicated node table.
 
 pub(crate) mod command;
 pub(crate) mod convert;

@@ -1,5 +1,7 @@
-//! What the cluster knows about its nodes beside the Raft membership: identifiers, epochs, tombstones. Part of the
-//! replicated state; changed by [`SystemCommand`]s in log order.
+//! The node table: allocated Raft IDs, epochs, tombstones of removed nodes, the data format and the lease length.
+//!
+//! The table complements the Raft membership. It is replicated, and changed by [`SystemCommand`]s in log order. An
+//! *epoch* is one period in which a node serves clients, identified by the index of the entry that registered the node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,39 +10,39 @@ use crate::entries::command::{SetLease, SystemChange, SystemCommand};
 use crate::entries::record::{LeaseRecord, NodeRecord, NodesRecord};
 use crate::interface::replica::NodeChange;
 
-/// One process of a node, with which its commands are tagged.
+/// Identifies one run of a node's process. Commands are tagged with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ProcessId {
     pub(crate) node_id: u64,
     pub(crate) incarnation: u64,
 }
 
-/// Raft identifier of the node that founds a cluster.
+/// The Raft ID of the node that bootstraps a cluster.
 pub(crate) const FOUNDER_NODE_ID: u64 = 1;
 
-/// The table of nodes.
+/// The replicated node table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Nodes {
     entries: BTreeMap<u64, NodeRecord>,
     next_node_id: u64,
-    /// 0 if none is on record.
+    /// The cluster's data format; 0 if none is recorded.
     format: u32,
     lease: Option<LeaseRecord>,
 }
 
-/// How long leases last, as far as this node has applied the log.
+/// The lease length, as of the last applied entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeaseTime {
     /// The length of new leases.
     pub(crate) current: Duration,
-    /// The length to assume when waiting for a lease to end: the cluster may have granted longer ones until just now.
+    /// The length to assume when waiting for a lease to expire. Exceeds `current` for a while after a reduction.
     pub(crate) longest: Duration,
-    /// The entry that set it; 0 if none did.
+    /// The index of the entry that set the length, or 0.
     pub(crate) changed_index: u64,
 }
 
 impl LeaseTime {
-    /// For a cluster that has no lease length on record: all nodes are configured alike.
+    /// Uses the configured length, which must be the same on all nodes, because the log records none.
     pub(crate) fn unrecorded(lease: Duration) -> LeaseTime {
         LeaseTime { current: lease, longest: lease, changed_index: 0 }
     }
@@ -53,20 +55,20 @@ impl Default for Nodes {
 }
 
 impl Nodes {
-    /// The table of a snapshot.
+    /// Restores the table from a snapshot.
     pub(crate) fn from_record(record: &NodesRecord) -> Nodes {
         let entries = record.nodes.iter().map(|node| (node.node_id, node.clone())).collect();
         let next_node_id = record.next_node_id.max(FOUNDER_NODE_ID + 1);
         Nodes { entries, next_node_id, format: record.format, lease: record.lease }
     }
 
-    /// The table for a snapshot.
+    /// Serializes the table for a snapshot.
     pub(crate) fn to_record(&self) -> NodesRecord {
         let nodes = self.entries.values().cloned().collect();
         NodesRecord { nodes, next_node_id: self.next_node_id, format: self.format, lease: self.lease }
     }
 
-    /// How long leases last; `unrecorded` in a cluster that has nothing on record.
+    /// The recorded lease length, or `unrecorded` if there is none.
     pub(crate) fn lease(&self, unrecorded: Duration) -> LeaseTime {
         let Some(lease) = self.lease else { return LeaseTime::unrecorded(unrecorded) };
         LeaseTime {
@@ -76,7 +78,7 @@ impl Nodes {
         }
     }
 
-    /// The format that the cluster writes; 0 if none is on record.
+    /// The format that the cluster writes; 0 if none is recorded.
     pub(crate) fn format(&self) -> u32 {
         self.format
     }
@@ -104,45 +106,44 @@ impl Nodes {
         self.entries.get(&node_id).map(|node| node.epoch).filter(|epoch| *epoch != 0)
     }
 
-    /// The node's epoch, if it was begun by this process of it.
+    /// The node's epoch, if this incarnation registered it.
     pub(crate) fn epoch_of(&self, node_id: u64, incarnation: u64) -> Option<u64> {
         let node = self.entries.get(&node_id)?;
-        // A process that reads that it was removed stops at once.
+        // A node stops serving as soon as it applies its own removal.
         (node.epoch != 0 && !node.removed && node.incarnation == incarnation).then_some(node.epoch)
     }
 
-    /// What is known about the node.
     pub(crate) fn get(&self, node_id: u64) -> Option<&NodeRecord> {
         self.entries.get(&node_id)
     }
 
-    /// Whether the identifier was removed, and is refused permanently.
+    /// Whether the Raft ID has been retired permanently.
     pub(crate) fn is_removed(&self, node_id: u64) -> bool {
         self.entries.get(&node_id).is_some_and(|node| node.removed)
     }
 
-    /// The identifiers that were removed.
+    /// The retired Raft IDs.
     pub(crate) fn removed(&self) -> BTreeSet<u64> {
         self.entries.values().filter(|node| node.removed).map(|node| node.node_id).collect()
     }
 
-    /// Every identifier in the table.
+    /// Every ID in the table.
     pub(crate) fn all(&self) -> impl Iterator<Item = u64> + '_ {
         self.entries.keys().copied()
     }
 
-    /// The identifier that a request to join was given.
+    /// The Raft ID allocated to a join request.
     pub(crate) fn admitted(&self, request_id: &[u8]) -> Option<u64> {
         let given = |node: &&NodeRecord| !request_id.is_empty() && node.request_id == request_id;
         self.entries.values().find(given).map(|node| node.node_id)
     }
 
-    /// Applies a command; returns what it means for the replica.
+    /// Applies a command, and returns the epoch change to report to the replica, if any.
     pub(crate) fn apply(&mut self, index: u64, command: &SystemCommand) -> Option<NodeChange> {
         match command.change.as_ref()? {
             SystemChange::Register(register) => {
                 let node = self.entry(register.node_id);
-                // An older process, or a duplicate of a command that has taken effect.
+                // Ignore an older incarnation, and a duplicate of an applied command.
                 let is_late = register.incarnation < node.incarnation
                     || register.incarnation == node.incarnation && register.after_epoch != last_epoch(node);
                 if node.removed || is_late {
@@ -173,7 +174,7 @@ impl Nodes {
             SystemChange::Remove(remove) => {
                 let node = self.entry(remove.node_id);
                 node.removed = true;
-                // It may hold a lease. It gets no new one, and is evicted when this one expires.
+                // A running node may still hold a lease. It gets no new one, and is evicted when the lease expires.
                 (node.epoch != 0 && remove.is_dead).then(|| end(node, index))
             }
             SystemChange::SetFormat(set) => {
@@ -210,8 +211,7 @@ impl Nodes {
     }
 }
 
-/// The value that a registering node quotes as its last epoch: the epoch itself while the node has one, else the index
-/// of the entry that ended it.
+/// The value for `RegisterNode::after_epoch`: the index of the entry that last started or ended the node's epoch.
 pub(crate) fn last_epoch(node: &NodeRecord) -> u64 {
     node.changed_index
 }

@@ -1,4 +1,4 @@
-//! The types that the Raft library works with here. They stay inside this package.
+//! The openraft type configuration and aliases, which are private to this package.
 
 use std::fmt;
 use std::ops::{Bound, RangeBounds};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::entries::command::CommandBatch;
 
 openraft::declare_raft_types!(
-    /// Our instance of the Raft library's type family.
+    /// The openraft types of the catalog's Raft group.
     ///
     /// `R` is empty because responses do not travel through the Raft core: the state machine hands them to the
     /// waiting callers itself.
@@ -30,7 +30,7 @@ pub(crate) type Entry = openraft::Entry<TypeConfig>;
 pub(crate) type LogId = openraft::LogId<u64>;
 /// A vote for a leader in a term.
 pub(crate) type Vote = openraft::Vote<u64>;
-/// What a Raft core says about itself.
+/// A Raft core's published state.
 pub(crate) type Metrics = openraft::RaftMetrics<u64, RaftMember>;
 /// Voters and learners.
 pub(crate) type Membership = openraft::Membership<u64, RaftMember>;
@@ -38,9 +38,8 @@ pub(crate) type Membership = openraft::Membership<u64, RaftMember>;
 pub(crate) type StoredMembership = openraft::StoredMembership<u64, RaftMember>;
 /// Describes a snapshot.
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, RaftMember>;
-/// A snapshot as the Raft library passes it around.
+/// A snapshot's metadata and file.
 pub(crate) type Snapshot = openraft::Snapshot<TypeConfig>;
-/// An error of the storage as the Raft library knows it.
 pub(crate) type StorageError = openraft::StorageError<u64>;
 
 /// The commands of one log entry. Shared, so that the entry kept in memory, the one being sent to a peer and the one
@@ -55,25 +54,24 @@ impl fmt::Debug for LogPayload {
     }
 }
 
-/// What the membership knows about a node besides its identifier.
+/// The node metadata stored in the Raft membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RaftMember {
-    /// Label for operators.
+    /// The name shown to operators.
     pub(crate) name: String,
-    /// Where the node's peers reach it.
+    /// The advertised peer address.
     pub(crate) address: String,
-    /// It stays a learner.
+    /// The node is never promoted to voter.
     pub(crate) never_votes: bool,
 }
 
 /// A complete snapshot file in the snapshot directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SnapshotFile {
-    /// Where the file is.
     pub(crate) path: PathBuf,
 }
 
-/// The first index of a range that the library asks a log for, and the one after its last.
+/// Converts a range of log indices to `(start, end)`, where `end` is exclusive.
 pub(crate) fn index_bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(index) => *index,

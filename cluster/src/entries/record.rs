@@ -1,6 +1,6 @@
 //! Everything that is written to disk or sent to a peer, as versioned protobuf records.
 //!
-//! The Raft library's own types are never encoded directly, so that a new version of it cannot change a file. Field
+//! openraft's types are never serialized directly, so upgrading the library cannot change the file format. Field
 //! numbers are never reused. Each stored value starts with one byte, [`RECORD_FORMAT`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,6 @@ pub(crate) struct LogIdRecord {
     pub(crate) index: u64,
 }
 
-/// A vote.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct VoteRecord {
     #[prost(uint64, tag = "1")]
@@ -38,7 +37,7 @@ pub(crate) struct VoteRecord {
     pub(crate) committed: bool,
 }
 
-/// A node of the membership.
+/// A member's entry in a [`MembershipRecord`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct PeerRecord {
     #[prost(uint64, tag = "1")]
@@ -57,7 +56,7 @@ impl From<PeerRecord> for RaftMember {
     }
 }
 
-/// One set of voters; two of them while the membership changes.
+/// One set of voters. A joint configuration has two.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct VotersRecord {
     #[prost(uint64, repeated, tag = "1")]
@@ -73,30 +72,30 @@ pub(crate) struct MembershipRecord {
     pub(crate) peers: Vec<PeerRecord>,
 }
 
-/// How long leases last.
+/// The cluster's lease length.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct LeaseRecord {
     #[prost(uint32, tag = "1")]
     pub(crate) lease_ms: u32,
-    /// The longest lease that may still be running, until the change is settled. Never less than `lease_ms`.
+    /// The longest lease that may still be valid. At least `lease_ms`, and reset to it by `SettleLease`.
     #[prost(uint32, tag = "2")]
     pub(crate) longest_ms: u32,
-    /// Index of the entry that set it.
+    /// The index of the entry that set the length.
     #[prost(uint64, tag = "3")]
     pub(crate) changed_index: u64,
 }
 
-/// What the cluster knows about one node, in a snapshot.
+/// One row of the node table.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct NodeRecord {
     #[prost(uint64, tag = "1")]
     pub(crate) node_id: u64,
     #[prost(uint64, tag = "2")]
     pub(crate) incarnation: u64,
-    /// 0 while it is not registered.
+    /// The index of the entry that registered the node for serving clients; 0 while it is not registered.
     #[prost(uint64, tag = "3")]
     pub(crate) epoch: u64,
-    /// Index of the entry that began or ended its last epoch.
+    /// The index of the entry that last started or ended the node's epoch.
     #[prost(uint64, tag = "4")]
     pub(crate) changed_index: u64,
     #[prost(bool, tag = "5")]
@@ -107,15 +106,15 @@ pub(crate) struct NodeRecord {
     pub(crate) name: String,
 }
 
-/// The table of nodes in a snapshot.
+/// The node table in a snapshot.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct NodesRecord {
     #[prost(message, repeated, tag = "1")]
     pub(crate) nodes: Vec<NodeRecord>,
-    /// The next identifier to assign.
+    /// The next ID to assign.
     #[prost(uint64, tag = "2")]
     pub(crate) next_node_id: u64,
-    /// The format that the cluster writes; 0 if none is on record.
+    /// The format that the cluster writes; 0 if none is recorded.
     #[prost(uint32, tag = "3")]
     pub(crate) format: u32,
     /// Absent as long as the cluster writes format 1.
@@ -134,7 +133,7 @@ pub(crate) struct EntryRecord {
     pub(crate) membership: Option<MembershipRecord>,
 }
 
-/// The last command applied of one node.
+/// One row of the deduplication table: the last applied command of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct DedupRecord {
     #[prost(uint64, tag = "1")]
@@ -145,7 +144,7 @@ pub(crate) struct DedupRecord {
     pub(crate) sequence: u64,
 }
 
-/// What a snapshot says about itself before the replica's bytes.
+/// The metadata that precedes the replica's data in a snapshot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SnapshotHeader {
     /// Last entry that the snapshot covers; absent for the empty state.
@@ -158,18 +157,18 @@ pub(crate) struct SnapshotHeader {
     pub(crate) membership_log_id: Option<LogIdRecord>,
     #[prost(message, repeated, tag = "4")]
     pub(crate) dedup: Vec<DedupRecord>,
-    /// Identifier of the cluster the snapshot belongs to.
+    /// ID of the cluster the snapshot belongs to.
     #[prost(string, tag = "5")]
     pub(crate) cluster_id: String,
-    /// Identifier of the snapshot, unique on the node that made it.
+    /// ID of the snapshot, unique on the node that made it.
     #[prost(string, tag = "6")]
     pub(crate) snapshot_id: String,
-    /// What the cluster knows about its nodes.
+    /// The node table.
     #[prost(message, optional, tag = "7")]
     pub(crate) nodes: Option<NodesRecord>,
 }
 
-/// Why bytes are not a record.
+/// Why a record could not be decoded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RecordError {
     #[error("record is empty")]
@@ -278,7 +277,7 @@ pub(crate) fn encode_entry(entry: &Entry) -> Vec<u8> {
     encode(&record)
 }
 
-/// Bytes of commands in an entry; entries without commands count as a few.
+/// The size of an entry's commands. Blank and membership entries have a nominal size.
 pub(crate) fn entry_bytes(entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(payload) => payload.0.command_bytes(),

@@ -1,12 +1,12 @@
-//! Waits until an entry is in effect on every node that may still serve clients.
+//! Waits until a log entry is in effect (applied, with its side effects complete) on every node that may serve clients.
 //!
-//! A node that serves has an epoch: an entry of the log that registered it. An evicted node loses its epoch by an entry
-//! too, after its lease has certainly run out, so no caller waits for it longer than that.
+//! The barrier waits for the registered nodes, which are the nodes with an epoch. An unresponsive node is evicted once
+//! its lease has certainly expired, so no caller waits for it longer than that.
 //!
-//! A wait has no timeout of its own. It ends when the slowest node reports; or when that node is evicted, because it is
-//! silent, cannot reach another node, or makes no progress; or when this node itself is evicted. That releases all
-//! waiters: its lease has already ended, so no client gets a wrong answer. If this node learns of none of these, it is
-//! cut off and fenced: its clients are dropped after a while and no new ones are accepted, which bounds the waiters.
+//! A wait has no timeout of its own. It ends when the slowest node reports or is evicted. The eviction of this node
+//! releases all waiters, which is safe because its lease has already ended and no client gets a response. If none of
+//! this happens, this node is partitioned and fenced. It then accepts no clients and eventually disconnects the
+//! existing ones, which bounds the number of waiters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,13 +26,13 @@ type Done = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
 struct State {
-    /// Nodes with an epoch, this node included, as far as this node has applied the log.
+    /// Nodes with an epoch, this node included, as of the last applied entry.
     registered: BTreeSet<u64>,
     /// Whether this process has an epoch. Without one it serves no clients, so there is no need to wait.
     is_own_registered: bool,
     /// Index of the entry that last changed the two fields above.
     changed_at: u64,
-    /// What each node has reported.
+    /// The effective index that each node has reported.
     effective: BTreeMap<u64, u64>,
     waiting: BTreeMap<u64, Vec<Done>>,
 }
@@ -59,12 +59,12 @@ impl Barrier {
         self.state.lock().waiting.values().map(Vec::len).sum()
     }
 
-    /// Whether anybody waits. Only the first waiter is announced as a change.
+    /// Watches whether there are waiters. Only the arrival of the first waiter triggers a notification.
     pub(crate) fn watch_waiters(&self) -> watch::Receiver<bool> {
         self.has_waiters.subscribe()
     }
 
-    /// The node has reported that everything up to `index` is in effect.
+    /// Records that all entries up to `index` are in effect on the node.
     pub(crate) fn report(&self, node_id: u64, index: u64) {
         self.change(|state| {
             let known = state.effective.entry(node_id).or_default();
@@ -72,12 +72,12 @@ impl Barrier {
         });
     }
 
-    /// The entry at `index` has changed the nodes with an epoch. Called before the next entry is applied; what an older
-    /// entry says is ignored.
+    /// Sets the registered nodes as of the entry at `index`. Called before the next entry is applied. An update from an
+    /// older entry is ignored.
     pub(crate) fn set_registered(&self, index: u64, registered: BTreeSet<u64>, is_own_registered: bool) {
         self.change(|state| {
             if index >= state.changed_at {
-                // For a node that comes back, only its later reports count.
+                // A node that registers again must report again.
                 state.effective.retain(|node_id, _| registered.contains(node_id));
                 state.registered = registered;
                 state.is_own_registered = is_own_registered;
@@ -98,7 +98,7 @@ impl Barrier {
         };
         let done = std::mem::replace(&mut state.waiting, later);
         if state.waiting.is_empty() {
-            // Nobody has to wake up for this.
+            // Update the flag without waking the watchers.
             self.has_waiters.send_if_modified(|has| {
                 *has = false;
                 false
@@ -110,7 +110,7 @@ impl Barrier {
 }
 
 impl State {
-    /// The highest index that all have reported.
+    /// The lowest effective index among the registered nodes.
     fn passed(&self) -> u64 {
         if !self.is_own_registered {
             return u64::MAX;

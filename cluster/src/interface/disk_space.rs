@@ -1,4 +1,4 @@
-//! How much space a file system has.
+//! Measures the free space of a file system.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ const FULL_THRESHOLD_PERCENT: u64 = 15;
 pub struct DiskSpace {
     /// Bytes an unprivileged process may still write.
     pub free_bytes: u64,
-    /// All bytes of the file system.
+    /// The capacity of the file system.
     pub total_bytes: u64,
 }
 
@@ -27,11 +27,11 @@ pub trait DiskProbe: Send + Sync + 'static {
     /// The space on the file system that holds `path`.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// If the system call fails.
     fn measure(&self, path: &Path) -> std::io::Result<DiskSpace>;
 }
 
-/// Asks the operating system with `statvfs`.
+/// Measures with `statvfs`.
 #[derive(Debug, Clone, Copy)]
 pub struct StatvfsProbe;
 

@@ -1,8 +1,8 @@
-//! Tracks up to which index the log is in effect on this node.
+//! Tracks the *effective index*: the last log entry whose side effects on this node are complete.
 //!
-//! An entry is *applied* when the replica has changed its state. It is *in effect* when everything that follows from it
-//! on this node has happened too: a connection that it ends is closed. Only then are other nodes notified, because they
-//! act on it: a SUBACK or a CONNACK that waits for this node is sent.
+//! An entry is *applied* when the replica has changed its state. It is *in effect* when its local side effects, such as
+//! closing a connection, are complete too. Only then are other nodes notified, because they react by sending the SUBACK
+//! or CONNACK that was waiting for this node.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// Which entries are in effect. The replica holds entries back by [`Effects::hold`].
+/// Tracks which entries are in effect. The replica registers pending side effects with [`Effects::hold`].
 pub struct Effects {
     state: Mutex<State>,
     effective: watch::Sender<u64>,
@@ -22,7 +22,7 @@ pub struct Effects {
 #[derive(Debug, Default)]
 struct State {
     applied: u64,
-    /// Entries with effects that have not happened yet, and how many.
+    /// The number of pending side effects, by log index.
     outstanding: BTreeMap<u64, usize>,
 }
 
@@ -47,26 +47,26 @@ impl fmt::Debug for Effects {
 }
 
 impl Effects {
-    /// Nothing is in effect.
+    /// Creates a tracker with effective index 0.
     #[must_use]
     pub fn new() -> Arc<Effects> {
         Arc::default()
     }
 
-    /// Holds back the entry at `index`, which is being applied, until the guard is dropped.
+    /// Keeps the effective index below `index`, the entry being applied, until the guard is dropped.
     #[must_use]
     pub fn hold(self: &Arc<Self>, index: u64) -> EffectGuard {
         *self.state.lock().outstanding.entry(index).or_default() += 1;
         EffectGuard { effects: Arc::clone(self), index }
     }
 
-    /// The highest index up to which everything is in effect; 0 at first. Never goes back.
+    /// The index up to which all entries are in effect. Starts at 0 and never decreases.
     #[must_use]
     pub fn effective(&self) -> u64 {
         *self.effective.borrow()
     }
 
-    /// [`Self::effective`], now and whenever it grows.
+    /// Watches [`Self::effective`].
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.effective.subscribe()
@@ -78,7 +78,7 @@ impl Effects {
         listener(self.effective());
     }
 
-    /// Every entry up to `index` is applied.
+    /// Records that all entries up to `index` are applied.
     pub(crate) fn applied(&self, index: u64) {
         self.advance(|state| state.applied = state.applied.max(index));
     }

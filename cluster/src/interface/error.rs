@@ -1,22 +1,22 @@
-//! The errors a caller of this package sees.
+//! The public error types of this package.
 
 use std::path::PathBuf;
 
 use crate::interface::replica::RestoreError;
 use crate::interface::status::NodeState;
 
-/// Why [`crate::ClusterNode::start`] refused. What was found on disk is left as it was, except that a record at the end
-/// of the log that was never completed is cut off.
+/// Why [`crate::ClusterNode::start`] failed. Existing files are left unchanged, except that a torn record at the end of
+/// the log is truncated.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterStartError {
     /// A file or directory could not be read or written.
     #[error("cannot {action} {}: {source}", path.display())]
     Io {
-        /// What was attempted, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// The operating system's reason.
+        /// The underlying error.
         source: std::io::Error,
     },
     /// Another process holds the data directory.
@@ -25,38 +25,38 @@ pub enum ClusterStartError {
         /// The data directory.
         path: PathBuf,
     },
-    /// The identity file exists but cannot be understood.
+    /// The identity file exists but is invalid.
     #[error("identity file {} is not valid: {rule}", path.display())]
     IdentityInvalid {
         /// The identity file.
         path: PathBuf,
-        /// The rule that it breaks.
+        /// The validation error.
         rule: String,
     },
-    /// Key or certificates of this node cannot be used, or were lost.
+    /// This node's key or certificates are invalid or missing.
     #[error("the node's certificates in {} are not usable: {rule}", path.display())]
     CredentialsInvalid {
         /// The file or directory.
         path: PathBuf,
-        /// The rule that it breaks.
+        /// The validation error.
         rule: String,
     },
     /// A recovery was started and interrupted.
     #[error("{} exists: a recovery was cut off; repeat it before this node is started", path.display())]
     RecoveryUnfinished {
-        /// The file that says what the node was about to become.
+        /// The file with the recovery plan.
         path: PathBuf,
     },
-    /// A directory that holds no state of a cluster cannot be recovered.
+    /// The data directory holds no cluster state to recover.
     #[error("data directory {} holds no state of a cluster; nothing can be recovered from it", path.display())]
     NothingToRecover {
         /// The data directory.
         path: PathBuf,
     },
-    /// The peer listener could not be taken over.
+    /// The peer listener could not be started.
     #[error("cannot serve peers: {reason}")]
     Peers {
-        /// The reason.
+        /// The underlying error.
         reason: String,
     },
     /// The log database could not be opened.
@@ -64,7 +64,7 @@ pub enum ClusterStartError {
     Log {
         /// The directory of the log database.
         path: PathBuf,
-        /// The storage engine's reason.
+        /// The storage engine's error.
         reason: String,
     },
     /// The identity file says that this node took part in a cluster, but its log holds no vote: files were removed.
@@ -96,7 +96,7 @@ pub enum ClusterStartError {
     SnapshotInvalid {
         /// The snapshot file.
         path: PathBuf,
-        /// The rule that it breaks.
+        /// The validation error.
         rule: String,
     },
     /// The replica refused the newest snapshot.
@@ -104,13 +104,13 @@ pub enum ClusterStartError {
     Restore {
         /// The snapshot file.
         path: PathBuf,
-        /// The replica's reason.
+        /// The replica's error.
         source: RestoreError,
     },
     /// The Raft core stopped while the node was starting.
     #[error("replication stopped while starting: {reason}")]
     Raft {
-        /// The Raft core's reason.
+        /// The Raft core's error.
         reason: String,
     },
 }
@@ -118,21 +118,21 @@ pub enum ClusterStartError {
 /// Why a command was not confirmed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// The queue in front of the log is full. The command was not accepted; try again later.
+    /// The proposal queue is full. The command was not accepted; retry later.
     #[error(
         "too many commands wait for the log: {queued_commands} commands of {queued_bytes} bytes (limits {commands_max} and {bytes_max})"
     )]
     Overloaded {
-        /// Commands waiting.
+        /// The number of queued commands.
         queued_commands: usize,
-        /// Bytes waiting.
+        /// The total size of the queued commands.
         queued_bytes: usize,
-        /// Limit of commands.
+        /// The limit for `queued_commands`.
         commands_max: usize,
-        /// Limit of bytes.
+        /// The limit for `queued_bytes`.
         bytes_max: usize,
     },
-    /// The command can never be accepted.
+    /// The command exceeds the size limit, so a retry cannot succeed.
     #[error("command is longer than {max} bytes (got {bytes})")]
     CommandTooLarge {
         /// Size of the command.
@@ -140,8 +140,8 @@ pub enum ProposeError {
         /// Largest allowed size.
         max: usize,
     },
-    /// Free disk space is below the reserve. The command was not accepted; the node accepts again by itself once
-    /// space returns.
+    /// Free disk space is below the reserve. The command was not accepted. The node recovers automatically once space
+    /// is available.
     #[error("disk is full: {free_bytes} bytes free, {reserve_bytes} are kept in reserve")]
     StorageFull {
         /// Free bytes on the file system of the data directory.
@@ -152,7 +152,7 @@ pub enum ProposeError {
     /// The node cannot commit now.
     #[error("cannot commit now: {reason} ({outcome})")]
     Unavailable {
-        /// Why.
+        /// The cause.
         reason: UnavailableReason,
         /// Whether the command may still take effect.
         outcome: CommandOutcome,
@@ -196,7 +196,7 @@ pub enum UnavailableReason {
     Stopped,
 }
 
-/// What is known about a command that was answered with [`ProposeError::Unavailable`].
+/// The outcome of a command that failed with [`ProposeError::Unavailable`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CommandOutcome {
     /// The command never reached the log and has no effect.
@@ -207,40 +207,40 @@ pub enum CommandOutcome {
     Unknown,
 }
 
-/// Why a question was not answered by another node.
+/// Why a request to another node ([`crate::ClusterNode::ask`]) failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
-    /// The node is not a member, or this node is none.
+    /// The target or this node is not a cluster member.
     #[error("node {node_id} is not known here")]
     UnknownNode {
-        /// Its Raft identifier.
+        /// The target's Raft ID.
         node_id: u64,
     },
-    /// The node did not answer within 5 s.
+    /// The node did not respond within 5 s.
     #[error("node {node_id} did not answer in time")]
     TimedOut {
-        /// Its Raft identifier.
+        /// The target's Raft ID.
         node_id: u64,
     },
     /// The node cannot be reached.
     #[error("node {node_id} cannot be reached: {reason}")]
     Unreachable {
-        /// Its Raft identifier.
+        /// The target's Raft ID.
         node_id: u64,
-        /// The network's reason.
+        /// The network error.
         reason: String,
     },
-    /// The node refused to answer.
+    /// The node rejected the request.
     #[error("node {node_id} does not answer this: {reason}")]
     Refused {
-        /// Its Raft identifier.
+        /// The target's Raft ID.
         node_id: u64,
-        /// Its reason.
+        /// The target's error message.
         reason: String,
     },
 }
 
-/// Why a snapshot was not made.
+/// Why a snapshot was not created.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NodeSnapshotError {
     /// Free disk space is below the reserve.
@@ -254,7 +254,7 @@ pub enum NodeSnapshotError {
     /// The file could not be written; the previous snapshot stays valid.
     #[error("no snapshot: cannot write it: {reason}")]
     Write {
-        /// The operating system's reason.
+        /// The I/O error.
         reason: String,
     },
     /// The node is not serving.

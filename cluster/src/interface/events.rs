@@ -8,36 +8,36 @@ use tokio::sync::broadcast;
 
 use crate::interface::lease::now_ns;
 
-/// Events kept; older ones are forgotten.
+/// The number of events kept. Older ones are discarded.
 const KEPT_MAX: usize = 1_000;
-/// A subscriber that is further behind misses events, and learns how many.
+/// The broadcast capacity. A subscriber that lags further misses events and gets a `Lagged` error.
 const BEHIND_MAX: usize = 256;
 
-/// What an event is about.
+/// The type of a [`ClusterEvent`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ClusterEventKind {
-    /// This node knows another leader, or none.
+    /// This node has a new leader, or has lost its leader.
     LeaderChanged,
-    /// A node serves clients from now on.
+    /// A node has started a new epoch and may serve clients.
     NodeRegistered,
     /// A node was evicted, left or was removed: its sessions are over.
     NodeEvicted,
-    /// This node serves no clients from now on.
+    /// This node has stopped serving clients.
     Fenced,
-    /// This node serves again.
+    /// This node has started or resumed serving clients.
     Unfenced,
     /// Voters and learners have changed.
     MembershipChanged,
 }
 
 impl ClusterEventKind {
-    /// The word shown to operators.
+    /// The name shown to operators.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             ClusterEventKind::LeaderChanged => "leader changed",
             ClusterEventKind::NodeRegistered => "node registered",
-            // Programs know the kind by these words; all texts say "evicted".
+            // API clients match this value, so it stays although all other texts say "evicted".
             ClusterEventKind::NodeEvicted => "node given up",
             ClusterEventKind::Fenced => "fenced",
             ClusterEventKind::Unfenced => "unfenced",
@@ -46,18 +46,18 @@ impl ClusterEventKind {
     }
 }
 
-/// Something that happened.
+/// A change of leadership, membership or serving state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterEvent {
-    /// Counts the events of this process from 1.
+    /// The event's number within this process, starting at 1.
     pub sequence: u64,
-    /// When this node noticed, on the clock of [`now_ns`].
+    /// When this node observed the event, on the [`now_ns`] clock.
     pub at_ns: u64,
-    /// The log entry that says so, if one does.
+    /// The index of the log entry that caused the event, if any.
     pub index: Option<u64>,
-    /// What it is about.
+    /// The type of the event.
     pub kind: ClusterEventKind,
-    /// The node it is about; 0 for none.
+    /// The affected node, or 0.
     pub node_id: u64,
     /// A description in one sentence.
     pub text: String,
@@ -98,13 +98,13 @@ impl ClusterEvents {
         kept.events.iter().filter(|event| event.sequence > sequence).cloned().collect()
     }
 
-    /// The events from now on. A receiver that does not keep up misses the oldest.
+    /// Subscribes to new events. A lagging receiver misses the oldest ones.
     #[must_use]
     pub fn subscribe(&self) -> broadcast::Receiver<Arc<ClusterEvent>> {
         self.inner.sender.subscribe()
     }
 
-    /// Records events from now on; earlier ones come from replaying the log.
+    /// Starts recording. Earlier events come from log replay and are dropped.
     pub(crate) fn open(&self) {
         self.inner.kept.lock().is_open = true;
     }
@@ -127,7 +127,7 @@ impl ClusterEvents {
             kept.events.pop_front();
         }
         kept.events.push_back(Arc::clone(&event));
-        // Under the lock, so that subscribers see them in order. It is no error if there are none.
+        // Send under the lock, so that subscribers receive events in order. There may be no subscribers.
         let _nobody = self.inner.sender.send(event);
     }
 }

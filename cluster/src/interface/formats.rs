@@ -1,16 +1,16 @@
-//! Which formats a release can write, and which one a cluster writes: pure.
+//! Data format versions: the range that a release supports, and the version that a cluster writes.
 //!
-//! One number stands for everything that nodes store and send each other: commands, snapshots, links. A cluster writes
-//! one format at a time, and goes to a newer one when all members can write it, never back: so members of two
-//! neighbouring releases work together, and until the last of them is new, each can still be rolled back to the old
-//! one.
+//! One version number covers everything that nodes store and exchange: commands, snapshots and link messages. A cluster
+//! writes one format at a time. It switches to a newer one when all members can write it, and never switches back.
+//! Nodes of two consecutive releases can therefore run together, and each can be rolled back until the last one is
+//! upgraded.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The format of clusters that have no number on record.
+/// The format of a cluster whose log records none.
 const FIRST: u32 = 1;
 /// From this format on, the log records the lease length.
 pub(crate) const FORMAT_OF_LEASES: u32 = 2;
@@ -18,9 +18,9 @@ pub(crate) const FORMAT_OF_LEASES: u32 = 2;
 /// A release of the program, as other nodes see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Release {
-    /// Its version, shown to operators.
+    /// The version string shown to operators.
     pub version: String,
-    /// What it can write.
+    /// The data formats that the release can write.
     pub formats: Formats,
 }
 
@@ -38,10 +38,10 @@ pub struct Formats {
 }
 
 impl Formats {
-    /// From the oldest to the newest, both included. The first format is 1.
+    /// Creates an inclusive range. The first format is 1.
     ///
     /// # Panics
-    /// If there is none between the two.
+    /// If the range is empty or starts at 0.
     #[must_use]
     pub const fn new(oldest: u32, newest: u32) -> Formats {
         assert!(
@@ -72,19 +72,19 @@ impl Formats {
         self.newest
     }
 
-    /// Whether the release writes this one.
+    /// Whether the release can write `format`.
     #[must_use]
     pub fn contains(self, format: u32) -> bool {
         (self.oldest..=self.newest).contains(&format)
     }
 
-    /// The same without those above `newest`; `None` if none is left, or if the release does not know that one itself.
+    /// Caps the range at `newest`. Returns `None` if `newest` is outside the range.
     #[must_use]
     pub fn up_to(self, newest: u32) -> Option<Formats> {
         self.contains(newest).then_some(Formats { newest, ..self })
     }
 
-    /// Checks that the release can take part in a cluster that has this format on record; 0 stands for none.
+    /// Checks that the release can write the cluster's format. `recorded` is 0 if the log records no format yet.
     pub(crate) fn check(self, recorded: u32) -> Result<(), OtherFormat> {
         if recorded == 0 || self.contains(recorded) {
             return Ok(());
@@ -93,7 +93,7 @@ impl Formats {
     }
 }
 
-/// A release cannot take part in a cluster.
+/// This release cannot write the cluster's data format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the cluster writes format {cluster}, this release writes {release}: upgrade by one release at a time, never back"
@@ -108,7 +108,7 @@ pub(crate) struct OtherFormat {
 pub(crate) struct WrittenFormat(Arc<AtomicU32>);
 
 impl WrittenFormat {
-    /// While none is on record: the oldest, which every release reads.
+    /// Starts with the oldest supported format, which applies until the log records one.
     pub(crate) fn new(formats: Formats) -> WrittenFormat {
         WrittenFormat(Arc::new(AtomicU32::new(formats.oldest)))
     }
@@ -117,7 +117,7 @@ impl WrittenFormat {
         self.0.load(Ordering::Acquire)
     }
 
-    /// The cluster has this one on record; 0 stands for none.
+    /// Advances to the format recorded in the log. 0 (none recorded) changes nothing.
     pub(crate) fn record(&self, recorded: u32) {
         self.0.fetch_max(recorded, Ordering::AcqRel);
     }
@@ -132,8 +132,8 @@ impl fmt::Display for Formats {
     }
 }
 
-/// The format to which the cluster can go now; `None` if it writes the newest already that all members can write. A
-/// member whose formats are unknown blocks the upgrade.
+/// The newest format that all members can write, if it is newer than `recorded`. A member whose formats are unknown
+/// blocks the upgrade.
 pub(crate) fn next(recorded: u32, members: &BTreeMap<u64, Option<Formats>>) -> Option<u32> {
     let newest = members.values().map(|known| known.map_or(0, Formats::newest)).min()?;
     let all_write = |format: &u32| members.values().flatten().all(|formats| formats.contains(*format));

@@ -1,4 +1,4 @@
-//! Adaptive group commit: decides when a node proposes the commands that wait.
+//! Adaptive group commit: decides when a node proposes its queued commands.
 //!
 //! A commit costs the same frames and fsyncs however little it holds. So while many deferrable commands arrive, they
 //! are proposed together, once per interval. The intervals are aligned to the system clock, which lets all nodes share
@@ -24,7 +24,7 @@ pub enum Urgency {
     Background,
     /// A message whose sender is not slowed down by one interval of delay.
     Deferrable,
-    /// Somebody waits for the command before doing more work.
+    /// The caller is blocked until the command is committed.
     Immediate,
 }
 
@@ -35,7 +35,7 @@ pub(crate) enum CommitDecision {
     Now,
     /// Propose them. An interval has ended, so other nodes are probably proposing too.
     Scheduled,
-    /// Ask again at this time.
+    /// Call [`CommitSchedule::decide`] again at this time.
     WaitUntil(Instant),
 }
 

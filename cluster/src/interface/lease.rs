@@ -1,4 +1,4 @@
-//! Whether this node may serve clients: it heard from a leader with a quorum no longer than one lease ago.
+//! A node's time-limited permission to serve clients, granted by a leader that has a quorum.
 //!
 //! The check uses a clock that keeps running while the process is stopped or the machine sleeps, so a process that
 //! wakes up after a pause finds its lease expired before it does anything.
@@ -18,43 +18,43 @@ pub struct Lease {
 
 #[derive(Debug)]
 struct Inner {
-    /// Nanoseconds of [`now_ns`] at which the lease ends; 0 while there is none.
+    /// When the lease expires, on the [`now_ns`] clock; 0 if there is no lease.
     deadline_ns: AtomicU64,
     /// The epoch that this process has in the applied log; a lease for another epoch is invalid. Locked while the other
     /// fields change.
     epoch: Mutex<Option<u64>>,
-    /// This process never serves again. Changes under the lock of `epoch`.
+    /// Set when this process is fenced permanently. Changed only under the lock of `epoch`.
     is_over: AtomicBool,
-    /// Why the owner does not let the node serve yet. Locked after `epoch`.
+    /// The reason passed to [`Lease::hold`], while the hold lasts. Lock order: `epoch` first.
     held_for: Mutex<Option<&'static str>>,
     state: watch::Sender<LeaseState>,
 }
 
-/// What a node is allowed to do.
+/// Whether a node may serve clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LeaseState {
-    /// It serves clients.
+    /// The node holds a lease.
     Serving {
-        /// Its epoch: index of the log entry that registered it. Part of everything that it proposes for a session.
+        /// The node's epoch: the index of the log entry that registered it. Every session command carries this value.
         epoch: u64,
     },
-    /// It serves no clients: it has not heard from a quorum for one lease, or was evicted by the others.
+    /// The node must not serve clients, for example because its lease has expired or it was evicted.
     Fenced {
-        /// Since when, on the clock of [`now_ns`].
+        /// When the node was fenced, on the [`now_ns`] clock.
         since_ns: u64,
-        /// Why, for operators.
+        /// The reason shown to operators.
         reason: String,
     },
 }
 
-/// While the node runs, the end of a lease is noticed within this time.
+/// The maximum delay until [`LeaseState`] reflects an expired lease, unless the process is suspended.
 const NOTED_AFTER: Duration = Duration::from_millis(250);
 
 /// The fencing reason of a node that was removed from its cluster: it will never serve again.
 pub(crate) const REMOVED: &str = "this node was removed from the cluster";
 
-/// Nanoseconds of a clock that never goes back, counts while the process is stopped and while the machine sleeps, and
-/// means nothing on another machine.
+/// Nanoseconds of `CLOCK_BOOTTIME`, which is monotonic and keeps counting while the process or machine is suspended.
+/// Values from different machines are not comparable.
 #[must_use]
 pub fn now_ns() -> u64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
@@ -91,11 +91,11 @@ impl Lease {
         deadline_ns.checked_sub(now_ns()).filter(|left| *left > 0).map(Duration::from_nanos)
     }
 
-    /// Waits until the node may serve. Forever, if it never does: see [`Self::is_over`] and [`Self::state`].
+    /// Waits until the lease is valid, possibly forever. See also [`Self::is_over`] and [`Self::state`].
     pub async fn until_valid(&self) {
         let mut state = self.state();
         while !self.is_valid() {
-            // A lease that is renewed before its end was noticed causes no notification.
+            // A renewal triggers no notification if the expiry was never published, so poll in that case.
             let is_noted = matches!(*state.borrow_and_update(), LeaseState::Fenced { .. });
             tokio::select! {
                 // The sender lives as long as `self`.
@@ -105,13 +105,13 @@ impl Lease {
         }
     }
 
-    /// Whether this process never serves again.
+    /// Whether this process is fenced permanently.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.inner.is_over.load(Ordering::Relaxed)
     }
 
-    /// What the node is allowed to do, now and whenever it changes. Changes may come late: [`Self::is_valid`] decides.
+    /// Watches the lease state. Updates may be delayed, so only [`Self::is_valid`] is authoritative.
     #[must_use]
     pub fn state(&self) -> watch::Receiver<LeaseState> {
         self.inner.state.subscribe()
@@ -140,7 +140,7 @@ impl Lease {
         *self.inner.held_for.lock() = None;
     }
 
-    /// This process has another epoch now, or none. Ends a lease of the previous epoch.
+    /// Sets this process's epoch. A change revokes the lease of the previous epoch.
     pub(crate) fn set_epoch(&self, epoch: Option<u64>, reason: &str) {
         let mut known = self.inner.epoch.lock();
         if *known != epoch {
@@ -149,7 +149,8 @@ impl Lease {
         }
     }
 
-    /// The node serves in `epoch` until `deadline_ns`, unless it has lost that epoch or the time is over.
+    /// Extends the lease to `deadline_ns`, unless `epoch` is stale, the deadline has passed or the node must stay
+    /// fenced.
     pub(crate) fn extend(&self, epoch: u64, deadline_ns: u64) {
         let known = self.inner.epoch.lock();
         let is_over = self.inner.is_over.load(Ordering::Relaxed);
@@ -168,14 +169,13 @@ impl Lease {
         });
     }
 
-    /// The node serves no clients from now on, until the lease is extended.
+    /// Fences the node until the lease is extended again.
     pub(crate) fn end(&self, reason: &str) {
         let _unchanged = self.inner.epoch.lock();
         self.fence(reason);
     }
 
-    /// The node serves no clients until the process is started again: an answer of the leader that comes late changes
-    /// nothing.
+    /// Fences the node until the process restarts. Grants that arrive later are ignored.
     pub(crate) fn end_for_good(&self, reason: &str) {
         let _unchanged = self.inner.epoch.lock();
         self.inner.is_over.store(true, Ordering::Relaxed);

@@ -1,9 +1,10 @@
-//! What the owner of a node provides, sets and sees.
+//! The public API between a cluster node and the application that embeds it.
 //!
-//! The owner implements [`replica`] and [`peer`] and starts a node with [`options`]. It serves its clients by the
-//! [`lease`], reports through [`effects`] how far the log is in effect here, and waits with a [`barrier`] until it is
-//! so everywhere. It sees [`status`], [`events`] and [`error`]. [`formats`] says what a release can read and write,
-//! [`disk_space`] measures free space, [`health`] detects slow disks, and [`group_commit`] batches commands.
+//! The application implements the traits in [`replica`] and [`peer`], and starts a node with [`options`]. It serves
+//! clients while it holds the [`lease`], reports completed side effects of log entries through [`effects`], and waits
+//! at a [`barrier`] until they are complete on all nodes. The node reports through [`status`], [`events`] and
+//! [`error`]. [`formats`] defines data format versions, [`disk_space`] measures free space, [`health`] detects slow
+//! disks, and [`group_commit`] batches commands.
 
 pub mod barrier;
 pub mod disk_space;

@@ -17,23 +17,22 @@ use crate::interface::group_commit::COMMIT_INTERVAL;
 pub struct NodeOptions {
     /// The directory this node owns. It is created when missing and locked against other processes.
     pub data_dir: PathBuf,
-    /// Label of the node, stored in the cluster's membership. Default `node`.
+    /// The node's name, stored in the cluster's membership. Default `node`.
     pub node_name: String,
-    /// The name is only a default: if the cluster has a name on record for this node, that one is used. Default
-    /// `false`.
+    /// Whether a name already recorded in the membership takes precedence over `node_name`. Default `false`.
     pub keeps_name: bool,
-    /// The release that runs. Default: one without a version that writes the first format.
+    /// The running release. Default: an empty version that writes format 1.
     pub release: Release,
-    /// How the node reaches the other nodes of its cluster. Default `None`: it runs alone.
+    /// Peer networking settings. Default `None`: a standalone node.
     pub peers: Option<PeerOptions>,
     /// How long deferrable commands may wait for a group commit. Default [`COMMIT_INTERVAL`].
     pub commit_interval: Duration,
-    /// Commands that may wait for the log; more are answered with `Overloaded`. Default 200,000.
+    /// Maximum number of queued commands. Further commands fail with `Overloaded`. Default 200,000.
     pub queue_commands_max: usize,
-    /// Bytes of commands that may wait for the log; more are answered with `Overloaded`. Default 64 MiB.
+    /// Maximum total size of queued commands. Further commands fail with `Overloaded`. Default 64 MiB.
     pub queue_bytes_max: usize,
-    /// Largest command; a larger one is answered with `CommandTooLarge`. Default 512 KiB, upper limit 1 MiB so that
-    /// an entry always fits into one message between nodes.
+    /// Maximum size of one command. A larger one fails with `CommandTooLarge`. Default 512 KiB, capped at 1 MiB so that
+    /// an entry always fits into one peer message.
     pub command_bytes_max: usize,
     /// Bytes that must stay free on the file system; below them commands and snapshots are refused. `None` means
     /// the smaller of 64 MiB and 5 % of the file system; `Some(0)` switches the guard off.
@@ -45,34 +44,33 @@ pub struct NodeOptions {
     /// Entries kept in the log although a snapshot covers them, so that a peer that lags a little needs no snapshot.
     /// Default 256.
     pub kept_entries: u64,
-    /// First delay before storage that failed is reopened; doubles up to `reopen_delay_max`. Default 100 ms.
+    /// Initial backoff before failed storage is reopened. Doubles up to `reopen_delay_max`. Default 100 ms.
     pub reopen_delay_min: Duration,
-    /// Longest delay between two attempts to reopen the storage; attempts never end. Default 5 s.
+    /// Maximum backoff between attempts to reopen the storage, which continue indefinitely. Default 5 s.
     pub reopen_delay_max: Duration,
     /// How free space is measured. Default: `statvfs`.
     pub disk_probe: Arc<dyn DiskProbe>,
-    /// Called on the writer thread with the duration of each write of the log that waited for the disk (`fdatasync`).
-    /// Default: does nothing.
+    /// Called on the writer thread with the duration of each log write that includes an `fdatasync`. Default: no-op.
     pub sync_observer: SyncObserver,
 }
 
 /// A callback that receives a duration.
 pub type SyncObserver = Arc<dyn Fn(Duration) + Send + Sync>;
 
-/// Why a node must not found a cluster at the moment, as far as its owner knows.
+/// Lets the application forbid bootstrapping a cluster. Holds the reason while it is forbidden.
 pub type FoundingVeto = watch::Receiver<Option<String>>;
 
-/// A secret that its owner may replace while the node runs; clones share it.
+/// A secret that the application can rotate while the node runs. Clones share the value.
 #[derive(Clone)]
 pub struct SharedSecret(Arc<RwLock<Zeroizing<Vec<u8>>>>);
 
 impl SharedSecret {
-    /// The first value.
+    /// Wraps the initial value.
     pub fn new(secret: Zeroizing<Vec<u8>>) -> SharedSecret {
         SharedSecret(Arc::new(RwLock::new(secret)))
     }
 
-    /// From now on only this one counts. Returns whether it differs from the one before.
+    /// Replaces the secret. Returns whether the value has changed.
     pub fn replace(&self, secret: Zeroizing<Vec<u8>>) -> bool {
         let mut current = self.0.write();
         std::mem::replace(&mut *current, secret) != *current
@@ -85,27 +83,27 @@ impl SharedSecret {
 
 /// Settings of a node that has peers.
 pub struct PeerOptions {
-    /// The listener for peers, bound by the owner. Peers are dialled from its address if that is a specific one.
+    /// The peer listener, bound by the application. Unless its IP is a wildcard, outgoing connections use it as their
+    /// source address.
     pub listener: std::net::TcpListener,
     /// `host:port` at which peers reach this node; the listener's address if empty.
     pub advertise: String,
     /// `host:port` of nodes through which this one finds its cluster. Used to join only until the node is a member.
     pub join: Vec<String>,
-    /// How many nodes found a cluster together: 1, 3 or 5. `None`: this node founds one alone if [`Self::join`] is
-    /// empty, and joins an existing one otherwise.
+    /// How many nodes bootstrap a cluster together: 1, 3 or 5. With `None`, this node bootstraps alone if
+    /// [`Self::join`] is empty, and joins an existing cluster otherwise.
     pub expect_voters: Option<u8>,
-    /// How many voters the cluster promotes automatically, 3 or 5, if it has enough nodes; the greater of this and
-    /// [`Self::expect_voters`] counts. `None`: 3. Should be the same on all nodes.
+    /// The target number of voters for automatic promotion: 3 or 5, default 3. [`Self::expect_voters`] applies if it is
+    /// greater. Should be the same on all nodes.
     pub voters: Option<u8>,
-    /// The node stays a learner: it carries connections and decides nothing. It founds no cluster.
+    /// The node stays a learner: it serves clients, but never votes or bootstraps a cluster.
     pub never_votes: bool,
     /// The secret with which nodes authenticate each other before they have certificates; at least 16 bytes.
     pub join_secret: SharedSecret,
-    /// Heeded by a node that has nodes to [`Self::join`].
+    /// Blocks bootstrapping. Ignored by a node that bootstraps alone, without [`Self::join`] addresses.
     pub founding_veto: Option<FoundingVeto>,
-    /// A node serves clients only for this long after it heard from a leader. This is the initial value of a new
-    /// cluster (`None`: [`LEASE_OF_NEW_CLUSTERS`]); afterwards the log records the length. While the cluster writes
-    /// format 1 the log does not record it, so it must be the same on all nodes; `None` then means 5 s.
+    /// The initial lease length of a new cluster (`None`: [`LEASE_OF_NEW_CLUSTERS`]). Afterwards the log records the
+    /// length. Format 1 does not record it, so there it must be the same on all nodes, and `None` means 5 s.
     pub lease: Option<Duration>,
 }
 
@@ -117,10 +115,10 @@ pub const LEASE_OF_NEW_CLUSTERS: Duration = Duration::from_secs(2);
 /// for a lost node.
 pub const LEASE_RANGE: RangeInclusive<Duration> = Duration::from_millis(1500)..=Duration::from_secs(60);
 
-/// The lease of clusters that have none on record and none configured.
+/// The lease length if none is recorded in the log or configured.
 pub(crate) const LEASE_UNRECORDED: Duration = Duration::from_secs(5);
 
-/// What remains of [`PeerOptions`] once the listener is in use.
+/// [`PeerOptions`] without the listener.
 pub(crate) struct PeerSettings {
     pub(crate) advertise: String,
     pub(crate) join: Vec<String>,
@@ -164,7 +162,7 @@ impl PeerOptions {
 }
 
 impl PeerSettings {
-    /// Whether a node that belongs to no cluster founds one without asking others.
+    /// Whether a new node bootstraps a cluster without contacting other nodes.
     pub(crate) fn founds_alone(&self) -> bool {
         !self.never_votes && self.join.is_empty() && self.expect_voters.is_none_or(|voters| voters == 1)
     }

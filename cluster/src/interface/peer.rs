@@ -1,4 +1,4 @@
-//! What the owner of a node provides for its peers, and what it sees of them.
+//! The application's callbacks for node-to-node traffic, and the public description of a cluster member.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -8,43 +8,43 @@ use bytes::Bytes;
 /// A boxed future.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// What other nodes may send to this one. The bytes mean nothing to this package.
+/// Handles messages and requests from other nodes. The payloads are opaque to this package.
 pub trait PeerService: Send + Sync + 'static {
-    /// Takes a chunk of deliveries of a node in one of its epochs. Chunks of one node and epoch come one after the
-    /// other, in the order in which they were sent, each once; the next comes when the future is done, and only then is
-    /// this one acknowledged.
+    /// Receives a chunk that another node passed to [`crate::Links::send`]. Chunks from one node and epoch arrive in
+    /// order, exactly once. The chunk is acknowledged, and the next one delivered, only after the future completes.
     fn deliver(&self, from: LinkSource, chunk: Bytes) -> BoxFuture<()>;
 
-    /// Every chunk to `node_id` up to `sequence` was taken by it.
+    /// Called when `node_id` has accepted all chunks up to `sequence`.
     fn acknowledged(&self, node_id: u64, sequence: u64);
 
-    /// The node, or this one, was evicted or registered again: chunks that are unacknowledged will stay so, and there
-    /// is nothing left to wait for. Sequence numbers continue. Called while the entry is applied, so it must be short
-    /// and must not block. If this node was evicted, its clients get no acknowledgements because its lease is over.
+    /// Called when the peer or this node is evicted or registers again. Outstanding chunks will never be acknowledged,
+    /// so stop waiting for them. Sequence numbers are not reset. Runs while the log entry is applied, so it must be
+    /// short and must not block. If this node was evicted, its clients get no acknowledgements because its lease has
+    /// ended.
     fn link_ended(&self, node_id: u64);
 
-    /// The backlog to the node fell to half of [`crate::link::BACKLOG_LIMIT`] after it was above, or its connection
-    /// opened or closed. A caller that decides to wait for this must check the load once more afterwards, or it may
-    /// miss the call.
+    /// Called when the connection to the node opens or closes, and when a backlog that exceeded
+    /// [`crate::link::BACKLOG_LIMIT`] has fallen to half of that limit. To avoid a lost wakeup, check the load again
+    /// after deciding to wait for this call.
     fn link_changed(&self, node_id: u64);
 
-    /// Answers a question of another node.
+    /// Handles a request that another node sent with [`crate::ClusterNode::ask`].
     fn answer(&self, from: u64, question: Bytes) -> BoxFuture<Result<Bytes, String>>;
 }
 
 /// Where a chunk comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct LinkSource {
-    /// The Raft identifier of the sender.
+    /// The Raft ID of the sender.
     pub node_id: u64,
     /// The sender's epoch. No state carries over to a new epoch.
     pub epoch: u64,
 }
 
-/// The role of a member in the cluster's decisions.
+/// A member's Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberRole {
-    /// Has a vote.
+    /// Takes part in elections and counts toward the quorum.
     Voter,
     /// Holds the whole state and serves clients, without a vote.
     Learner,
@@ -53,19 +53,19 @@ pub enum MemberRole {
 /// A member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterMember {
-    /// Its Raft identifier.
+    /// The member's Raft ID.
     pub node_id: u64,
-    /// Its name; a label.
+    /// The name shown to operators.
     pub name: String,
-    /// Where its peers reach it.
+    /// The advertised peer address.
     pub address: String,
     /// Voter or learner.
     pub role: MemberRole,
-    /// Its epoch, unless it is evicted or has not registered yet.
+    /// The current epoch; `None` if the member is evicted or has not registered yet.
     pub epoch: Option<u64>,
 }
 
-/// Refuses everything: for a node without peers.
+/// The [`PeerService`] of a standalone node: drops chunks and rejects requests.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoPeers;
 

@@ -1,35 +1,34 @@
-//! What the caller implements: the replicated machine and a view of it.
+//! The traits that the application implements: the replicated state machine and its snapshot view.
 
 use std::any::Any;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// The replicated machine. Equal command sequences must give equal states on every node, so an implementation reads
-/// no clock, no randomness and no local configuration: such values are part of the commands.
+/// The replicated state machine. It must be deterministic, so an implementation must not read a clock, randomness or
+/// local configuration. Such values belong in the commands.
 pub trait Replica: Send + Sync + 'static {
-    /// What a command answers. It stays in this process and is never written or sent.
+    /// The result of a command. It stays in this process and is never serialized.
     type Response: Send + 'static;
 
-    /// Names the entry that the next calls of [`Self::apply`] and [`Self::node_changed`] belong to. There may be none.
+    /// Announces the log entry to which any following calls of [`Self::apply`] and [`Self::node_changed`] belong.
     fn begin_entry(&self, _term: u64, _index: u64) {}
 
     /// Applies committed commands in log order and returns exactly one response per command, in the same order.
     ///
-    /// `index` is the log position of the entry the commands came in; it grows from call to call, with gaps. Calls
-    /// never overlap. A command reaches this method once, also when its proposer had to send it twice. A panic or a
-    /// wrong number of responses stops the node for good ([`crate::NodeState::ReplicaFailed`]), because its state
-    /// could no longer be trusted to equal that of its peers; so a command that makes no sense is answered with a
-    /// response that says so.
+    /// `index` is the log index of the entry that holds the commands. It increases from call to call, with gaps. Calls
+    /// never overlap. Each command is applied once, even if its proposer resent it. A panic or a wrong number of
+    /// responses stops the node until it is restarted ([`crate::NodeState::ReplicaFailed`]), because its state may have
+    /// diverged. An invalid command must therefore produce an error response.
     fn apply(&self, index: u64, commands: &[Bytes]) -> Vec<Self::Response>;
 
-    /// A node's epoch has begun or ended: what it held for clients in an earlier epoch is void. Called in log order
-    /// like [`Self::apply`]. The table of epochs is part of every snapshot of this package, but not of the replica's
-    /// state: a replica that needs it keeps its own.
+    /// Called in log order when a node's epoch begins or ends, which invalidates the client state of its earlier
+    /// epochs. This package stores the epochs in snapshots separately from the replica's state, so a replica that needs
+    /// them must keep its own copy.
     fn node_changed(&self, index: u64, change: NodeChange);
 
-    /// A point-in-time view for a snapshot. Called between two applies, so it must be cheap; it is written out later
-    /// on another thread while applies go on. `format` is what the cluster writes: the oldest member must read it.
+    /// Returns a point-in-time view for a snapshot. Called between two applies, so it must be cheap. Another thread
+    /// serializes the view while applies continue. The view must use `format`, which all members can read.
     fn view(&self, format: u32) -> Box<dyn SnapshotView>;
 
     /// Replaces the whole state by a snapshot that [`SnapshotView::write`] wrote, maybe on another node and with an
@@ -41,14 +40,14 @@ pub trait Replica: Send + Sync + 'static {
     fn restore(&self, source: &mut dyn std::io::Read) -> Result<(), RestoreError>;
 }
 
-/// A response of any [`Replica`].
+/// A type-erased [`Replica::Response`].
 pub(crate) type AnyResponse = Box<dyn Any + Send>;
 
-/// A [`Replica`] as the inside of a node sees it. If the node were generic over the replica, every package that uses
-/// it would compile all of Raft again.
+/// A type-erased [`Replica`]. If the node's internals were generic over the replica, every dependent package would
+/// compile all of openraft again.
 pub(crate) type AnyReplica = dyn Replica<Response = AnyResponse>;
 
-/// Hides the type of a replica. [`crate::Proposer`] gives the responses their type back.
+/// Erases a replica's type. [`crate::Proposer`] downcasts the responses again.
 pub(crate) fn erase<R: Replica>(replica: Arc<R>) -> Box<AnyReplica> {
     Box::new(Erased(replica))
 }
@@ -82,16 +81,16 @@ impl<R: Replica> Replica for Erased<R> {
 /// A change of one node's epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeChange {
-    /// The node serves clients from now on, in a new epoch, whatever it did before.
+    /// The node has started a new epoch, which replaces any previous one.
     Registered {
-        /// Its Raft identifier.
+        /// The node's Raft ID.
         node_id: u64,
         /// The new epoch: the index of this entry.
         epoch: u64,
     },
     /// The node was evicted or removed; it serves no clients until it registers again.
     Evicted {
-        /// Its Raft identifier.
+        /// The node's Raft ID.
         node_id: u64,
         /// The epoch that ended.
         epoch: u64,
@@ -100,10 +99,10 @@ pub enum NodeChange {
 
 /// The frozen state of a [`Replica`] at one log position.
 pub trait SnapshotView: Send {
-    /// Writes the state. The bytes must carry their own version: a later version of the program reads them.
+    /// Serializes the state. The data must include its own format version, because later releases read it.
     ///
     /// # Errors
-    /// Only those of the sink.
+    /// Only if writing to `sink` fails.
     fn write(&self, sink: &mut dyn std::io::Write) -> std::io::Result<()>;
 }
 
@@ -121,10 +120,10 @@ pub enum RestoreError {
         /// Newest format number this version reads.
         newest_known: u64,
     },
-    /// The bytes are whole but do not describe a valid state.
+    /// The data is complete but does not describe a valid state.
     #[error("the snapshot is not a valid state: {rule}")]
     Invalid {
-        /// The rule that the bytes break.
+        /// The validation error.
         rule: String,
     },
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use crate::interface::peer::MemberRole;
 
-/// What a node can do at the moment.
+/// A node's lifecycle state or Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeState {
     /// Opening the log and replaying it. No command is accepted.
@@ -16,26 +16,25 @@ pub enum NodeState {
     Leader,
     /// Follows a leader.
     Follower,
-    /// Asks its peers to make it the leader.
+    /// Campaigns in an election.
     Candidate,
     /// Receives the log but has no vote.
     Learner,
-    /// Free disk space is below the reserve, or a write found no space: commands are refused, reads are served,
-    /// everything acknowledged is kept.
-    /// Ends by itself.
+    /// The disk is full or below its reserve. Commands are rejected, reads are served, and acknowledged data is kept.
+    /// The node recovers automatically.
     StorageFull,
-    /// A write to disk failed: commands are refused, reads are served from memory, the storage is being reopened.
-    /// Ends by itself.
+    /// A disk write failed. Commands are rejected and reads are served from memory while the node reopens its storage
+    /// automatically.
     StorageFailed,
-    /// The replica panicked or broke its contract, or holds what contradicts the cluster. Commands are refused until
-    /// the process is restarted.
+    /// The replica panicked, broke its contract or diverged from the cluster. Commands are rejected until the process
+    /// is restarted.
     ReplicaFailed,
     /// Shut down.
     Closed,
 }
 
 impl NodeState {
-    /// The word shown to operators.
+    /// The name shown to operators.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -62,15 +61,15 @@ impl fmt::Display for NodeState {
 /// A snapshot of a node's status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeStatus {
-    /// What the node can do.
+    /// The lifecycle state or Raft role.
     pub state: NodeState,
-    /// Random identifier of the cluster, 32 hexadecimal digits; empty while the node belongs to none.
+    /// Random ID of the cluster, 32 hexadecimal digits; empty while the node belongs to none.
     pub cluster_id: String,
-    /// Raft identifier of this node; never used again for another node. 0 while the node belongs to no cluster.
+    /// Raft ID of this node; never used again for another node. 0 while the node belongs to no cluster.
     pub node_id: u64,
-    /// The node's role; `None` while the cluster's membership does not name it.
+    /// The node's role; `None` while it is not in the membership.
     pub role: Option<MemberRole>,
-    /// Raft identifier of the leader this node knows of.
+    /// Raft ID of the leader this node knows of.
     pub leader_id: Option<u64>,
     /// Raft term.
     pub term: u64,
@@ -80,8 +79,7 @@ pub struct NodeStatus {
     pub applied_index: Option<u64>,
     /// Index of the last entry that the newest snapshot covers.
     pub snapshot_index: Option<u64>,
-    /// On the leader: index of the last log entry that is known to be on each other member, 0 if nothing is. Otherwise
-    /// empty.
+    /// On the leader, the match index of each other member, or 0 if it is unknown. Empty on other nodes.
     pub replicated: BTreeMap<u64, u64>,
     /// Bytes free on the file system of the data directory, at most a second old.
     pub disk_free_bytes: u64,
@@ -89,7 +87,7 @@ pub struct NodeStatus {
     pub disk_total_bytes: u64,
     /// Below this many free bytes commands are refused.
     pub disk_reserve_bytes: u64,
-    /// Why the storage failed, while the state is [`NodeState::StorageFailed`] or [`NodeState::ReplicaFailed`]; what
-    /// the node waits for, while it is [`NodeState::Joining`].
+    /// The error in [`NodeState::StorageFailed`] or [`NodeState::ReplicaFailed`], or the reason for waiting in
+    /// [`NodeState::Joining`].
     pub failure: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! What the receiving side of a link answers on one connection.
+//! The receiver's response stream on a link: acknowledgements, effective indices ([`crate::Effects`]) and heartbeats.
 
 use futures::{Stream, stream};
 use rookery_proto::rookery::cluster::v1::DeliverResponse;
@@ -9,22 +9,22 @@ use tonic::Status;
 
 use super::HEARTBEAT;
 
-/// The answers on one connection. Polled by the connection itself: what changes in the meantime goes out together.
+/// The response stream of one connection. The connection polls it directly, so updates between polls are coalesced.
 pub(crate) struct LinkAnswers {
     /// The last accepted sequence; `None` until it is known.
     accepted: watch::Receiver<Option<u64>>,
-    /// The sender may wait until this node has put the log into effect as far as the sender has.
+    /// The sender's effective index. The sender may be waiting for this node to reach it.
     asked: watch::Receiver<u64>,
     effective: watch::Receiver<u64>,
     /// The last effective index that was sent.
     told: u64,
-    /// Delivers what comes on the connection; ends with the reason why it stopped. `None` once that was sent.
+    /// The task that delivers incoming chunks and returns the final status. `None` once that status is sent.
     delivering: Option<JoinHandle<Status>>,
     heartbeat: Instant,
 }
 
 impl LinkAnswers {
-    /// Answers for what `delivering` does, which publishes `accepted` and drops its sender at its end.
+    /// The `delivering` task must update `accepted`, and drop that channel's sender when it ends.
     pub(crate) fn new(
         accepted: watch::Receiver<Option<u64>>,
         asked: watch::Receiver<u64>,
@@ -42,7 +42,7 @@ impl LinkAnswers {
         }
     }
 
-    /// The answers as gRPC wants them.
+    /// Converts this into a gRPC response stream.
     pub(crate) fn into_stream(self) -> impl Stream<Item = Result<DeliverResponse, Status>> + Send + 'static {
         stream::unfold(self, |mut answers| async move {
             let answer = answers.next().await?;
@@ -53,7 +53,7 @@ impl LinkAnswers {
     async fn next(&mut self) -> Option<Result<DeliverResponse, Status>> {
         self.delivering.as_ref()?;
         let mut has_accepted = false;
-        // Most entries are awaited by nobody, and their index goes with the next answer or heartbeat.
+        // Most entries have no waiters, so their index is piggybacked on the next acknowledgement or heartbeat.
         let has_news_that_is_asked_for = async {
             drop(self.asked.wait_for(|asked| *asked > self.told).await?);
             self.effective.wait_for(|effective| *effective > self.told).await.map(drop)

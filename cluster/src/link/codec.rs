@@ -1,4 +1,4 @@
-//! How a link's messages become bytes.
+//! The gRPC codec of a link's sender.
 //!
 //! Ordinary protobuf encoding, except that the buffer is reserved once. By default it grows while a message of 256 KiB
 //! is copied into it, so most of the message is copied twice.

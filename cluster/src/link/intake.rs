@@ -1,6 +1,6 @@
-//! How far the chunks of one node were accepted: pure.
+//! Tracks the last chunk accepted from one peer.
 //!
-//! Survives connections, so that what is sent again is neither delivered twice nor out of order.
+//! The state outlives connections, so resent chunks are neither duplicated nor reordered.
 
 /// The two epochs that a link belongs to. When either ends, the link starts afresh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -12,49 +12,49 @@ pub(crate) struct EpochPair {
     pub(crate) receiver: u64,
 }
 
-/// What was accepted from one node.
+/// The receive position for one peer.
 #[derive(Debug, Default)]
 pub(crate) struct LinkIntake {
     epochs: EpochPair,
     accepted: u64,
 }
 
-/// What to do with a chunk.
+/// Whether to deliver a chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ChunkVerdict {
-    /// Deliver it, then call [`LinkIntake::accepted`].
+    /// Deliver the chunk, then call [`LinkIntake::accepted`].
     Next,
-    /// It was delivered before.
+    /// The chunk was already delivered.
     Duplicate,
 }
 
-/// The sender breaks the protocol.
+/// A protocol violation by the sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum IntakeError {
-    /// A chunk was left out.
+    /// A sequence number was skipped.
     #[error("chunk {sequence} does not follow chunk {accepted}")]
     Gap {
         /// The sequence of the chunk that arrived.
         sequence: u64,
-        /// The last one accepted.
+        /// The last accepted sequence number.
         accepted: u64,
     },
-    /// The link claims to begin after a gap, although chunks were accepted in the same epochs.
+    /// A reconnect within the same epochs announces a first sequence number that would leave a gap.
     #[error("the link begins with chunk {first} although only {accepted} was accepted")]
     BeginsLate {
-        /// The sequence with which the link claims to begin.
+        /// The announced first sequence number.
         first: u64,
-        /// The last one accepted.
+        /// The last accepted sequence number.
         accepted: u64,
     },
-    /// Sequences begin with 1.
+    /// The announced first sequence number is 0, but numbering starts at 1.
     #[error("the opening names no first sequence")]
     NoSequence,
 }
 
 impl LinkIntake {
-    /// A connection for `epochs` is open; the caller has found both to be current. `first` is the sequence with which
-    /// the link began in these epochs. Returns the last chunk that was accepted.
+    /// Handles a new connection, and returns the last accepted sequence number. The caller must have checked that
+    /// `epochs` are current. `first` is the link's first sequence number in these epochs.
     pub(crate) fn open(&mut self, epochs: EpochPair, first: u64) -> Result<u64, IntakeError> {
         let before = first.checked_sub(1).ok_or(IntakeError::NoSequence)?;
         if self.epochs != epochs {
@@ -66,7 +66,7 @@ impl LinkIntake {
         Ok(self.accepted)
     }
 
-    /// What to do with the chunk that came next on the connection.
+    /// Checks the sequence number of an incoming chunk.
     pub(crate) fn admit(&self, sequence: u64) -> Result<ChunkVerdict, IntakeError> {
         if sequence <= self.accepted {
             Ok(ChunkVerdict::Duplicate)
@@ -77,7 +77,7 @@ impl LinkIntake {
         }
     }
 
-    /// The chunk that was admitted last is delivered. Returns its sequence.
+    /// Records that the last admitted chunk was delivered, and returns its sequence number.
     pub(crate) fn accepted(&mut self) -> u64 {
         self.accepted += 1;
         self.accepted

@@ -1,18 +1,18 @@
-//! Deliveries between nodes: in order, each once, bounded.
+//! Ordered, exactly-once delivery of application data between nodes, outside the Raft log.
 //!
 //! Every node has one gRPC stream (`Link.Deliver`) to every other node, on a dedicated connection. It carries opaque
-//! chunks and the sender's effective index; the receiver answers with the last sequence it accepted and its own
-//! effective index. Both sides send a message at least every half second, so that a connection that silently drops
-//! everything is noticed. Streams break and are replaced; the link resumes where the receiver stopped ([`queue`],
-//! [`intake`]). When an epoch of either node ends, the link ends and its queued chunks are dropped.
+//! chunks and the sender's effective index ([`Effects`]). The receiver responds with the last accepted sequence number
+//! and its own effective index. Both sides send a message at least every 500 ms to detect dead connections. After a
+//! reconnect, the link resumes where the receiver stopped ([`queue`], [`intake`]). When either node's epoch ends, the
+//! link is reset and its queued chunks are dropped.
 //!
 //! In reading order: [`queue`] and [`intake`] (pure), [`peer`] (one other node), [`table`] (epochs, and all nodes),
 //! [`sender`], [`receiver`], [`answers`], [`codec`].
 //!
 //! # Bounds
-//! What waits for a node ([`LinkLoad::backlog_bytes`]) is bounded by the callers of [`Links::send`]: they stop reading
-//! their clients above [`BACKLOG_LIMIT`]. At most 8 MiB or 256 chunks are in flight unacknowledged, and a receiver
-//! works on one message of about 256 KiB at a time; the transport holds the rest back.
+//! Callers of [`Links::send`] bound the backlog ([`LinkLoad::backlog_bytes`]): they stop reading from their clients
+//! above [`BACKLOG_LIMIT`]. At most 8 MiB or 256 chunks are in flight. A receiver processes one message of about 256
+//! KiB at a time, and transport flow control holds back the rest.
 
 mod answers;
 mod codec;
@@ -45,8 +45,8 @@ use crate::transport::Channels;
 pub(crate) use receiver::LinkService;
 use table::{EpochTable, PeerList};
 
-/// The backlog of a node above which callers of [`Links::send`] stop accepting what they would send to it.
-/// [`PeerService::link_changed`] is called when the backlog has fallen to half of it.
+/// The per-node backlog above which callers of [`Links::send`] must apply backpressure. [`PeerService::link_changed`]
+/// is called when the backlog has fallen to half of this limit.
 pub const BACKLOG_LIMIT: usize = 32 * 1024 * 1024;
 /// Maximum size of a chunk. Chunks are meant to be a few tens of KiB.
 pub const CHUNK_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -55,7 +55,7 @@ pub const CHUNK_BYTES_MAX: usize = 32 * 1024 * 1024;
 const MESSAGE_BYTES_MAX: usize = CHUNK_BYTES_MAX + 64 * 1024;
 /// Each side sends a message at least this often.
 const HEARTBEAT: Duration = Duration::from_millis(500);
-/// A side that is silent for this long is considered gone.
+/// A connection is closed after this long without a message.
 const SILENCE_MAX: Duration = Duration::from_millis(1500);
 /// A node without a link for longer than this is unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(1);
@@ -69,21 +69,21 @@ pub struct Links {
 struct Inner {
     peers: PeerList,
     table: watch::Sender<EpochTable>,
-    /// What the links need to run; set by [`Links::start`].
+    /// Set by [`Links::start`].
     context: OnceLock<Arc<LinkContext>>,
     changing: Mutex<Changing>,
 }
 
-/// Locked while epochs change, so that they change in order.
+/// The sender tasks. Its lock also serializes epoch changes.
 #[derive(Default)]
 struct Changing {
     tasks: BTreeMap<u64, AbortHandle>,
     is_closed: bool,
 }
 
-/// What sender and receiver share.
+/// The dependencies shared by all sender and receiver tasks.
 pub(crate) struct LinkContext {
-    /// This node's Raft identifier.
+    /// This node's Raft ID.
     own_id: u64,
     release: Release,
     format: WrittenFormat,
@@ -94,21 +94,21 @@ pub(crate) struct LinkContext {
     runtime: Handle,
 }
 
-/// What the links need from their node.
+/// The arguments of [`Links::start`].
 pub(crate) struct LinkDependencies {
-    /// This node's Raft identifier.
+    /// This node's Raft ID.
     pub(crate) own_id: u64,
     /// The release that this node runs.
     pub(crate) release: Release,
     /// The format that the cluster writes.
     pub(crate) format: WrittenFormat,
-    /// Reaches other nodes.
+    /// Opens connections to other nodes.
     pub(crate) channels: Channels,
     /// This node's effective index.
     pub(crate) effects: Arc<Effects>,
     /// Receives the effective indices of other nodes.
     pub(crate) barrier: Barrier,
-    /// Takes chunks and acknowledgements.
+    /// The application's handler for chunks and acknowledgements.
     pub(crate) service: Arc<dyn PeerService>,
 }
 
@@ -121,24 +121,24 @@ pub struct LinkLoad {
     pub is_connected: bool,
 }
 
-/// What a link has done since the process started.
+/// A link's backlog, and its counters since the process started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LinkStatistics {
-    /// The Raft identifier of the other node.
+    /// The Raft ID of the other node.
     pub node_id: u64,
     /// The current backlog.
     pub load: LinkLoad,
     /// Chunks that are queued or not acknowledged yet.
     pub backlog_chunks: usize,
-    /// Chunks written to a connection, those sent again included.
+    /// Chunks sent, including retransmissions.
     pub chunks_sent: u64,
-    /// Bytes of these chunks.
+    /// Bytes sent, including retransmissions.
     pub bytes_sent: u64,
-    /// Chunks that were written to an earlier connection already.
+    /// Chunks retransmitted after a reconnect.
     pub chunks_resent: u64,
-    /// Chunks taken from the node, each counted once.
+    /// Chunks received, excluding duplicates.
     pub chunks_received: u64,
-    /// Bytes of these chunks.
+    /// Bytes received, excluding duplicates.
     pub bytes_received: u64,
     /// Connections opened to the node.
     pub connections: u64,
@@ -157,16 +157,15 @@ impl Default for Links {
 }
 
 impl Links {
-    /// Queues a chunk for a registered node and returns its sequence, by which [`PeerService::acknowledged`] reports
-    /// that the node has taken it. Sequences to one node grow by one. `None` if the node is not registered: it has no
-    /// sessions, so there is nothing to deliver to; or if this node is not registered, so that it has no clients to
-    /// deliver for; or if the chunk is longer than [`CHUNK_BYTES_MAX`], which is logged.
+    /// Queues a chunk and returns its sequence number, which [`PeerService::acknowledged`] later confirms. Sequence
+    /// numbers are consecutive per node. Returns `None` if either node is not registered, and therefore has no clients,
+    /// or if the chunk exceeds [`CHUNK_BYTES_MAX`], which is logged.
     ///
     /// Never blocks and never refuses because the queue is full: the caller checks [`Self::load`] and stops reading its
     /// clients in time.
     ///
-    /// Between [`PeerService::link_ended`] and the next epoch, `None` is returned until that callback is done. A caller
-    /// that serializes its calls with the callback can therefore be sure on which side of the end a chunk is.
+    /// When an epoch ends, this returns `None` until [`PeerService::link_ended`] has returned. A caller that serializes
+    /// its calls with that callback therefore knows to which epoch each chunk belongs.
     #[must_use]
     pub fn send(&self, node_id: u64, chunk: Bytes) -> Option<u64> {
         if chunk.len() > CHUNK_BYTES_MAX {
@@ -182,15 +181,15 @@ impl Links {
         self.inner.peers.get(node_id).map(|peer| peer.load()).unwrap_or_default()
     }
 
-    /// What the links have done, by node; nodes without an epoch included.
+    /// The statistics of every link, including links to nodes without an epoch.
     #[must_use]
     pub fn statistics(&self) -> Vec<LinkStatistics> {
         self.inner.peers.iter().map(|peer| peer.statistics()).collect()
     }
 
-    /// The members that this one has had no working link to for more than a second, of those that have served before.
-    /// Members without an epoch are tried too, and a member without an epoch tries others: a node may register only
-    /// when all registered ones and it reach each other.
+    /// The members to which this node has had no working link for more than a second. Covers all members that have ever
+    /// registered. Links are probed even if either side has no epoch, because a node may register only when it has
+    /// working links with all registered nodes.
     #[must_use]
     pub fn unreachable(&self) -> BTreeSet<u64> {
         let timeout_ns = u64::try_from(UNREACHABLE_AFTER.as_nanos()).unwrap_or(u64::MAX);
@@ -199,7 +198,7 @@ impl Links {
         self.inner.peers.iter().filter(is_unreachable).map(|peer| peer.node_id).collect()
     }
 
-    /// Begins to connect, on the runtime that this is called from. To be called once, when the node knows its identity.
+    /// Starts the sender tasks on the current runtime. Call once, when the node has its identity.
     pub(crate) fn start(&self, equipment: LinkDependencies) {
         let LinkDependencies { own_id, release, format, channels, effects, barrier, service } = equipment;
         let runtime = Handle::current();
@@ -216,17 +215,17 @@ impl Links {
         LinkServer::new(LinkService::new(self.clone())).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// The members that have served, with their current epochs (0 for none), have changed. Called while the entry that
-    /// changed them is applied, after the replica has seen it and before the next entry. Calls
-    /// [`PeerService::link_ended`] for each link that ends.
+    /// Sets the current epoch (0 for none) of each member that has ever registered. Called while the log entry is
+    /// applied, after the replica has seen it and before the next entry. Calls [`PeerService::link_ended`] for each
+    /// link that ends.
     pub(crate) fn nodes_changed(&self, epochs: &BTreeMap<u64, u64>) {
         let mut changing = self.inner.changing.lock();
         self.inner.table.send_modify(|table| table.set_epochs(epochs));
         self.retarget(&mut changing);
     }
 
-    /// Ends all connections for good. Queued chunks are neither sent nor reported as ended, which could be mistaken for
-    /// delivery.
+    /// Closes all connections permanently. Queued chunks are neither sent nor reported as ended, which could be
+    /// mistaken for delivery.
     pub(crate) fn close(&self) {
         let mut changing = self.inner.changing.lock();
         changing.is_closed = true;
@@ -234,7 +233,7 @@ impl Links {
         self.inner.peers.iter().for_each(|peer| peer.cut());
     }
 
-    /// Brings every link to the epochs that the table names.
+    /// Starts missing sender tasks, and resets each link whose epochs differ from the table.
     fn retarget(&self, changing: &mut Changing) {
         let Some(context) = self.inner.context.get() else { return };
         let targets = self.inner.table.borrow().targets(context.own_id);

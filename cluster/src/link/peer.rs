@@ -11,30 +11,28 @@ use super::intake::{EpochPair, LinkIntake};
 use super::queue::{AcknowledgementError, ChunkBatch, LinkQueue};
 use super::{BACKLOG_LIMIT, LinkLoad, LinkStatistics};
 
-/// Another node. Shared by all threads; locks are held briefly and never across a callback.
+/// The link state for one peer. Shared by all threads; `state` is locked briefly and never across a callback.
 #[derive(Debug)]
 pub(crate) struct LinkPeer {
-    /// Its Raft identifier.
     pub(crate) node_id: u64,
     state: Mutex<State>,
-    /// The epochs that the link is for; `None` while the node is no member. A copy of the value in `state`, which
-    /// changes first.
+    /// The link's current epochs; `None` while the peer is not a member. Mirrors the value in `state`, which changes
+    /// first.
     target: watch::Sender<Option<EpochPair>>,
-    /// What was accepted from it. Locked by the one connection that may deliver.
+    /// The receive position. Locked by the one connection that may deliver chunks.
     pub(crate) intake: tokio::sync::Mutex<LinkIntake>,
-    /// The number of the newest connection that came from it; older ones end.
+    /// The number of the peer's newest incoming connection. Older connections close when it changes.
     pub(crate) newest_stream: watch::Sender<u64>,
     backlog_bytes: AtomicUsize,
     is_connected: AtomicBool,
-    /// When the node answered last, or became known, on the clock of [`crate::interface::lease::now_ns`].
+    /// When the peer last responded, or was added or registered, on the [`crate::interface::lease::now_ns`] clock.
     heard_ns: AtomicU64,
-    /// Whether it ever answered this process.
+    /// Whether the peer has ever responded to this process.
     was_heard: AtomicBool,
-    /// For metrics.
     pub(crate) counters: Counters,
 }
 
-/// What has happened since the process started.
+/// Metrics counters since the process started.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) chunks_sent: AtomicU64,
@@ -49,7 +47,7 @@ pub(crate) struct Counters {
 struct State {
     queue: LinkQueue,
     target: Option<EpochPair>,
-    /// Number of the current attempt to connect; what belongs to an older one is ignored.
+    /// The number of the current connection attempt. Calls for older attempts are ignored.
     attempt: u64,
     /// Whether the receiver of this attempt has reported where to resume.
     is_open: bool,
@@ -57,54 +55,51 @@ struct State {
     wake: Arc<Notify>,
     /// Whether the request stream is asleep and must be woken.
     is_parked: bool,
-    /// Whether the backlog was above its limit, and its fall was not reported since.
+    /// Whether the backlog has exceeded its limit and has not been reported as drained since.
     was_over_limit: bool,
 }
 
-/// An attempt to connect.
+/// One outgoing connection attempt.
 #[derive(Debug)]
 pub(crate) struct LinkAttempt {
-    /// Its number.
     pub(crate) number: u64,
-    /// Wakes its request stream.
+    /// Wakes the attempt's request stream.
     pub(crate) wake: Arc<Notify>,
-    /// The sequence with which the link began in these epochs.
+    /// The link's first sequence number in the current epochs.
     pub(crate) first_sequence: u64,
 }
 
-/// What the request stream of an attempt does next.
+/// The next action of a request stream.
 #[derive(Debug)]
 pub(crate) enum SenderStep {
-    /// Send these.
     Send(ChunkBatch),
     /// Sleep until woken.
     Sleep,
-    /// End: another attempt follows, or none.
+    /// End the stream, because its attempt is no longer current.
     End,
 }
 
-/// What an answer of the receiver has changed.
+/// The effects of an acknowledgement from the receiver.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Answered {
-    /// The link is open from now on.
+    /// This was the first acknowledgement on the connection, which opens the link.
     pub(crate) opened: bool,
-    /// Chunks up to this one were accepted since the previous answer.
+    /// The last accepted sequence number, if it has advanced.
     pub(crate) acknowledged: Option<u64>,
-    /// The backlog fell below its limit.
+    /// A backlog that exceeded its limit has fallen to half of the limit.
     pub(crate) relieved: bool,
 }
 
-/// What ended with a pair of epochs.
+/// The state of a link when its epochs ended, which determines the callbacks to run.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct EndedPair {
-    /// Whether anything could have been sent in them.
+    /// Whether both nodes had an epoch, so that chunks could be sent.
     pub(crate) could_send: bool,
     /// Whether there was a connection, or a backlog above the limit.
     pub(crate) changed_load: bool,
 }
 
 impl LinkPeer {
-    /// A node without a link.
     pub(crate) fn new(node_id: u64) -> LinkPeer {
         let state = State {
             queue: LinkQueue::default(),
@@ -129,13 +124,13 @@ impl LinkPeer {
         }
     }
 
-    /// The epochs that the link is for, now and whenever they change.
+    /// Watches the link's epochs.
     pub(crate) fn targets(&self) -> watch::Receiver<Option<EpochPair>> {
         self.target.subscribe()
     }
 
-    /// Ends what belongs to the current epochs if `target` names others. Nothing can be sent afterwards until
-    /// [`Self::begin`].
+    /// Drops the queue and the connection if `target` differs from the current epochs. Nothing can be sent afterwards
+    /// until [`Self::begin`].
     pub(crate) fn end_unless(&self, target: Option<EpochPair>) -> Option<EndedPair> {
         let mut state = self.state.lock();
         let before = state.target.filter(|_| state.target != target)?;
@@ -163,7 +158,7 @@ impl LinkPeer {
         });
     }
 
-    /// Appends a chunk, unless the node is not registered or this one is not.
+    /// Queues a chunk and returns its sequence number; `None` unless both nodes are registered.
     pub(crate) fn send(&self, chunk: Bytes) -> Option<u64> {
         let mut state = self.state.lock();
         state.target.filter(|target| target.sender != 0)?;
@@ -182,7 +177,6 @@ impl LinkPeer {
         }
     }
 
-    /// For metrics.
     pub(crate) fn statistics(&self) -> LinkStatistics {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let counters = &self.counters;
@@ -199,13 +193,13 @@ impl LinkPeer {
         }
     }
 
-    /// The node has answered something.
+    /// Records a response from the peer.
     pub(crate) fn heard(&self, now_ns: u64) {
         self.heard_ns.fetch_max(now_ns, Ordering::Relaxed);
         self.was_heard.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the node should be answering over a link but has been silent for longer than `timeout_ns`.
+    /// Whether the peer should have a link, but is disconnected and has not responded within `timeout_ns`.
     pub(crate) fn is_unreachable(&self, now_ns: u64, timeout_ns: u64) -> bool {
         let silent_ns = now_ns.saturating_sub(self.heard_ns.load(Ordering::Relaxed));
         let is_connected = self.is_connected.load(Ordering::Relaxed);
@@ -215,7 +209,7 @@ impl LinkPeer {
         !is_connected && self.target.borrow().is_some_and(is_overdue)
     }
 
-    /// A new attempt to connect for `target`; `None` if that is not what the link is for any more.
+    /// Starts a connection attempt; `None` if `target` is no longer current.
     pub(crate) fn attempt(&self, target: EpochPair) -> Option<LinkAttempt> {
         let mut state = self.state.lock();
         state.target.filter(|current| *current == target)?;
@@ -227,7 +221,7 @@ impl LinkPeer {
         })
     }
 
-    /// The attempt is over. Returns whether it was open.
+    /// Ends `attempt` if it is still current. Returns whether it was open.
     pub(crate) fn broken(&self, attempt: u64) -> bool {
         let mut state = self.state.lock();
         state.attempt == attempt && self.next_attempt(&mut state)
@@ -249,7 +243,7 @@ impl LinkPeer {
         std::mem::take(&mut state.is_open)
     }
 
-    /// What the request stream of the attempt does next.
+    /// The next action for the request stream of `attempt`.
     pub(crate) fn next(&self, attempt: u64) -> SenderStep {
         let mut state = self.state.lock();
         if state.attempt != attempt {
@@ -268,8 +262,8 @@ impl LinkPeer {
         SenderStep::Send(batch)
     }
 
-    /// The receiver has accepted everything up to `accepted`. The first such answer of an attempt opens it. Answers to
-    /// older attempts change nothing.
+    /// Handles a cumulative acknowledgement. The first one of an attempt opens the link. Acknowledgements for older
+    /// attempts are ignored.
     pub(crate) fn answered(&self, attempt: u64, accepted: u64) -> Result<Answered, AcknowledgementError> {
         let mut state = self.state.lock();
         if state.attempt != attempt {

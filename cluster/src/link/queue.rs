@@ -1,7 +1,7 @@
-//! The queue of chunks to one node: pure, without lock, clock or connection.
+//! The send queue for one peer. Uses no lock, clock or I/O.
 //!
-//! Chunks stay here until the node has accepted them. What was written to a connection that broke is written again to
-//! the next one, from the position that the node reports.
+//! Chunks stay queued until the peer acknowledges them. After a reconnect, they are resent from the position that the
+//! peer reports.
 
 use std::collections::VecDeque;
 
@@ -14,24 +14,24 @@ pub(crate) const CREDIT_CHUNKS: usize = 256;
 /// Chunks are joined into one message until it would be longer than this. A longer chunk is a message of its own.
 pub(crate) const MESSAGE_BYTES: usize = 256 * 1024;
 
-/// The chunks to one node, in order. Sequences grow by one for the life of the process.
+/// The chunks for one peer, in order. Sequence numbers are consecutive for the lifetime of the process.
 #[derive(Debug, Default)]
 pub(crate) struct LinkQueue {
-    /// Not accepted yet. The first has the sequence after `settled`.
+    /// The unacknowledged chunks, starting at sequence number `settled + 1`.
     chunks: VecDeque<Bytes>,
     bytes: usize,
-    /// Everything up to here was accepted, or will never be.
+    /// All chunks up to this sequence number were acknowledged or dropped.
     settled: u64,
     /// The last sequence before the current pair of epochs.
     base: u64,
     /// How many of `chunks` were written to the current connection.
     on_wire: usize,
     bytes_on_wire: usize,
-    /// The last chunk that was ever written to a connection.
+    /// The highest sequence number ever written to a connection.
     furthest: u64,
 }
 
-/// Chunks that belong into one message.
+/// The chunks for one message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ChunkBatch {
     /// The sequence of the first chunk.
@@ -40,27 +40,27 @@ pub(crate) struct ChunkBatch {
     pub(crate) chunks: Vec<Bytes>,
     /// The total size of the chunks.
     pub(crate) bytes: usize,
-    /// How many were written to an earlier connection already.
+    /// How many of the chunks are retransmissions.
     pub(crate) resent: u64,
 }
 
 /// The receiver sent an impossible acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AcknowledgementError {
-    /// It accepted what it was never sent.
+    /// The receiver acknowledged a chunk that was never sent.
     #[error("the node accepted chunk {accepted} although only {sent} was sent")]
     Ahead {
-        /// What it claims.
+        /// The acknowledged sequence number.
         accepted: u64,
-        /// The last chunk that it can know.
+        /// The last sequence number sent.
         sent: u64,
     },
-    /// It forgot what it had accepted.
+    /// The receiver resumed before a chunk that it had already acknowledged.
     #[error("the node accepted chunk {settled} before and now claims {accepted}")]
     Forgotten {
-        /// What it claims.
+        /// The position that the receiver reports now.
         accepted: u64,
-        /// What it acknowledged before.
+        /// The position that the receiver acknowledged earlier.
         settled: u64,
     },
 }
@@ -73,12 +73,12 @@ impl LinkQueue {
         self.last()
     }
 
-    /// Bytes that are not accepted yet.
+    /// The total size of the unacknowledged chunks.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Chunks that are not accepted yet.
+    /// The number of unacknowledged chunks.
     pub(crate) fn len(&self) -> usize {
         self.chunks.len()
     }
@@ -88,7 +88,7 @@ impl LinkQueue {
         self.settled + self.chunks.len() as u64
     }
 
-    /// The pair of epochs is over: the queued chunks will not be sent. Returns them, so that they are freed elsewhere.
+    /// Clears the queue at the end of an epoch. Returns the chunks, so that the caller can free them outside its lock.
     pub(crate) fn end(&mut self) -> VecDeque<Bytes> {
         self.settled = self.last();
         self.base = self.settled;
@@ -98,19 +98,19 @@ impl LinkQueue {
         std::mem::take(&mut self.chunks)
     }
 
-    /// The connection is gone: nothing is on the wire.
+    /// Marks all chunks as unsent after the connection is lost.
     pub(crate) fn broken(&mut self) {
         self.on_wire = 0;
         self.bytes_on_wire = 0;
     }
 
-    /// The sequence with which the current pair of epochs begins; the receiver needs it when it knows nothing yet.
+    /// The first sequence number in the current epochs, from which a new receiver starts counting.
     pub(crate) fn first_sequence(&self) -> u64 {
         self.base + 1
     }
 
-    /// A new connection is open and the receiver has accepted everything up to `accepted`. What follows is sent again.
-    /// Returns whether that acknowledges anything.
+    /// Resumes on a new connection: chunks after `accepted` will be resent. Returns whether any chunk was newly
+    /// acknowledged.
     pub(crate) fn resume(&mut self, accepted: u64) -> Result<bool, AcknowledgementError> {
         if accepted < self.settled {
             return Err(AcknowledgementError::Forgotten { accepted, settled: self.settled });
@@ -124,8 +124,8 @@ impl LinkQueue {
         Ok(settles)
     }
 
-    /// The receiver has accepted everything up to `accepted`, of what was written to the current connection. Returns
-    /// whether that acknowledges anything new.
+    /// Handles a cumulative acknowledgement on the current connection. Returns whether any chunk was newly
+    /// acknowledged.
     pub(crate) fn acknowledge(&mut self, accepted: u64) -> Result<bool, AcknowledgementError> {
         let sent = self.settled + self.on_wire as u64;
         if accepted > sent {
@@ -159,7 +159,7 @@ impl LinkQueue {
         on_wire == 0 || on_wire < CREDIT_CHUNKS && bytes_on_wire + chunk.len() <= CREDIT_BYTES
     }
 
-    /// Takes the next chunks for the current connection, as many as one message and the credit allow.
+    /// Returns the next chunks to send, limited by the message size and the in-flight limits.
     pub(crate) fn take(&mut self) -> Option<ChunkBatch> {
         let first = self.on_wire;
         let mut chunks = Vec::new();

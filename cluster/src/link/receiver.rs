@@ -1,7 +1,7 @@
 //! The receiving side of a link.
 //!
-//! Each connection has a task that takes its messages. A task is never aborted, because a delivery must not be left
-//! half done: it is asked to end, and the next connection of the same node begins when it has.
+//! Each connection has a task that delivers its chunks. The task is never aborted, because a delivery must not be left
+//! incomplete. Instead it is signalled to stop, and the peer's next connection waits until it has.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -29,7 +29,7 @@ use crate::transport::{ask, authenticated};
 /// How long a connection waits for this node to apply the entries that began its epochs.
 const APPLY_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The server of `Link`.
+/// The `Link` gRPC service.
 pub(crate) struct LinkService {
     links: Links,
 }
@@ -84,7 +84,7 @@ impl Link for LinkService {
     }
 }
 
-/// When a connection has to end.
+/// Detects that a connection must close, because it was replaced or one of its epochs has ended.
 struct Stop {
     own_id: u64,
     node_id: u64,
@@ -94,7 +94,7 @@ struct Stop {
 }
 
 impl Stop {
-    /// Why the connection has to end, if it has to.
+    /// The status with which to close the connection, if it must close.
     fn reason(&self, epochs: EpochPair) -> Option<Status> {
         if *self.newest.borrow() != self.number {
             return Some(Status::aborted("a newer connection of the same node replaces this one"));
@@ -110,7 +110,7 @@ impl Stop {
         self.newest.has_changed().unwrap_or(true) || self.table.has_changed().unwrap_or(true)
     }
 
-    /// Returns when the connection has to end.
+    /// Waits until the connection must close.
     async fn wait(&mut self, epochs: EpochPair) -> Status {
         loop {
             self.newest.mark_unchanged();
@@ -129,19 +129,19 @@ impl Stop {
     }
 }
 
-/// One connection.
+/// Delivers the chunks of one incoming connection.
 struct ChunkDelivery {
     context: Arc<LinkContext>,
     peer: Arc<LinkPeer>,
     stop: Stop,
-    /// The last accepted sequence, for the answers.
+    /// Passes the last accepted sequence number to the response stream.
     accepted: watch::Sender<Option<u64>>,
-    /// The effective index of the sender, for the answers.
+    /// Passes the sender's effective index to the response stream.
     asked: watch::Sender<u64>,
 }
 
 impl ChunkDelivery {
-    /// Takes messages until the connection ends; returns the reason.
+    /// Processes messages until the connection ends, and returns the final status.
     async fn run(mut self, mut requests: Streaming<DeliverRequest>) -> Status {
         let status = match self.receive(&mut requests).await {
             Ok(()) => Status::ok(""),
@@ -204,7 +204,7 @@ impl ChunkDelivery {
         self.stop.reason(epochs).map_or(Ok(()), Err)
     }
 
-    /// Returns when the connection has to end for a reason other than its own messages.
+    /// Waits until the connection must close or its response stream is dropped.
     async fn ended(&mut self, epochs: EpochPair) -> Status {
         tokio::select! {
             reason = self.stop.wait(epochs) => reason,
@@ -212,7 +212,7 @@ impl ChunkDelivery {
         }
     }
 
-    /// Takes the chunks of a message, one after the other.
+    /// Delivers the chunks of a message in order.
     async fn deliver(
         &mut self,
         epochs: EpochPair,
@@ -233,7 +233,7 @@ impl ChunkDelivery {
                 counters.chunks_received.fetch_add(1, Ordering::Relaxed);
                 counters.bytes_received.fetch_add(chunk.len() as u64, Ordering::Relaxed);
                 let mut delivery = self.context.service.deliver(source, chunk);
-                // What was accepted is reported after the message, or now if the next chunk is not delivered at once.
+                // Acknowledge once per message, or early if this delivery has to wait.
                 if poll!(delivery.as_mut()).is_pending() {
                     accepted.take().into_iter().for_each(|sequence| self.publish(sequence));
                     delivery.await;
@@ -251,7 +251,7 @@ impl ChunkDelivery {
     }
 
     fn report(&self, epochs: EpochPair, message: &DeliverRequest) {
-        // A node that is not registered is not waited for.
+        // The barrier does not wait for unregistered nodes.
         if epochs.sender != 0 && message.effective_index > 0 {
             self.context.barrier.report(self.peer.node_id, message.effective_index);
             self.asked.send_replace(message.effective_index);
@@ -259,7 +259,7 @@ impl ChunkDelivery {
     }
 }
 
-/// The next message; `None` at the orderly end. May be dropped without loss.
+/// The next message, or `None` at the end of the stream. Cancel-safe.
 async fn next_message(requests: &mut Streaming<DeliverRequest>) -> Result<Option<DeliverRequest>, Status> {
     match timeout(SILENCE_MAX, requests.message()).await {
         Ok(message) => message,
@@ -278,7 +278,7 @@ fn checked(opening: &LinkOpening, readable: Formats) -> Result<EpochPair, Status
     Ok(EpochPair { sender: opening.sender_epoch, receiver: opening.receiver_epoch })
 }
 
-/// A sender that breaks the protocol is cut off.
+/// The status that closes a connection after a protocol violation.
 fn refused(error: IntakeError) -> Status {
     Status::failed_precondition(error.to_string())
 }

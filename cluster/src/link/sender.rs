@@ -20,14 +20,14 @@ use super::{HEARTBEAT, LinkContext, SILENCE_MAX};
 use crate::interface::lease::now_ns;
 use crate::transport::ChannelError;
 
-/// The method that carries a link.
+/// The gRPC method of a link.
 const DELIVER: &str = "/rookery.cluster.v1.Link/Deliver";
-/// The pauses after a connection broke.
+/// The backoff after a connection failure.
 const RECONNECT: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
-/// Time to connect and to get the first sign of life.
+/// The timeout for connecting and opening the stream.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Why there is no connection (any more).
+/// Why a connection failed or ended.
 #[derive(Debug, thiserror::Error)]
 enum LinkError {
     #[error(transparent)]
@@ -46,7 +46,7 @@ enum LinkError {
     Acknowledgement(#[from] AcknowledgementError),
 }
 
-/// Keeps the link to one node going, whenever it is registered.
+/// Keeps a connection to one peer open, and reconnects after a failure or an epoch change.
 pub(super) async fn run(context: Arc<LinkContext>, peer: Arc<LinkPeer>) {
     let mut targets = peer.targets();
     let mut backoff = RECONNECT;
@@ -76,7 +76,7 @@ pub(super) async fn run(context: Arc<LinkContext>, peer: Arc<LinkPeer>) {
                 is_reported = false;
                 continue;
             }
-            // After a start the table of nodes is there before the members are known.
+            // At startup, the node table is loaded before the members' addresses are known.
             LinkError::Channel(ChannelError::UnknownNode(_)) if !was_open => {
                 tracing::debug!(node = peer.node_id, %error, "no link yet");
             }
@@ -92,7 +92,7 @@ pub(super) async fn run(context: Arc<LinkContext>, peer: Arc<LinkPeer>) {
     }
 }
 
-/// One connection, until it ends.
+/// Runs one connection, and returns why it ended.
 async fn connection(
     context: &LinkContext,
     peer: &Arc<LinkPeer>,
@@ -114,7 +114,7 @@ async fn converse(
     let number = attempt.number;
     let requests = Requests::new(context, peer, target, attempt).into_stream();
     let connecting = async {
-        // A new connection: an abandoned one may silently drop everything and never close.
+        // Always open a new connection, because the previous one may drop all traffic without closing.
         let channel = context.channels.fresh_channel(peer.node_id)?;
         let mut client = Grpc::new(channel);
         client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -155,8 +155,8 @@ fn take_answer(
     Ok(())
 }
 
-/// What goes out on one connection. It is polled by the connection itself, so nothing is taken from the queue that the
-/// connection has no room for.
+/// The request stream of one connection. The connection polls it directly, so chunks are taken from the queue only when
+/// there is room to send them.
 struct Requests {
     peer: Arc<LinkPeer>,
     attempt: LinkAttempt,
@@ -209,7 +209,8 @@ impl Requests {
                 SenderStep::End => return None,
                 SenderStep::Sleep => {}
             }
-            // The index asks the other node for its own, so it is worth a message only while somebody waits for that.
+            // Sending the effective index prompts the peer to report its own, which is only needed while the barrier
+            // has waiters.
             let is_worth_reporting = async {
                 drop(self.has_waiters.wait_for(|has| *has).await?);
                 self.effective.changed().await

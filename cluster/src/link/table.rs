@@ -1,4 +1,4 @@
-//! Which epochs are current, as far as this node has applied the log; and the list of the nodes that it has links to.
+//! The node epochs against which links are validated, and the list of peers.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use super::intake::EpochPair;
 use super::peer::LinkPeer;
 
-/// The epochs that the log names.
+/// The epoch of each node, as of the last applied entry.
 #[derive(Debug, Default)]
 pub(crate) struct EpochTable {
     /// Current epochs; 0 for a node that has none at the moment.
@@ -20,9 +20,9 @@ pub(crate) struct EpochTable {
 pub(crate) enum EpochVerdict {
     /// Both epochs are current.
     Current,
-    /// One of them has ended, for good.
+    /// An epoch has ended and can never become current again.
     Over,
-    /// One of them is not known here yet. Epochs are indices of the log, so it will be when the log is applied.
+    /// This node has not yet applied the entry that starts one of the epochs.
     NotYet,
 }
 
@@ -36,7 +36,7 @@ impl EpochTable {
         }
     }
 
-    /// The links that `own` needs, by node.
+    /// The epochs for each outgoing link of node `own`, by peer.
     pub(crate) fn targets(&self, own: u64) -> BTreeMap<u64, EpochPair> {
         let own_epoch = self.epochs.get(&own).copied().unwrap_or_default();
         let others = self.epochs.iter().filter(|(node_id, _)| **node_id != own);
@@ -44,8 +44,8 @@ impl EpochTable {
         others.map(|(node_id, epoch)| (*node_id, target(*epoch))).collect()
     }
 
-    /// Judges a link from `sender` to `receiver`. A link without epochs is always allowed: nothing is delivered over
-    /// it.
+    /// Validates the epochs of a link from `sender` to `receiver`. A link without epochs is always allowed, because it
+    /// carries only heartbeats.
     pub(crate) fn judge(&self, sender: u64, receiver: u64, epochs: EpochPair) -> EpochVerdict {
         if epochs == EpochPair::default() {
             return EpochVerdict::Current;
@@ -70,8 +70,8 @@ impl EpochTable {
     }
 }
 
-/// Every node that ever had a link in this process, readable without a lock. Nodes are few and identifiers are never
-/// used again, so nothing is removed and a walk is short.
+/// An append-only linked list of all peers that ever had a link, readable without a lock. Nodes are few and IDs are
+/// never reused, so a linear search is cheap and nothing needs to be removed.
 #[derive(Debug, Default)]
 pub(crate) struct PeerList {
     first: OnceLock<Box<PeerListItem>>,
@@ -89,7 +89,7 @@ impl PeerList {
         self.iter().find(|peer| peer.node_id == node_id)
     }
 
-    /// The node; adds it first if necessary. Adding may race with adding.
+    /// Returns the peer, adding it if necessary. Safe to call concurrently.
     pub(crate) fn get_or_add(&self, node_id: u64) -> &Arc<LinkPeer> {
         let mut slot = &self.first;
         loop {
@@ -103,7 +103,6 @@ impl PeerList {
         }
     }
 
-    /// All nodes.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<LinkPeer>> {
         let first = self.first.get().map(Box::as_ref);
         std::iter::successors(first, |entry| entry.next.get().map(Box::as_ref)).map(|entry| &entry.peer)

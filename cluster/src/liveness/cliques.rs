@@ -1,17 +1,17 @@
-//! Registered nodes must all reach each other. Finds the nodes to evict when some do not.
+//! Selects the nodes to evict when the serving nodes no longer form a full mesh.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Pairs of nodes that cannot talk, each named with its lower identifier first, and since when.
+/// The pairs of nodes that cannot communicate, as (lower ID, higher ID), and the time at which each pair broke.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Cliques {
     broken: BTreeMap<(u64, u64), u64>,
 }
 
 impl Cliques {
-    /// Records the reports of the nodes that serve and that the leader hears. A pair is broken when one of the two
-    /// reports that it cannot send to the other. A node that the leader does not hear is in no pair: it is evicted for
-    /// its silence, and the nodes that cannot reach it are not at fault.
+    /// Records the reports of the serving nodes that are in contact with the leader. A pair is broken if either node
+    /// reports the other as unreachable. A node without leader contact is in no pair: it is evicted when its lease
+    /// expires, and its peers are not at fault.
     pub(crate) fn note(&mut self, unreachable_by_node: &BTreeMap<u64, &BTreeSet<u64>>, now: u64) {
         let mut broken = BTreeMap::new();
         for (reporter, unreachable) in unreachable_by_node {
@@ -25,8 +25,8 @@ impl Cliques {
         self.broken = broken;
     }
 
-    /// The nodes to evict so that no pair remains that was broken for `timeout_ns`: never the leader; first the node
-    /// with most broken pairs, because it is the likely culprit; on a tie the one with the highest identifier.
+    /// The nodes to evict so that no pair remains that has been broken for `timeout_ns`. Picks the node with the most
+    /// broken pairs first, as the likely cause, and the highest ID on a tie. Never picks the leader.
     pub(crate) fn victims(&self, leader_id: u64, timeout_ns: u64, now: u64) -> BTreeSet<u64> {
         let mut pairs: Vec<(u64, u64)> = self
             .broken

@@ -1,4 +1,5 @@
-//! Carries out what the leader decides: ends the epochs of nodes that are silent, cut off or stalled.
+//! The leader's task that proposes the eviction of silent, unreachable or stalled nodes, and completes changes of the
+//! lease length.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +11,12 @@ use super::grants::Eviction;
 use super::{Inner, Propose};
 use crate::entries::command::{EvictNode, SettleLease, SystemChange};
 
-/// How often the leader checks the other nodes. Every wait for the end of a lease is longer by up to this time.
+/// How often the leader checks the other nodes. An eviction is delayed by up to this time.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// A decision that is not committed by then is proposed again later, if it still stands.
+/// The timeout of a proposal. A decision that still applies is proposed again later.
 const COMMIT_MAX: Duration = Duration::from_secs(2);
 
-/// Decides as long as the Raft core runs; does nothing while this node does not lead.
+/// Runs for the lifetime of the Raft core. Does nothing unless this node is the leader.
 pub(super) async fn run(inner: Arc<Inner>, propose: Propose) {
     let mut tick = interval(INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -45,11 +46,11 @@ pub(super) async fn run(inner: Arc<Inner>, propose: Propose) {
 
 /// The leader's decisions in one check.
 struct Decided {
-    /// The term in which they were made.
+    /// The leader's term at the time of the check.
     term: u64,
     /// The nodes to evict.
     evicted: Vec<Eviction>,
-    /// The change of the lease length that can be settled.
+    /// The log index of a lease reduction, once all longer leases have expired.
     settled: Option<u64>,
 }
 

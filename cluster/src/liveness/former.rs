@@ -1,47 +1,49 @@
-//! How a new leader knows when the leases of earlier leaders have expired: pure.
+//! Computes when all leases granted by earlier leaders have expired. Uses no clock or I/O.
 //!
 //! `Q` of a leader is the latest time at which a quorum certainly followed it; each of its leases ends at `Q` + lease
 //! or before (see `grants`). A new leader is elected after `Q`, so all those leases have expired one lease after its
 //! election. That is the first bound, and it needs no information from other nodes. But an election takes a second, and
 //! the second bound avoids waiting for that second twice.
 //!
-//! **The second bound.** Each voter reports to the new leader how long ago it last *proved* its support to another
-//! leader: when it received the clock value that it last echoed, or when it last led itself, whichever is later. A
-//! process that has done neither reports when it started, because the lock of the data directory shows that the
-//! previous process was gone by then. Let `P` be the time by which a quorum had given its last proof. The quorum that
-//! followed an earlier leader at its `Q` shares a voter with this quorum. That voter's proof stands for a time no later
-//! than the arrival of the clock value, so `Q` ≤ `P`, and all leases have expired one lease after `P`. A voter's report
-//! is final, because its stored vote names the new leader when it reports, and never names an earlier one again. A
-//! delayed message makes `P` later, never earlier.
+//! **The second bound.** Each voter reports to the new leader how long ago it last *proved* its support for another
+//! leader. That is when it received the leader timestamp that it last echoed, or when it was last the leader itself,
+//! whichever is later. A process that has done neither reports its start time, because the data directory lock shows
+//! that the previous process had exited by then.
 //!
-//! **Voters that change.** Two quorums share a voter only if they are of the same set or of neighbouring ones. If the
-//! voters have changed since `Q`, then by an entry that was written after `Q`: by the earlier leader itself, or by one
-//! that was elected after `Q`. The new leader has read that entry even later. So `P` is never before the time at which
-//! this node first saw the current voters.
+//! Let `P` be the time by which a quorum had given its last proof. The quorum that followed an earlier leader at its
+//! `Q` shares a voter with this quorum. The timestamp that this voter echoed was taken before the voter received it, so
+//! `Q` ≤ `P`, and all leases have expired one lease length after `P`. A voter's report is final, because its stored
+//! vote names the new leader when it reports, and never names an earlier one again. A delayed message makes `P` later,
+//! never earlier.
+//!
+//! **Membership changes.** Two quorums are certain to overlap only if they belong to the same or consecutive
+//! configurations. Any change since `Q` was appended after `Q`, either by the earlier leader or by one elected after
+//! `Q`, and the new leader saw it even later. `P` is therefore raised to the time at which this node first saw the
+//! current voters.
 //!
 //! **The same leader.** A restarted leader continues in its term. A message sent to it before the restart cannot be
 //! distinguished from one sent after, so then only the first bound counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a leader knows about the leaders before it. All times are on its own clock.
+/// An upper bound on `Q` of all earlier leaders. All times are on this node's clock.
 #[derive(Debug)]
 pub(super) struct FormerLeaders {
-    /// When each voter last proved its support to one of them.
+    /// When each voter last proved its support for an earlier leader.
     proved_at: BTreeMap<u64, u64>,
     /// Whether this leadership began with an election.
     is_elected: bool,
-    /// None of them could prove a quorum later than this.
+    /// No earlier leader had a confirmed quorum after this time.
     quorum_until: u64,
 }
 
 impl FormerLeaders {
-    /// This node found itself the leader at `elected_at`.
+    /// `elected_at` is when this node first observed its leadership.
     pub(super) fn new(elected_at: u64, is_elected: bool) -> FormerLeaders {
         FormerLeaders { proved_at: BTreeMap::new(), is_elected, quorum_until: elected_at }
     }
 
-    /// A voter that follows this leader last proved its support to another leader at or before this time.
+    /// Records that `voter` last proved its support for another leader at or before `proved_at`.
     pub(super) fn note(&mut self, voter: u64, proved_at: u64) {
         let known = self.proved_at.entry(voter).or_insert(proved_at);
         *known = proved_at.min(*known);
@@ -58,14 +60,14 @@ impl FormerLeaders {
             moments.sort_unstable();
             moments.get(set.len() / 2).copied()
         };
-        // A set without a quorum of answers makes the whole answer `None`.
+        // `None` unless a quorum of every voter set has reported.
         let moments: Option<Vec<u64>> = voters.iter().map(of_set).collect();
         if let Some(proved_until) = moments.and_then(|moments| moments.into_iter().max()) {
             self.quorum_until = self.quorum_until.min(proved_until.max(voters_since));
         }
     }
 
-    /// Every lease that another leader has granted counts from this time or earlier.
+    /// The latest possible start time of a lease granted by another leader.
     pub(super) fn quorum_until(&self) -> u64 {
         self.quorum_until
     }

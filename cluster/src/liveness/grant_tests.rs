@@ -1,4 +1,4 @@
-//! Single rules of `grants`, one at a time.
+//! Unit tests for the individual rules in `grants`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -97,8 +97,9 @@ fn a_lease_counts_from_the_last_sign_of_a_quorum() {
     assert_eq!(leader.ask(2, 2, much_later).granted, Err(LeaseRefusal::NotLeader));
 }
 
-/// Node 2 says from the beginning that it cannot reach node 3. Returns what is decided about node 3, and how long after
-/// it was refused the first time. It may then give up its epoch; a late request that looks like that comes in any case.
+/// Runs with node 2 reporting node 3 as unreachable. Returns node 3's eviction and its delay after the first rejected
+/// renewal. With `takes_leave`, node 3 releases its lease. In both cases a delayed older request arrives that resembles
+/// a release.
 fn until_evicted(takes_leave: bool) -> (Eviction, u64) {
     let mut leader = Leader::new(3);
     let mut refused_at = None;
@@ -143,7 +144,7 @@ fn whoever_takes_its_leave_is_not_waited_for() {
     assert_eq!(until_evicted(true), (expected, SECOND), "only the margin");
 }
 
-/// The answer with the shorter lease may have been lost.
+/// The response with the shorter lease may have been lost.
 #[test]
 fn a_lease_that_was_granted_lasts_although_a_shorter_one_followed() {
     let mut leader = Leader::new(3);
@@ -203,7 +204,7 @@ fn a_release_that_cannot_write_the_format_of_the_cluster_gets_no_lease() {
     assert_eq!(ask(&mut leader, both), (Ok(()), true));
 }
 
-/// A node with a slow disk fell further and further behind, but was never evicted because it made some progress.
+/// Regression test: slow progress must not protect a node that keeps falling further behind.
 #[test]
 fn a_slow_disk_causes_an_eviction_only_if_the_node_cannot_keep_up() {
     let is_evicted = |has_slow_disk, entries_per_second: u64| {

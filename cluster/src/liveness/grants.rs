@@ -1,24 +1,23 @@
-//! The leader's side of leases, without clock and network: which node may serve until when, and which is evicted.
+//! The leader's lease logic: grants leases and decides evictions. Uses no clock or I/O.
 //!
-//! Why it is safe. `Q` ([`Grants::quorum_time`]) is a time on the leader's clock at or after which a quorum of voters
-//! still followed this leader: each of them has sent a clock value of the leader back (the *echo*) while its stored
-//! vote named this leader, and it got that value no earlier than the leader's clock showed it. Another leader could be
-//! elected only after `Q`, by a vote of one of them. Every lease ends at `Q` + lease or before. So a deposed leader
-//! cannot extend any lease, because its `Q` stands still, and a new leader knows when all of them have expired
-//! (`former`).
+//! **Safety.** Each response carries a leader timestamp, which the node returns in its next request (the *echo*) if its
+//! stored vote still names this leader. `Q` ([`Grants::quorum_time`]) is the latest time such that a quorum of voters
+//! has echoed it or a later one. Another leader needs a vote from that quorum, so it can only be elected after `Q`.
+//! Every lease expires no later than `Q` + lease length. A deposed leader therefore cannot extend any lease, because
+//! its `Q` stops advancing, and a new leader can compute when all earlier leases have expired (`former`).
 //!
-//! A node is evicted only after its lease has run out by the leader's clock, plus a margin: some time passes between a
-//! node's check of its lease and the end of the work that follows. Once the eviction is decided, the node is granted
-//! nothing. Healthy nodes get time to reach a leader that was just elected or cut off.
+//! A node is evicted only after its lease has expired on the leader's clock, plus a margin for work that the node
+//! started after its last lease check. Once the eviction is decided, the node gets no further lease. Healthy nodes get
+//! a grace period to reach a leader that was just elected or partitioned.
 //!
-//! The length of a lease is set by an entry of the log. An earlier leader may not have applied the last change when it
-//! granted its last leases. So a longer length counts for waiting as soon as it is applied here; no leader can have
-//! granted it before that. A shorter length counts only after a leader that grants it has seen all longer leases run
-//! out, its own and those of earlier leaders, and has recorded that in the log. Every later leader applies the change
-//! before it grants anything.
+//! A log entry sets the lease length, and an earlier leader may have granted its last leases before applying that
+//! entry. Evictions use an increased length as soon as it is applied here; no leader can have granted it before that.
+//! They use a reduced length only once the change is *settled*: a leader has waited for all longer leases to expire,
+//! including those of earlier leaders, and has recorded that in the log. Every later leader applies the change before
+//! it grants a lease.
 //!
-//! Another leader may find such a decision in the log that it takes over. So a leader grants nothing before it has
-//! applied all entries that were in its log when it began, and one of its own.
+//! A new leader's log may hold such decisions from its predecessor. A leader therefore grants no lease until it has
+//! applied all entries that it started with, and one of its own.
 //!
 //! All times are nanoseconds of [`crate::interface::lease::now_ns`] of the leader's machine.
 
@@ -35,19 +34,19 @@ use crate::interface::formats::{Formats, OtherFormat};
 
 /// An eviction that has not taken effect is proposed again after this time.
 const PROPOSE_AGAIN_NS: u64 = 2_000_000_000;
-/// Two nodes that cannot reach each other get one lease to reconnect, and at least this long: a busy machine is no
-/// reason for an eviction.
+/// Two nodes that cannot reach each other get one lease length to reconnect, and at least this long, so that a busy
+/// machine does not cause an eviction.
 const UNREACHABLE_MIN_NS: u64 = 5_000_000_000;
-/// A node that is behind and makes no progress for this multiple of that time is evicted: others wait for it.
+/// A lagging node is evicted after this multiple of the reconnect time without progress, because it blocks other nodes.
 const STALLED_TIMES: u64 = 2;
 
-/// What never changes while a node runs.
+/// Settings that are fixed for the lifetime of the process.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct GrantSettings {
     pub(crate) own_id: u64,
-    /// The lease of a cluster that has none on record.
+    /// The lease length to use if the log records none.
     pub(crate) lease: Duration,
-    /// From the end of a lease until the node may be evicted, besides a tenth of the lease.
+    /// The fixed part of the margin between lease expiry and eviction. A tenth of the lease length is added.
     pub(crate) margin_ns: u64,
 }
 
@@ -57,7 +56,7 @@ impl GrantSettings {
     }
 }
 
-/// How a leadership begins.
+/// The state at the start of a leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeadershipStart {
     pub(crate) term: u64,
@@ -65,32 +64,32 @@ pub(crate) struct LeadershipStart {
     pub(crate) generation: u64,
     /// Index of the last entry in the log. The entries up to it must be applied before anything is granted.
     pub(crate) log_end: u64,
-    /// Random, so that an echo from another leadership is not mistaken for one from this leadership.
+    /// A random offset for timestamps, so that echoes from another leadership are not accepted.
     pub(crate) clock_base: u64,
-    /// Whether it begins with an election, and not with a restart in the same term.
+    /// False if a restarted Raft core resumes its term without an election.
     pub(crate) is_elected: bool,
 }
 
-/// What the leader's replica has applied, and the current voters.
+/// The leader's applied state and the current voters.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AppliedState<'a> {
     pub(crate) applied_index: u64,
     /// Whether the last applied entry was written by this leadership.
     pub(crate) is_own_entry: bool,
     pub(crate) nodes: &'a Nodes,
-    /// The effective membership; two sets while it changes.
+    /// The effective voters; two sets during joint consensus.
     pub(crate) voters: &'a [BTreeSet<u64>],
-    /// When this node saw this membership first.
+    /// When this node first saw this membership.
     pub(crate) voters_since: u64,
 }
 
-/// What a node reports when it asks for a lease.
+/// A node's lease renewal request, which also reports its status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LeaseRequest {
     pub(crate) node_id: u64,
     pub(crate) term: u64,
     pub(crate) incarnation: u64,
-    /// 0 while it is not registered or has relinquished its epoch.
+    /// 0 if the node is not registered or has relinquished its epoch.
     pub(crate) epoch: u64,
     pub(crate) applied_index: u64,
     pub(crate) effective_index: u64,
@@ -102,24 +101,24 @@ pub(crate) struct LeaseRequest {
     /// Whether the node's fsyncs are slow, and much slower than the leader's.
     pub(crate) has_slow_disk: bool,
     pub(crate) version: String,
-    /// The formats that it can write; `None` if the range that it sent is invalid.
+    /// The data formats that the node can write; `None` if it sent an invalid range.
     pub(crate) formats: Option<Formats>,
 }
 
-/// The answer to a [`LeaseRequest`].
+/// The response to a [`LeaseRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LeaseAnswer {
-    /// How long the node may serve from the time of its request, or why not.
+    /// The lease duration, counted from when the request was sent, or the reason for the rejection.
     pub(crate) granted: Result<u64, LeaseRefusal>,
-    /// To be sent back as `echo`; 0 from a node that does not lead.
+    /// The timestamp to return as the next `echo`; 0 if this node is not the leader of the request's term.
     pub(crate) clock: u64,
-    /// Whether the leader knows of no reason why the node should not register now.
+    /// Whether the leader allows the node to start a new epoch.
     pub(crate) may_register: bool,
     /// The leader's applied index.
     pub(crate) applied_index: u64,
 }
 
-/// Why there is no lease.
+/// Why a lease request was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LeaseRefusal {
     #[error("the asked node does not lead")]
@@ -148,34 +147,35 @@ pub(crate) struct Eviction {
     pub(crate) reason: EvictionReason,
 }
 
-/// The leader's knowledge; empty while this node does not lead.
+/// The lease state of all nodes. Empty unless this node is the leader.
 #[derive(Debug)]
 pub(crate) struct Grants {
     settings: GrantSettings,
     leadership: Option<Leadership>,
-    /// The term in which this node led last, and the latest time at which it certainly led.
+    /// This node's last term as leader, and the latest time at which it was known to be the leader.
     led: Option<(u64, u64)>,
-    /// The same time for its leadership before that one, 0 if there was none.
+    /// The corresponding time for the leadership before `led`, or 0.
     led_before: u64,
 }
 
 #[derive(Debug)]
 struct Leadership {
     beginning: LeadershipStart,
-    /// When this node found itself the leader; not earlier than its election.
+    /// When this node first observed its leadership, which is no earlier than its election.
     elected_at: u64,
     former: FormerLeaders,
-    /// No node is evicted for its silence before this time: it may not have found this leader yet.
+    /// The end of the grace period in which silent nodes are not evicted, because they may not have found this leader
+    /// yet.
     patient_until: u64,
-    /// Whether it was ready and had a quorum once.
+    /// Whether this leader has ever been able to grant leases.
     has_served: bool,
     terms: LeaseTerms,
-    /// When it last reported that all longer leases have expired.
+    /// When this leader last proposed `SettleLease`.
     settled_at: Option<u64>,
     is_ready: bool,
     applied_index: u64,
     voters: Vec<BTreeSet<u64>>,
-    /// What the cluster writes; 0 if nothing is on record.
+    /// The cluster's data format; 0 if none is recorded.
     format: u32,
     nodes: BTreeMap<u64, KnownNode>,
     cliques: Cliques,
@@ -186,7 +186,6 @@ impl Grants {
         Grants { settings, leadership: None, led: None, led_before: 0 }
     }
 
-    /// The node that grants.
     pub(crate) fn own_id(&self) -> u64 {
         self.settings.own_id
     }
@@ -205,7 +204,7 @@ impl Grants {
         }
     }
 
-    /// This node leads. Changes nothing when it is known already.
+    /// Starts tracking a leadership. Does nothing if it is already tracked.
     pub(crate) fn lead(&mut self, beginning: LeadershipStart, now: u64) {
         if self.is_leading(beginning.term, beginning.generation) {
             return;
@@ -236,19 +235,19 @@ impl Grants {
         });
     }
 
-    /// This node does not lead, or not for certain.
+    /// Discards the leader state, because this node is not known to be the leader.
     pub(crate) fn follow(&mut self) {
         self.leadership = None;
     }
 
-    /// Whether exactly this leadership is known.
+    /// Whether the tracked leadership has this term and Raft core.
     pub(crate) fn is_leading(&self, term: u64, generation: u64) -> bool {
         self.leadership.as_ref().is_some_and(|leadership| {
             leadership.beginning.term == term && leadership.beginning.generation == generation
         })
     }
 
-    /// Records what is applied. Must be called before each query, with the same `now`.
+    /// Updates the applied state. Must be called before each query, with the same `now`.
     pub(crate) fn refresh(&mut self, ground: &AppliedState<'_>, now: u64) {
         let own_id = self.settings.own_id;
         let Some(leadership) = &mut self.leadership else { return };
@@ -284,7 +283,7 @@ impl Grants {
         }
     }
 
-    /// Answers a node that asks for a lease. `self.refresh` must have been called for the same `now`.
+    /// Handles a lease request. [`Self::refresh`] must have been called with the same `now`.
     pub(crate) fn renew(&mut self, request: LeaseRequest, now: u64) -> LeaseAnswer {
         let Some(leadership) = &mut self.leadership else {
             return LeaseAnswer {
@@ -306,14 +305,14 @@ impl Grants {
         LeaseAnswer { granted, clock, may_register, applied_index }
     }
 
-    /// The latest time at which a quorum certainly followed this leader. `None` if it does not lead or has not heard
-    /// from enough voters.
+    /// The latest time at which a quorum certainly followed this leader. `None` if this node is not the leader or has
+    /// too few echoes.
     pub(crate) fn quorum_time(&self, now: u64) -> Option<u64> {
         self.leadership.as_ref()?.quorum_time(self.settings.own_id, now)
     }
 
-    /// The nodes to evict now. `self.refresh` must have been called for the same `now`. A node is named again after a
-    /// while as long as it keeps its epoch.
+    /// The nodes to evict now. A node is returned again periodically until its eviction is applied. [`Self::refresh`]
+    /// must have been called with the same `now`.
     pub(crate) fn decide(&mut self, now: u64) -> Vec<Eviction> {
         let settings = self.settings;
         let Some(leadership) = &mut self.leadership else { return Vec::new() };
@@ -323,7 +322,7 @@ impl Grants {
             // Right after an election the other nodes still have to find this leader.
             leadership.patient_until = now.saturating_add(silence / 3);
         } else if !can_serve {
-            // The others may only seem silent because this node was stopped.
+            // The other nodes may only appear silent because this process was suspended.
             leadership.patient_until = now.saturating_add(silence);
         }
         leadership.has_served |= can_serve;
@@ -336,8 +335,8 @@ impl Grants {
         leadership.evict(&settings, now)
     }
 
-    /// The change of the lease length that can be settled: all longer leases have expired, and the log does not record
-    /// that yet. `self.refresh` must have been called for the same `now`.
+    /// The log index of a lease reduction that can now be settled, because all longer leases have expired.
+    /// [`Self::refresh`] must have been called with the same `now`.
     pub(crate) fn settled(&mut self, now: u64) -> Option<u64> {
         let leadership = self.leadership.as_mut().filter(|leadership| leadership.is_ready)?;
         let terms = leadership.terms;
@@ -350,7 +349,7 @@ impl Grants {
         Some(terms.changed_index)
     }
 
-    /// Whether this node leads and is the only one with a vote: then there can be no other leader.
+    /// Whether this node is the leader and the only voter, so that no other leader is possible.
     pub(crate) fn is_sole_voter(&self) -> bool {
         let own_id = self.settings.own_id;
         self.leadership.as_ref().is_some_and(|leadership| {
@@ -359,19 +358,19 @@ impl Grants {
         })
     }
 
-    /// What is known about each node, and the leader's applied index; `None` while this node does not lead.
+    /// The leader's applied index and its per-node state; `None` unless this node is the leader.
     pub(crate) fn known(&self) -> Option<(u64, &BTreeMap<u64, KnownNode>)> {
         self.leadership.as_ref().map(|leadership| (leadership.applied_index, &leadership.nodes))
     }
 }
 
 impl Leadership {
-    /// The leader's clock as others see it. It means nothing to them.
+    /// Encodes `now` as an opaque timestamp for nodes to echo.
     fn clock(&self, now: u64) -> u64 {
         self.beginning.clock_base.wrapping_add(now.saturating_sub(self.elected_at)).wrapping_add(1)
     }
 
-    /// The time that an echo stands for, if it belongs to this leadership.
+    /// Decodes an echo to local time; `None` if it belongs to another leadership.
     fn moment(&self, echo: u64, now: u64) -> Option<u64> {
         let since_election = echo.wrapping_sub(self.beginning.clock_base).checked_sub(1)?;
         self.elected_at.checked_add(since_election).filter(|moment| *moment <= now)
@@ -390,8 +389,7 @@ impl Leadership {
             && let (Some(condemned), Some(moment)) = (known.condemned, moment)
             && moment > condemned.at
         {
-            // The node knows of its eviction and has ended its lease. A request sent before the decision does not show
-            // that.
+            // The echo shows that the request was sent after the eviction decision, so the node has released its lease.
             known.relinquished_at.get_or_insert(now);
         }
         if request.effective_index >= known.target_index || request.effective_index > known.effective_index {
@@ -428,7 +426,8 @@ impl Leadership {
             return Err(LeaseRefusal::OtherEpoch);
         }
         let left = left.ok_or(LeaseRefusal::NoQuorum)?;
-        // The previous lease lasts longer if the length was reduced since, and this answer may be lost.
+        // Keep the later expiry: after a reduction the previous lease may outlast this one, and this response may be
+        // lost.
         known.lease_until = known.lease_until.max(now.saturating_add(left));
         Ok(left)
     }
@@ -451,7 +450,7 @@ impl Leadership {
             moments.sort_unstable_by(|a, b| b.cmp(a));
             moments.get(set.len() / 2).copied()
         };
-        // A set without a quorum makes the whole answer `None`.
+        // `None` unless every voter set has a quorum.
         let moments: Option<Vec<u64>> = self.voters.iter().map(of_set).collect();
         moments?.into_iter().min()
     }
@@ -469,7 +468,7 @@ impl Leadership {
             && can_write
     }
 
-    /// Nodes that serve and have asked recently, so that their reports count.
+    /// The serving nodes whose last request is recent enough for their reports to be trusted.
     fn live(&self, now: u64) -> impl Iterator<Item = (u64, &KnownNode)> {
         let half = self.terms.current / 2;
         let is_live = move |known: &KnownNode| {
@@ -511,7 +510,7 @@ impl Leadership {
     fn condemn_unreachable(&mut self, settings: &GrantSettings, now: u64) {
         let live: BTreeMap<u64, &BTreeSet<u64>> =
             self.live(now).map(|(node_id, known)| (node_id, &known.unreachable)).collect();
-        // Taken out because `live` borrows the rest.
+        // Cloned because `live` borrows `self`.
         let mut cliques = self.cliques.clone();
         cliques.note(&live, now);
         let wait_max = self.terms.current.max(UNREACHABLE_MIN_NS);

@@ -1,4 +1,4 @@
-//! What the leader knows about one node, and what it has decided about it.
+//! The leader's record of one node: its lease, its progress and any pending eviction.
 
 use std::collections::BTreeSet;
 
@@ -13,25 +13,25 @@ pub(crate) struct EvictionDecision {
     pub(super) proposed_at: Option<u64>,
 }
 
-/// What the leader knows about a node.
+/// Per-node lease state. Times are nanoseconds on the leader's clock.
 #[derive(Debug, Clone)]
 pub(crate) struct KnownNode {
-    /// When it last asked, 0 if never under this leader.
+    /// The time of the node's last lease request to this leader, or 0.
     pub(crate) heard_at: u64,
     /// The latest time on the leader's clock at which the node certainly followed this leader.
     pub(super) acknowledged_at: Option<u64>,
-    /// The epoch that it has in the applied table, 0 if none.
+    /// The node's epoch in the applied node table, or 0.
     pub(crate) epoch: u64,
     pub(super) incarnation: u64,
-    /// When the last lease that this leader has granted in this epoch ends; in a new epoch, the deadline to ask for
-    /// one.
+    /// The expiry of the last lease that this leader granted in this epoch. In a new epoch, the deadline for the first
+    /// request.
     pub(super) lease_until: u64,
-    /// Since when the node has certainly no lease although the last grant has not run out.
+    /// When the node confirmed that it has released its lease early.
     pub(super) relinquished_at: Option<u64>,
     pub(crate) condemned: Option<EvictionDecision>,
     pub(crate) applied_index: u64,
     pub(crate) effective_index: u64,
-    /// The index that it has to reach, and since when it has made no progress towards it.
+    /// The effective index that the node must reach. `progress_at` is when it last made progress.
     pub(super) target_index: u64,
     pub(super) progress_at: u64,
     /// Whether the node's disk was an outlier at its last request.
@@ -43,7 +43,7 @@ pub(crate) struct KnownNode {
     pub(crate) log_index: u64,
     pub(crate) unreachable: BTreeSet<u64>,
     pub(crate) version: String,
-    /// The formats that it can write, if it has reported them.
+    /// The data formats that the node can write, if it has reported them.
     pub(crate) formats: Option<Formats>,
 }
 
@@ -71,7 +71,7 @@ impl KnownNode {
         }
     }
 
-    /// The leader sees a new epoch of the node, or none: decisions about the previous epoch no longer count.
+    /// Resets the per-epoch state, including a pending eviction, if the epoch or incarnation has changed.
     pub(super) fn begin(
         &mut self,
         epoch: u64,

@@ -1,13 +1,13 @@
-//! Which nodes may serve clients, and which are evicted.
+//! Leases and evictions, which determine the nodes that may serve clients.
 //!
-//! Every node asks the leader for a new lease many times while one lasts ([`renewal`]); the leader also asks itself.
-//! The leader's rules, and why they are safe, are in [`grants`] and [`cliques`], tested by `simulation`; [`decisions`]
-//! carries them out. A process that starts, and one that was evicted, begins an epoch by an entry of the log before it
-//! gets a lease ([`registration`]). [`report`] and [`events`] inform operators.
+//! Every node, including the leader, renews its lease with the leader many times per lease period ([`renewal`]).
+//! [`grants`] and [`cliques`] contain the leader's rules and their safety argument, `simulation` tests them, and
+//! [`decisions`] proposes the resulting evictions. After a start or an eviction, a node must commit an entry that
+//! begins a new epoch before it gets a lease ([`registration`]). [`report`] provides the status for operators.
 //!
-//! A term alone does not name a leader: the Raft library lets a node with a higher identifier win in the term of
-//! another. So a node asks only the node that its stored vote names, and a leader counts an answer only for its own
-//! term.
+//! A term alone does not identify a leader, because openraft lets a node with a higher ID win within another node's
+//! term. A node therefore sends requests only to the leader in its stored vote, and a leader accepts only requests for
+//! its own term.
 //!
 //! The leader keeps a [`known_node`] for each node and works with the lease lengths of [`terms`]; [`former`] tells a
 //! new leader when the leases of earlier ones have expired. A follower judges its leader with a [`leader_monitor`].
@@ -60,22 +60,22 @@ use leader_monitor::LeaderMonitor;
 use registration::FlapDamping;
 use renewal::RenewalState;
 
-/// The end of a lease is noticed within this time, and a node that serves alone renews its own lease this often.
+/// How often lease expiry is checked, and how often a sole voter without a Raft core renews its own lease.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a node that shuts down waits at most for the others to learn of it.
+/// The timeout for committing this node's own eviction at shutdown.
 const RETIRE_MAX: Duration = Duration::from_secs(2);
-/// More unreachable nodes than there can be; the rest of a longer list is ignored.
+/// The limit for the list of unreachable nodes in a request, far above any real cluster size.
 const UNREACHABLE_MAX: usize = 1_000;
-/// Bytes of a version that are kept.
+/// A peer's version string is truncated to this length.
 const VERSION_BYTES_MAX: usize = 64;
 
-/// Gets a change of the table of nodes committed, by the current leader, and returns its index.
+/// Commits a node table change through the current leader, and returns its log index.
 pub(crate) type Propose =
     Arc<dyn Fn(SystemChange) -> BoxFuture<Result<u64, ProposeError>> + Send + Sync + 'static>;
 
 type ServerMetrics = openraft::metrics::RaftServerMetrics<u64, RaftMember>;
 
-/// What a node does to serve, and as the leader for the others; clones share their state.
+/// Maintains this node's lease, and grants leases while this node is the leader. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct LivenessControl {
     inner: Arc<Inner>,
@@ -83,27 +83,27 @@ pub(crate) struct LivenessControl {
 
 struct Inner {
     applied: Arc<Applied>,
-    /// The lease of a cluster that has none on record.
+    /// The lease length to use if the log records none.
     lease: Duration,
     release: Release,
-    /// By then this process had the lock of the data directory.
+    /// A time at which this process already held the data directory lock.
     started_at: u64,
-    /// The last membership that the Raft core showed, and since when.
+    /// The log ID of the current membership, and when this process first saw it.
     membership: Mutex<Option<(Option<LogId>, u64)>>,
     grants: Mutex<Grants>,
     heard: watch::Sender<RenewalState>,
-    /// Members that this node cannot reach, as the links find out.
+    /// The members to which this node has no working link.
     unreachable: watch::Sender<BTreeSet<u64>>,
     core: Mutex<LivenessCore>,
     cores: AtomicU64,
     damping: Mutex<FlapDamping>,
     leader_monitor: Mutex<LeaderMonitor>,
-    /// Set when this node retires: it never serves again.
+    /// Set at shutdown, after which the node never serves again.
     is_retired: AtomicBool,
     was_serving: AtomicBool,
 }
 
-/// The Raft core that this node has at the moment.
+/// The current Raft core, or the reason why there is none.
 enum LivenessCore {
     Running(Running),
     Down { reason: String, serves_alone: bool },
@@ -113,7 +113,7 @@ enum LivenessCore {
 #[derive(Clone)]
 struct Running {
     number: u64,
-    /// The term that this node led when the core began, if it did.
+    /// The term of the leadership that the core resumed from disk, if any.
     resumed: Option<u64>,
     log: LogStore,
     metrics: watch::Receiver<ServerMetrics>,
@@ -127,8 +127,7 @@ pub(crate) struct LivenessTasks {
 }
 
 impl LivenessControl {
-    /// A node that does not serve yet. Must be called on the runtime of the node: the end of a lease is detected by a
-    /// task.
+    /// Starts in the fenced state. Must be called on the node's runtime, because it spawns the lease expiry task.
     pub(crate) fn new(applied: Arc<Applied>, lease: Duration, release: Release) -> LivenessControl {
         let state = applied.lease.state();
         let reason = "the node is starting".to_owned();
@@ -152,8 +151,8 @@ impl LivenessControl {
         LivenessControl { inner }
     }
 
-    /// A Raft core runs: leases are asked for, and granted while it leads. The process must know its identity
-    /// ([`Applied::set_origin`]), and what the log holds must be applied as far as it is known to be committed.
+    /// Starts the renewal, registration and eviction tasks for a Raft core. The node must have its identity
+    /// ([`Applied::origin`]), and must have applied all entries that its log marks as committed.
     pub(crate) fn start(
         &self,
         raft: &Raft,
@@ -197,8 +196,8 @@ impl LivenessControl {
         LivenessTasks { inner: Arc::clone(inner), tasks }
     }
 
-    /// The Raft core has ended because of `reason`. `is_fault` says that what this node has applied can no longer be
-    /// trusted: then it must not serve, even if there is no other node.
+    /// Records that the Raft core has stopped. `is_fault` means that the applied state can no longer be trusted, so
+    /// even a single node must stop serving.
     pub(crate) fn down(&self, reason: &str, is_fault: bool) {
         let inner = &self.inner;
         inner.stop(reason, is_fault);
@@ -208,7 +207,7 @@ impl LivenessControl {
         inner.look();
     }
 
-    /// Answers a node that asks for a lease.
+    /// Handles a lease renewal request.
     pub(crate) fn answer(&self, from: u64, request: RenewLeaseRequest) -> RenewLeaseResponse {
         let term = request.term;
         let peer_latency = Duration::from_millis(request.sync_ms);
@@ -261,13 +260,13 @@ impl LivenessControl {
         self.inner.applied.events.clone()
     }
 
-    /// Members that this node cannot reach at the moment, registered or not. The links write it here.
+    /// The members that this node cannot reach, registered or not. Updated from the state of the links.
     pub(crate) fn unreachable(&self) -> &watch::Sender<BTreeSet<u64>> {
         &self.inner.unreachable
     }
 
-    /// Ends this node's epoch, so that other nodes need not wait until its lease is over. For a clean shutdown, after
-    /// all clients are gone; the node never serves again. Takes 2 s at most.
+    /// Evicts this node, so that other nodes need not wait for its lease to expire. Called during a clean shutdown,
+    /// after all clients are disconnected. The node never serves again. Takes at most 2 s.
     pub(crate) async fn retire(&self) {
         let inner = &self.inner;
         inner.is_retired.store(true, Ordering::Release);
@@ -307,7 +306,7 @@ impl Inner {
         self.is_retired.load(Ordering::Acquire)
     }
 
-    /// There is no Raft core any more.
+    /// Marks the Raft core as down. A sole voter keeps serving unless `is_fault` is set.
     fn stop(&self, reason: &str, is_fault: bool) {
         let is_sole_voter = self.grants.lock().is_sole_voter();
         let mut core = self.core.lock();
@@ -325,9 +324,9 @@ impl Inner {
         }
     }
 
-    /// Answers a node, maybe this one, from what is known now.
+    /// Handles a lease request from a peer or from this node.
     fn answer(&self, request: LeaseRequest) -> LeaseAnswer {
-        // Looked up under the lock: what is known of a Raft core must not replace what is known of its successor.
+        // Get the core under the lock, so that an old core's state cannot overwrite its successor's.
         let mut grants = self.grants.lock();
         let running = self.running();
         let now = self.refresh(&mut grants, running.as_ref());
@@ -337,7 +336,7 @@ impl Inner {
     /// Updates the grants with this node's current state, including whether it leads; returns the time used.
     fn refresh(&self, grants: &mut Grants, running: Option<&Running>) -> u64 {
         let own_id = self.own_id();
-        // Before the vote is read: at this time this node had promised nothing to another leader.
+        // Read the clock before the vote, so that the vote proves that this node followed no other leader at `now`.
         let now = now_ns();
         let leading = running.and_then(|running| Some((running, running.leads(own_id)?)));
         let seen = running.map(|running| self.see_membership(running));
@@ -352,7 +351,7 @@ impl Inner {
             let generation = running.number;
             grants.lead(LeadershipStart { term, generation, log_end, clock_base, is_elected }, now);
         }
-        // The position first: the table is at least as new.
+        // Read the applied position first, so that the node table is at least as new.
         let last = self.applied.last();
         let nodes = self.applied.nodes();
         let ground = AppliedState {
@@ -376,13 +375,13 @@ impl Inner {
         (membership, since)
     }
 
-    /// How long leases last, as far as this node has applied the log.
+    /// The lease length, as of the last applied entry.
     fn lease_time(&self) -> LeaseTime {
         self.applied.nodes().lease(self.lease)
     }
 
-    /// Detects the end of the lease. Renews the lease of a node without a Raft core if there can be no other leader:
-    /// nothing can be committed meanwhile, so what it has applied is up to date.
+    /// Detects lease expiry and records fencing events. Also renews the lease of a sole voter whose Raft core is down:
+    /// nothing can be committed meanwhile, so its applied state is current.
     fn look(&self) {
         let serves_alone = match &*self.core.lock() {
             LivenessCore::Down { serves_alone, .. } => *serves_alone && !self.is_retired(),
@@ -422,26 +421,26 @@ impl Inner {
 }
 
 impl Running {
-    /// The term that this node leads by the vote on its disk.
+    /// The current term, if both the metrics and the stored vote show this node as the leader.
     fn leads(&self, own_id: u64) -> Option<u64> {
         let is_leader = self.metrics.borrow().state.is_leader();
         let vote = self.log.vote().filter(|vote| is_leader && vote.committed);
         vote.filter(|vote| vote.leader_id.node_id == own_id).map(|vote| vote.leader_id.term)
     }
 
-    /// The leader that the vote on this node's disk names.
+    /// The stored vote, if it names an elected leader.
     fn leader(&self) -> Option<Vote> {
         self.log.vote().filter(|vote| vote.committed)
     }
 
-    /// Waits until the vote on this node's disk is not this one any more, or the core has ended.
+    /// Waits until the stored vote differs from `vote`, or the core stops.
     async fn until_other_leader(&self, vote: &Vote) {
         let mut metrics = self.metrics.clone();
         while self.leader().as_ref() == Some(vote) && metrics.changed().await.is_ok() {}
     }
 }
 
-/// Detects the end of leases as long as the node exists.
+/// Checks for lease expiry until the node is dropped.
 async fn look(node: Weak<Inner>, mut state: watch::Receiver<LeaseState>) {
     loop {
         let Some(inner) = node.upgrade() else { return };

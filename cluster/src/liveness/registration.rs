@@ -1,4 +1,4 @@
-//! Begins an epoch of this process when it can serve.
+//! Registers this node once it is ready to serve clients. The log entry starts a new epoch, which a lease requires.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,21 +13,21 @@ use crate::entries::record::NodeRecord;
 use crate::interface::lease::REMOVED;
 use crate::interface::lease::now_ns;
 
-/// An answer of a leader that is older than this does not count.
+/// Registration requires a response from the leader that is at most this old.
 const HEARD_MAX_NS: u64 = 2_000_000_000;
 /// How long to wait for a proposed change to be applied here before checking again.
 const APPLIED_MAX: Duration = Duration::from_secs(2);
 /// While waiting, the conditions are checked again after this time.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// An epoch that ended sooner counts as a failure.
+/// An epoch shorter than this counts as flapping.
 const EPOCH_MIN_NS: u64 = 60_000_000_000;
-/// The waiting times after such failures.
+/// The backoff before a flapping node registers again.
 const AFTER_FAILURE: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
-/// Keeps a node that is evicted again and again from disturbing the others each time.
+/// Delays the registration of a node that is evicted repeatedly, because each eviction disrupts the other nodes.
 #[derive(Debug)]
 pub(super) struct FlapDamping {
-    /// The epoch that was seen last, and when it was seen first.
+    /// The current epoch, and when it was first observed.
     epoch: Option<(u64, u64)>,
     backoff: Backoff,
     not_before: u64,
@@ -40,7 +40,7 @@ impl Default for FlapDamping {
 }
 
 impl FlapDamping {
-    /// Takes note of the epoch of this process.
+    /// Records this process's current epoch, and starts the backoff if a short epoch has ended.
     pub(super) fn note(&mut self, epoch: Option<u64>, now: u64) {
         match (self.epoch, epoch) {
             (Some((known, _)), Some(epoch)) if known == epoch => {}
@@ -62,14 +62,14 @@ impl FlapDamping {
     }
 }
 
-/// What registration has to do next.
+/// The next step of the registration task.
 enum Next {
     /// This process has an epoch, or does not know its identity yet, or is shutting down.
     Nothing,
-    /// It will never have one.
+    /// The node was removed and can never register.
     Over,
     Wait(String),
-    /// The process before this one had an epoch, for whose lease others may be waiting.
+    /// Evict this node's previous incarnation, so that other nodes need not wait for its lease to expire.
     EndFormer(EvictNode),
     Propose(RegisterNode),
 }
@@ -124,7 +124,8 @@ pub(super) async fn run(inner: Arc<Inner>, propose: Propose) {
                 }
                 let RegisterNode { node_id, incarnation, .. } = register;
                 let is_applied = |nodes: &Arc<Nodes>| nodes.epoch_of(node_id, incarnation).is_some();
-                // Committed, so it is applied here before long; or it came too late, which the next check shows.
+                // The entry is committed and will be applied soon. If it was ignored as stale, the next iteration
+                // retries.
                 let _elapsed = timeout(APPLIED_MAX, nodes.wait_for(is_applied)).await;
             }
         }
@@ -160,8 +161,8 @@ impl Inner {
         if origin.incarnation == 0 {
             return wait("catching up with the leader");
         }
-        // This process has the lock of the data directory, so the previous one is gone, and other nodes need not wait
-        // until its lease is over. It can take a long time until this process serves.
+        // This process holds the data directory lock, so the previous one has exited. End its epoch now, because
+        // registration may take a long time and other nodes would have to wait for the old lease to expire.
         let is_former = |node: &&NodeRecord| node.epoch != 0 && node.incarnation < origin.incarnation;
         if let Some(former) = known.filter(is_former).filter(|_| nodes.registered().len() > 1) {
             return Next::EndFormer(EvictNode {

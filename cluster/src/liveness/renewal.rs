@@ -1,4 +1,4 @@
-//! The node's side of leases: asks the leader again and again.
+//! Periodically renews this node's lease with the leader, and records leader and membership changes as events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,42 +14,44 @@ use crate::interface::events::ClusterEventKind;
 use crate::interface::lease::now_ns;
 use crate::transport::{Channels, Purpose};
 
-/// A lease is renewed this many times while it lasts, so that a few lost answers do not end it.
+/// Renewals per lease period, so that a few lost responses do not let the lease expire.
 const TIMES: u32 = 20;
 /// Lower and upper limit of the renewal interval.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_millis(500);
-/// The pause while there is no lease although the leader answers: after an election it first has to hear from a quorum.
+/// The retry delay after a rejection. Short, because a new leader rejects requests only until a quorum has confirmed
+/// it.
 const INTERVAL_REFUSED: Duration = INTERVAL_MIN;
-/// An answer that takes longer is not waited for: the next may come sooner.
+/// The timeout of a renewal request.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
-/// What this node last heard from a leader about itself.
+/// The state of this node's lease exchange with the leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct RenewalState {
     /// The leader that the stored vote names, and its term.
     leader: Option<(u64, u64)>,
-    /// The leader's clock, to be sent back, and when it came.
+    /// The leader's last timestamp, to echo in the next request. `clock_at` is its arrival time.
     clock: u64,
     clock_at: u64,
-    /// When the last echoed clock value arrived, from any leader: no leader can have a later proof that this node
-    /// followed it.
+    /// The arrival time of the last timestamp that this node echoed to any leader. No leader has later proof of this
+    /// node's support.
     proved_at: u64,
-    /// When the leader's last answer came, on this node's clock; 0 if never.
+    /// When the leader's last response came, on this node's clock; 0 if never.
     pub(super) at_ns: u64,
-    /// The leader's applied index in that answer.
+    /// The leader's applied index in that response.
     leader_applied: u64,
-    /// Whether this node, at its last request, had applied as much as the leader had at the previous answer.
+    /// Whether, at its last request, this node had applied the index in the leader's previous response.
     pub(super) has_caught_up: bool,
     pub(super) may_register: bool,
-    /// Why the leader granted nothing.
+    /// Why the leader rejected the last request.
     refusal: Option<String>,
-    /// The leader, its term, and this node's epoch that it is about to end: this node has relinquished that epoch.
+    /// The (leader, term, epoch) of a pending eviction for which this node has released its lease.
     relinquished: Option<(u64, u64, u64)>,
 }
 
 impl RenewalState {
-    /// The reason to report when the lease has run out. It is shown for as long as that lasts, so it names no age.
+    /// The fencing reason for an expired lease. It contains no elapsed time, because it is shown until the node
+    /// recovers.
     pub(super) fn why_over(&self, own_id: u64) -> String {
         match (&self.leader, &self.refusal) {
             (Some((leader, _)), _) if *leader == own_id => {
@@ -61,7 +63,7 @@ impl RenewalState {
         }
     }
 
-    /// Sets the leader that the vote names; answers of another leader no longer count.
+    /// Sets the current leader, and discards the state of the previous one.
     fn follow(&mut self, leader: Option<(u64, u64)>) {
         if self.leader != leader {
             *self = RenewalState {
@@ -74,7 +76,7 @@ impl RenewalState {
     }
 }
 
-/// Asks as long as the Raft core runs.
+/// Renews the lease for the lifetime of the Raft core.
 pub(super) async fn run(
     inner: Arc<Inner>,
     running: Running,
@@ -86,7 +88,7 @@ pub(super) async fn run(
     let mut unreachable = inner.unreachable.subscribe();
     let mut seen = metrics.borrow_and_update().clone();
     let mut epoch = inner.applied.own_epoch();
-    // A request proves to a leader that this node follows it.
+    // A request counts toward the leader's quorum, so wait for vote recovery first.
     if is_vote_trusted.wait_for(|is_trusted| *is_trusted).await.is_err() {
         return;
     }
@@ -140,8 +142,8 @@ fn note(inner: &Inner, before: &ServerMetrics, now: &ServerMetrics) {
     }
 }
 
-/// What has changed for each node. Raft changes the voters in two entries; only one of them gives a line, because a
-/// node counts as a voter while it is in either set.
+/// Describes each member's change. Joint consensus takes two entries but produces one event, because a node counts as a
+/// voter while it is in either set.
 fn changes(before: &Membership, now: &Membership) -> Vec<(u64, String)> {
     let votes = |membership: &Membership, id: u64| membership.voter_ids().any(|voter| voter == id);
     let mut changes = Vec::new();
@@ -162,9 +164,9 @@ fn changes(before: &Membership, now: &Membership) -> Vec<(u64, String)> {
     changes
 }
 
-/// Asks once and returns when to ask again.
+/// Sends one renewal request, and returns the delay until the next.
 async fn renew(inner: &Arc<Inner>, running: &Running, channels: &Channels) -> Duration {
-    // The lease counts from here, whenever the request leaves.
+    // The lease is measured from this moment, so a delayed request can only shorten it.
     let sent_ns = now_ns();
     let vote = running.leader();
     let named = vote.map(|vote| (vote.leader_id.node_id, vote.leader_id.term));
@@ -217,7 +219,7 @@ async fn ask(
 }
 
 impl Inner {
-    /// The epoch to ask a lease for, 0 if there is none. `None` while the process does not know its identity.
+    /// The epoch for the next request, or 0 if this node is not registered. `None` until the node has its identity.
     fn asked_epoch(&self) -> Option<u64> {
         self.applied.origin()?;
         Some(self.applied.own_epoch().unwrap_or(0))
@@ -225,8 +227,8 @@ impl Inner {
 
     fn request(&self, running: &Running, vote: &Vote, epoch: u64) -> RenewLeaseRequest {
         let applied_index = self.applied.last().map_or(0, |id| id.index);
-        // A previous process can have proved nothing after this one got the lock of the directory. This process grants
-        // nothing more as a former leader: the vote names another leader now.
+        // The previous incarnation cannot have supported a leader after this process locked the data directory. Any
+        // earlier leadership of this process grants no more leases, because the stored vote has changed.
         let (leader, term) = (vote.leader_id.node_id, vote.leader_id.term);
         let own_term = (leader == self.own_id()).then_some(term);
         let led_until = self.grants.lock().led_until(own_term).max(self.started_at);
@@ -259,12 +261,12 @@ impl Inner {
         request
     }
 
-    /// The pause between two requests while all is well.
+    /// The normal renewal interval.
     fn interval(&self) -> Duration {
         (self.lease_time().current / TIMES).clamp(INTERVAL_MIN, INTERVAL_MAX)
     }
 
-    /// Makes use of an answer and returns when to ask again.
+    /// Applies a response, and returns the delay until the next request.
     fn take(&self, vote: &Vote, epoch: u64, sent_ns: u64, response: &RenewLeaseResponse) -> Duration {
         let (leader, term) = (vote.leader_id.node_id, vote.leader_id.term);
         let is_of_leader = response.leader_clock_ns != 0 && response.term == term;
@@ -292,8 +294,8 @@ impl Inner {
             heard.refusal = (!response.granted).then(|| response.reason.clone());
         });
         match () {
-            // Ask again at once: the leader can prove nothing before it gets its clock value back, and does not know
-            // yet that this node has left.
+            // Renew immediately: the leader needs the first echo to confirm its quorum, or needs to learn that this
+            // node has released its lease.
             () if is_of_leader && (is_first || has_left) => Duration::ZERO,
             () if response.granted || epoch == 0 && !is_first => self.interval(),
             () => INTERVAL_REFUSED,
@@ -316,7 +318,7 @@ mod tests {
 
     #[test]
     fn each_change_of_a_member_is_told_once() {
-        // Every entry of the membership used to give an event, and none said whom it was about.
+        // Regression test: each change produces one event that names the member, not one event per log entry.
         let entries = [
             membership(&[&[1]], &[1]),
             membership(&[&[1]], &[1, 2]),

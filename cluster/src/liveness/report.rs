@@ -1,4 +1,4 @@
-//! What a node reports to operators about leases.
+//! The lease status that a node reports to operators.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,57 +7,57 @@ use super::{LivenessControl, LivenessCore};
 use crate::interface::formats::Formats;
 use crate::interface::lease::{LeaseState, now_ns};
 
-/// This node's lease state, and what it knows of the others while it leads.
+/// This node's lease state and, on the leader, the state of all nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Liveness {
-    /// What this node is allowed to do, and why not.
+    /// Whether this node is serving or fenced.
     pub state: LeaseState,
-    /// Epoch of this process, also while it is fenced; `None` while it is not registered.
+    /// This process's epoch, even if it is fenced; `None` while it is not registered.
     pub epoch: Option<u64>,
-    /// How long a lease lasts.
+    /// The cluster's lease length.
     pub lease: Duration,
     /// How long this node's lease lasts unless it is renewed; `None` while it has none.
     pub remaining: Option<Duration>,
-    /// How long ago a leader last answered this node; `None` if none ever has.
+    /// How long ago a leader last responseed this node; `None` if none ever has.
     pub leader_heard: Option<Duration>,
     /// Members that this node cannot reach.
     pub unreachable: BTreeSet<u64>,
-    /// Why there is no Raft core at the moment.
+    /// Why the Raft core is not running, if it is down.
     pub down: Option<String>,
-    /// How long ago a quorum of voters certainly followed this node, while it leads.
+    /// On the leader, the time since a quorum last confirmed its leadership.
     pub quorum_heard: Option<Duration>,
-    /// Entries that wait until they are in effect everywhere.
+    /// The number of callers waiting at the [`crate::Barrier`].
     pub waiting: usize,
-    /// What the leader knows about each node, itself included; empty on other nodes.
+    /// On the leader, the state of every node, including itself. Empty on other nodes.
     pub nodes: Vec<NodeLiveness>,
 }
 
-/// What the leader knows about a node.
+/// The leader's view of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeLiveness {
-    /// Its Raft identifier.
+    /// The node's Raft ID.
     pub node_id: u64,
-    /// Its epoch; `None` while it does not serve.
+    /// The node's epoch; `None` while it is not registered.
     pub epoch: Option<u64>,
-    /// How long ago it last asked for a lease; `None` if never under this leader.
+    /// The time since the node's last lease request to this leader, if any.
     pub last_contact: Option<Duration>,
-    /// Whether it asks often enough to keep a lease.
+    /// Whether the last request arrived within half a lease length.
     pub is_reachable: bool,
-    /// Index of the last entry that it has applied.
+    /// The index of the node's last applied entry.
     pub applied_index: u64,
-    /// Index up to which everything is in effect on it.
+    /// The index up to which all side effects are complete on the node.
     pub effective_index: u64,
-    /// Index of its last log entry.
+    /// The index of the node's last log entry.
     pub log_index: u64,
-    /// Entries that the leader has applied and it has not.
+    /// How far the node's applied index is behind the leader's.
     pub lag: u64,
-    /// Members that it cannot reach.
+    /// The members that the node cannot reach.
     pub unreachable: BTreeSet<u64>,
-    /// Its version of the program.
+    /// The node's release version.
     pub version: String,
-    /// The formats that it can write; `None` if it has not reported them to this leader.
+    /// The data formats that the node can write; `None` if it has not reported them to this leader.
     pub formats: Option<Formats>,
-    /// Why it is being evicted, if so.
+    /// The reason for a pending eviction.
     pub evicting: Option<String>,
 }
 

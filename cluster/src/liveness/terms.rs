@@ -1,29 +1,30 @@
-//! The lease lengths that a leader works with: pure.
+//! The lease lengths and the safety margin that a leader uses.
 
 use std::time::Duration;
 
 use crate::entries::nodes::LeaseTime;
 
-/// Added to a tenth of the lease: how long a node may still be busy with what it began under its lease.
+/// The fixed part of the margin, which lets a node finish work that it started under its lease. A tenth of the lease
+/// length is added.
 pub(super) const MARGIN_MIN_NS: u64 = 500_000_000;
 
-/// The lease as the leader has applied it, in nanoseconds.
+/// The lease settings as of the leader's last applied entry, in nanoseconds.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LeaseTerms {
     /// The length of new leases.
     pub(super) current: u64,
-    /// The longest lease that may still be running.
+    /// The length of the longest lease that may still be valid.
     pub(super) longest: u64,
-    /// From the end of a lease until the node may be evicted.
+    /// The delay between lease expiry and eviction.
     pub(super) margin: u64,
-    /// The entry that changed it last.
+    /// The index of the entry that last changed the lease length.
     pub(super) changed_index: u64,
-    /// When this leadership saw that entry first. From then on it has granted nothing longer.
+    /// When this leader first saw that entry. It has granted no lease longer than `current` since.
     pub(super) since: u64,
 }
 
 impl LeaseTerms {
-    /// This lease is in the table now; `before` are the terms of this leadership until now.
+    /// Derives the terms from the node table's `lease`. `before` is this leader's previous result.
     pub(super) fn of(lease: LeaseTime, margin_min: u64, before: Option<LeaseTerms>, now: u64) -> LeaseTerms {
         let known = before.filter(|terms| terms.changed_index == lease.changed_index);
         let longest = nanoseconds(lease.longest);
@@ -36,7 +37,7 @@ impl LeaseTerms {
         }
     }
 
-    /// A node that is silent for this long has lost its lease, or never asked for one.
+    /// The time without a renewal after which a node has certainly stopped serving.
     pub(super) fn silence(&self) -> u64 {
         self.longest.saturating_add(self.margin)
     }

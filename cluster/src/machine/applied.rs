@@ -1,4 +1,5 @@
-//! What this node has applied: readable without a lock on the machine, and passed on to what follows the log.
+//! Publishes the applied index and the node table, so that other modules can read them without locking the state
+//! machine.
 
 use std::sync::{Arc, OnceLock};
 
@@ -19,29 +20,31 @@ use crate::link::Links;
 use crate::storage::local_member::LocalMember;
 use crate::transport::PeerAdmission;
 
-/// Everything outside the machine that tracks the log. Called without the machine's lock, because it runs callbacks.
+/// The published state, and the components to notify when it changes. Updates run callbacks, so the state machine's
+/// lock must not be held.
 pub(crate) struct Applied {
     /// The identity of this process; empty until the node belongs to a cluster, and until then nothing is applied.
     local_member: Arc<OnceLock<LocalMember>>,
     last: watch::Sender<Option<LogId>>,
     nodes: watch::Sender<Arc<Nodes>>,
-    /// Index of the entry that produced `nodes`. Locked while the table changes, so that it never goes back.
+    /// The index of the entry that produced `nodes`. Locked during updates, so that an older table cannot replace a
+    /// newer one.
     changed_at: Mutex<u64>,
     pub(crate) effects: Arc<Effects>,
     pub(crate) barrier: Barrier,
     pub(crate) lease: Lease,
     pub(crate) events: ClusterEvents,
-    /// What this release writes.
+    /// The data formats that this release can write.
     pub(crate) formats: Formats,
     pub(crate) format: WrittenFormat,
-    /// Whether another member said that this node was removed: one that was away is not sent the entry that says so.
+    /// Set when a peer reports that this node was removed. A node that was offline never receives its removal entry.
     reported_removed: watch::Sender<bool>,
     admission: Arc<PeerAdmission>,
     links: Links,
 }
 
 impl Applied {
-    /// Nothing is applied. From now on this node's effects reach the barrier.
+    /// Creates the empty state, and forwards this node's effective index to the barrier.
     pub(crate) fn new(
         local_member: Arc<OnceLock<LocalMember>>,
         formats: Formats,
@@ -78,22 +81,21 @@ impl Applied {
         self.local_member.get().map(LocalMember::origin)
     }
 
-    /// Position of the last entry applied. What it changed in the table of nodes is already in [`Self::nodes`].
+    /// Position of the last entry applied. What it changed in the node table is already in [`Self::nodes`].
     pub(crate) fn last(&self) -> Option<LogId> {
         *self.last.borrow()
     }
 
-    /// [`Self::last`], now and whenever it changes.
+    /// Watches [`Self::last`].
     pub(crate) fn watch_last(&self) -> watch::Receiver<Option<LogId>> {
         self.last.subscribe()
     }
 
-    /// The table of nodes.
     pub(crate) fn nodes(&self) -> Arc<Nodes> {
         Arc::clone(&self.nodes.borrow())
     }
 
-    /// The table of nodes, now and whenever it changes.
+    /// Watches [`Self::nodes`].
     pub(crate) fn watch_nodes(&self) -> watch::Receiver<Arc<Nodes>> {
         self.nodes.subscribe()
     }
@@ -103,25 +105,25 @@ impl Applied {
         self.origin().and_then(|origin| self.nodes.borrow().epoch_of(origin.node_id, origin.incarnation))
     }
 
-    /// Whether this node was removed from its cluster, which is for good.
+    /// Whether this node was permanently removed from its cluster.
     pub(crate) fn is_removed(&self) -> bool {
         let by_log = |origin: ProcessId| self.nodes.borrow().is_removed(origin.node_id);
         *self.reported_removed.borrow() || self.origin().is_some_and(by_log)
     }
 
-    /// Whether another member said that this node was removed, now and when it does.
+    /// Watches whether a peer has reported this node's removal.
     pub(crate) fn watch_reported_removed(&self) -> watch::Receiver<bool> {
         self.reported_removed.subscribe()
     }
 
-    /// Another member says that this node was removed.
+    /// Records that a peer has reported this node's removal, and fences the node permanently.
     pub(crate) fn report_removed(&self) {
         self.lease.end_for_good(REMOVED);
         self.reported_removed.send_if_modified(|known| !std::mem::replace(known, true));
     }
 
-    /// The entry at `index` has changed the table; `change` says what this means, unless a whole snapshot was
-    /// installed.
+    /// Publishes the node table as of the entry at `index`. `change` is `None` if the entry changed no epoch, or the
+    /// table comes from a snapshot.
     pub(crate) fn nodes_changed(
         &self,
         index: u64,
@@ -135,7 +137,7 @@ impl Applied {
         *changed_at = index;
         self.format.record(nodes.format());
         let origin = self.origin();
-        // The lease ends first: the waiters that the barrier releases below check it.
+        // Revoke the lease first, because the waiters that the barrier releases below check it.
         let own = origin.and_then(|origin| nodes.epoch_of(origin.node_id, origin.incarnation));
         let reason = match own {
             Some(_) => "registered; no lease was granted yet".to_owned(),
@@ -169,7 +171,7 @@ impl Applied {
         self.events.push(kind, node_id, Some(index), text);
     }
 
-    /// Everything up to this entry is applied.
+    /// Records that all entries up to `last` are applied.
     pub(crate) fn advance(&self, last: Option<LogId>) {
         self.last.send_if_modified(|known| {
             let is_newer = last > *known;

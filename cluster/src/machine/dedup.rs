@@ -1,68 +1,69 @@
-//! Which commands were applied already, so that one sent twice takes effect once.
+//! Deduplicates commands, so that a resent command is applied only once.
 
 use std::collections::BTreeMap;
 
 use crate::entries::record::DedupRecord;
 
-/// Per node the newest process and the last sequence applied of it. One small record per node that ever submitted.
+/// The newest incarnation (process run) and its last applied sequence number, for each node that has submitted
+/// commands.
 ///
-/// A process submits in sequence and re-sends from its first unconfirmed command, so its commands appear in the log in
-/// order, possibly with repetitions. A command of an older process of the same node is dropped too: that process is
-/// dead and no caller waits for its answer.
+/// A process numbers its commands and resends from the first unconfirmed one, so they appear in the log in order,
+/// possibly with duplicates. Commands from an older incarnation are dropped too: that process has exited, so no caller
+/// is waiting.
 ///
-/// While a process changes from one leader to another, a later group may reach the log although an earlier one did not.
-/// It names the sequence that it follows and is dropped, because applying it would make the earlier one look like a
-/// repetition. The process sends both again.
+/// During a leader change, a later group of commands may reach the log although an earlier one did not. Each group
+/// names its predecessor and is dropped if that is missing, because applying it would make the earlier group look like
+/// a duplicate. The process then resends both.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct DedupTable {
     last: BTreeMap<u64, DedupRecord>,
 }
 
-/// The position of commands in the order of their process.
+/// The position of a command group in its submitter's sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct GroupPosition {
-    /// The node that submitted them.
+    /// The submitting node.
     pub(crate) node_id: u64,
-    /// Which start of its process.
+    /// Identifies the run of that node's process.
     pub(crate) incarnation: u64,
-    /// They follow this one; 0 if they follow none that is still expected.
+    /// The sequence number that must be applied first, or 0.
     pub(crate) after_sequence: u64,
-    /// The first of them.
+    /// The sequence number of the group's first command.
     pub(crate) first_sequence: u64,
 }
 
-/// What becomes of a group of commands.
+/// Whether to apply a command group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DedupVerdict {
-    /// They take effect, except for this many at the front, which were applied before.
+    /// Apply the group, but skip this many leading duplicates.
     Except(usize),
-    /// None takes effect: one that they follow is missing.
+    /// Drop the group, because its predecessor is missing.
     Gap,
 }
 
 impl DedupTable {
-    /// Rebuilds the table of a snapshot.
+    /// Restores the table from a snapshot.
     pub(crate) fn from_records(records: &[DedupRecord]) -> DedupTable {
         DedupTable { last: records.iter().map(|record| (record.node_id, *record)).collect() }
     }
 
-    /// The table for a snapshot.
+    /// Serializes the table for a snapshot.
     pub(crate) fn to_records(&self) -> Vec<DedupRecord> {
         self.last.values().copied().collect()
     }
 
-    /// The newest process of a node that has submitted; 0 for none.
+    /// The node's newest incarnation that has submitted a command, or 0.
     pub(crate) fn incarnation(&self, node_id: u64) -> u64 {
         self.last.get(&node_id).map_or(0, |known| known.incarnation)
     }
 
-    /// The last sequence applied of a process.
+    /// The last applied sequence number of an incarnation, or 0.
     pub(crate) fn last(&self, node_id: u64, incarnation: u64) -> u64 {
         let known = self.last.get(&node_id).filter(|known| known.incarnation == incarnation);
         known.map_or(0, |known| known.sequence)
     }
 
-    /// Decides about `count` commands and notes those that take effect as applied.
+    /// Checks a group of `count` commands, and records the accepted ones as applied.
     pub(crate) fn admit(&mut self, position: GroupPosition, count: usize) -> DedupVerdict {
         let GroupPosition { node_id, incarnation, after_sequence, first_sequence } = position;
         let end = first_sequence.saturating_add(count as u64);

@@ -1,8 +1,8 @@
-//! What the log does on this node.
+//! Applies the log on this node.
 //!
-//! [`state_machine`] applies committed entries to the replica and answers the callers of this node. [`dedup`] ensures
-//! that a command takes effect once. [`applied`] tracks the applied index, and notifies everything that follows the
-//! log.
+//! [`state_machine`] applies committed entries to the replica and returns the results to local callers. [`dedup`]
+//! ensures that a command is applied only once. [`applied`] publishes the applied index and the node table to other
+//! modules.
 
 pub(crate) mod applied;
 pub(crate) mod dedup;

@@ -1,8 +1,8 @@
-//! Drives the [`crate::Replica`]: the Raft library's state machine on one side, the caller's on the other.
+//! Adapts the application's [`crate::Replica`] to openraft's state machine interface.
 //!
-//! [`Machine`] lives as long as the node and outlives a failure of the storage, so that reads go on and nothing needs
-//! to be replayed afterwards. [`StateMachine`] is what one Raft core holds; when a new core takes over, the old one's
-//! handle is refused.
+//! [`Machine`] lives as long as the node and survives a storage failure, so reads continue and no replay is needed
+//! afterwards. Each Raft core accesses it through a [`StateMachine`] handle, which is invalidated when a new core takes
+//! over.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,19 +33,19 @@ use crate::storage::snapshot::format::Verified;
 #[cfg(test)]
 use crate::storage::snapshot::steps::SnapshotStep;
 
-/// The replica together with what must change in step with it.
+/// The replica, and the replicated metadata that must change atomically with it.
 pub(crate) struct Machine {
     replica: Box<AnyReplica>,
     pending: Arc<PendingCommands<AnyResponse>>,
     local_member: Arc<OnceLock<LocalMember>>,
     applied: Arc<Applied>,
-    /// Held while commands are applied: this makes the applies of two Raft cores follow each other.
+    /// Locked while an entry is applied, so that an old and a new Raft core never apply concurrently.
     state: Mutex<State>,
     /// The index after the last entry applied, for readers that must not wait for the lock.
     applied_next: AtomicU64,
     /// Bytes of commands applied by this process.
     applied_bytes: AtomicU64,
-    /// The same count at the time of the newest snapshot.
+    /// The value of `applied_bytes` at the newest snapshot.
     snapshot_bytes: AtomicU64,
 }
 
@@ -55,7 +55,7 @@ struct State {
     membership: StoredMembership,
     dedup: DedupTable,
     nodes: Nodes,
-    /// Which Raft core may apply.
+    /// The generation of the only Raft core that may apply entries.
     generation: u64,
     /// Why the replica can no longer be trusted.
     fault: Option<String>,
@@ -70,13 +70,13 @@ enum ApplyError {
     Fault(String),
 }
 
-/// Own commands that were applied, and their responses.
+/// The first sequence number and the responses of a group that this process submitted.
 type Answered = (u64, Vec<AnyResponse>);
 
-/// The new table of nodes, and what this means for the replica.
+/// The new node table, and the resulting epoch change, if any.
 type ChangedNodes = (Nodes, Option<(NodeChange, EvictionReason)>);
 
-/// What an entry caused besides the new state. Waiters are notified without the machine's lock.
+/// The notifications to send for an entry after the state lock is released.
 struct ApplyOutcome {
     answered: Vec<Answered>,
     nodes: Option<ChangedNodes>,
@@ -115,12 +115,12 @@ impl Machine {
         self.state.lock().fault.clone()
     }
 
-    /// The replica must not follow the log any more.
+    /// Marks the replica as failed, so that no further entries are applied.
     pub(crate) fn distrust(&self, reason: &str) {
         self.state.lock().fault.get_or_insert_with(|| reason.to_owned());
     }
 
-    /// The last process of a node that is on record, as far as this node has applied the log; 0 for none.
+    /// The node's newest incarnation in the applied log, or 0.
     pub(crate) fn last_incarnation(&self, node_id: u64) -> u64 {
         let state = self.state.lock();
         let registered = state.nodes.get(node_id).map_or(0, |node| node.incarnation);
@@ -140,8 +140,8 @@ impl Machine {
         StateMachine { machine: Arc::clone(self), generation: state.generation }
     }
 
-    /// Replaces the state by that of a verified snapshot. `generation` is the Raft core that asks for it; `None` before
-    /// there is one.
+    /// Restores the state from a verified snapshot. `generation` identifies the requesting Raft core, and is `None`
+    /// before a core runs.
     pub(crate) fn restore(&self, snapshot: &Verified, generation: Option<u64>) -> Result<(), RestoreError> {
         let header = &snapshot.header;
         let membership = record::stored_membership(header)
@@ -168,7 +168,7 @@ impl Machine {
         drop(state);
         self.applied.nodes_changed(last.map_or(0, |id| id.index), &nodes, None);
         self.applied.advance(last);
-        // The snapshot of another node holds the effects of own commands, but not their responses.
+        // A snapshot from the leader may include this process's commands, but has no responses for them.
         self.pending.applied_unseen(applied_unseen, &UNKNOWN);
         Ok(())
     }
@@ -225,7 +225,7 @@ impl Machine {
         if let Some(system) = &batch.system {
             outcome.nodes = self.apply_system(state, log_id, system)?;
         }
-        // For each group, the part that was not applied before: its commands, its sequence, and whether it is our own.
+        // The non-duplicate part of each group: (commands, first sequence number, submitted by this process).
         let mut fresh: Vec<(&[Bytes], u64, bool)> = Vec::with_capacity(batch.groups.len());
         for group in &batch.groups {
             let CommandGroup { node_id, incarnation, first_sequence, after_sequence, .. } = *group;
@@ -236,7 +236,7 @@ impl Machine {
                 DedupVerdict::Gap => {}
                 DedupVerdict::Except(repeated) => {
                     if own && repeated > 0 {
-                        // Normally answered when they were applied; a caller that still waits can learn no more.
+                        // The first copy normally completed these callers. For any that remain, the response is lost.
                         self.pending.applied_unseen(first_sequence + repeated as u64 - 1, &UNKNOWN);
                     }
                     if repeated < group.commands.len() {
@@ -264,7 +264,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Changes the table of nodes and notifies the replica, which drops what a node held in an epoch that is over.
+    /// Updates the node table, and notifies the replica so that it can drop the state of an ended epoch.
     fn apply_system(
         &self,
         state: &mut State,
@@ -299,34 +299,33 @@ impl Machine {
         Ok(Some((state.nodes.clone(), Some((change, reason)))))
     }
 
-    /// What follows the log besides the replica.
     pub(crate) fn applied(&self) -> &Arc<Applied> {
         &self.applied
     }
 
-    /// What the cluster writes, as far as this node has applied the log.
+    /// The cluster's data format, as of the last applied entry.
     pub(crate) fn format(&self) -> WrittenFormat {
         self.applied.format.clone()
     }
 
-    /// What the cluster knows about its nodes, as far as this node has applied the log.
+    /// The node table, as of the last applied entry.
     pub(crate) fn nodes(&self) -> Arc<Nodes> {
         self.applied.nodes()
     }
 
-    /// [`Self::nodes`], now and whenever it changes.
+    /// Watches [`Self::nodes`].
     pub(crate) fn watch_nodes(&self) -> watch::Receiver<Arc<Nodes>> {
         self.applied.watch_nodes()
     }
 
-    /// Calls the replica and notes a fault when it breaks its contract.
+    /// Calls the replica, and records a fault if it panics or returns the wrong number of responses.
     fn apply_commands(
         &self,
         state: &mut State,
         index: u64,
         commands: &[Bytes],
     ) -> Result<Vec<AnyResponse>, ApplyError> {
-        // The replica is not used again after a panic, so what it left half done is never seen by an apply.
+        // Unwind safety: nothing is applied after a panic, so no apply sees a partial update.
         let fault = match catch_unwind(AssertUnwindSafe(|| self.replica.apply(index, commands))) {
             Ok(responses) if responses.len() == commands.len() => return Ok(responses),
             Ok(responses) => {
@@ -359,8 +358,8 @@ impl Machine {
     }
 }
 
-/// Whether a leader decided to evict a node, but another one wrote the decision to the log: the first was replaced
-/// while it was proposing, and the node may have got a lease since.
+/// Whether an eviction was decided by one leader but appended by another. The node may have renewed its lease since the
+/// decision, so the command must be ignored.
 fn is_foreign_decision(command: &SystemCommand, log_id: LogId) -> bool {
     match &command.change {
         Some(SystemChange::Evict(evicted)) if evicted.decided_in_term != 0 => {
@@ -410,7 +409,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
     }
 
-    /// Snapshots of other nodes are received without the Raft library, see [`crate::storage::snapshot::arriving`].
+    /// Snapshots of other nodes are received without openraft, see [`crate::storage::snapshot::arriving`].
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
         Ok(Box::new(SnapshotFile { path: std::path::PathBuf::new() }))
     }
@@ -436,8 +435,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 }
 
 impl Machine {
-    /// Installs a snapshot of another node. It is on disk: either [`crate::storage::snapshot::arriving`] stored it
-    /// before the Raft core was notified, or it is stored now.
+    /// Installs a snapshot from the leader. Stores the file first, unless [`crate::storage::snapshot::arriving`] has
+    /// already done so.
     fn install(&self, generation: u64, meta: &SnapshotMeta, file: &SnapshotFile) -> Result<(), String> {
         let snapshots = &self.local_member().snapshots;
         #[cfg(test)]
@@ -472,13 +471,13 @@ pub(crate) struct SnapshotBuilder {
     machine: Arc<Machine>,
     /// Applied bytes when the view was taken.
     bytes: u64,
-    /// Behind a lock only because the Raft library asks for a type that could be shared.
+    /// The mutex only makes the builder `Sync`, as openraft requires.
     frozen: Mutex<Option<(SnapshotHeader, Box<dyn SnapshotView>)>>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    /// A snapshot that cannot be written is no reason to stop: the Raft core is given the previous one again, which it
-    /// ignores, and the attempt is repeated later.
+    /// A write failure must not stop the Raft core. The core then gets the previous snapshot, which it ignores, and the
+    /// supervisor retries later.
     async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
         let machine = Arc::clone(&self.machine);
         let frozen = self.frozen.lock().take();

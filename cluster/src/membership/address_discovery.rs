@@ -1,10 +1,10 @@
-//! Finds members that are no longer where the log says.
+//! Finds members whose addresses differ from those in the Raft membership.
 //!
-//! A member that starts with a new address notifies the leader, and the others learn it from the log. When all
-//! addresses change at once there is no leader to notify. So while a node hears no leader, it looks for the members
-//! that do not answer: at the addresses that it was given to join, and at those of the other members, which may have
-//! swapped addresses. The certificate presented there names a node and its cluster. That is only a hint where to dial:
-//! every connection to a member still demands exactly that member's certificate, so no other node can impersonate it.
+//! A member that starts with a new address notifies the leader, and the others learn it from the log. If all addresses
+//! change at once, there is no leader to notify. A node without a leader therefore searches for unreachable members at
+//! its `join` addresses, and at the other members' addresses in case they were swapped. The certificate presented at an
+//! address identifies a node and its cluster. This is only a hint: every connection still verifies the member's
+//! certificate, so no other node can impersonate it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,20 +23,20 @@ use crate::transport::dial::who_answers;
 
 /// Time between two searches.
 const ROUND: Duration = Duration::from_secs(1);
-/// What is missing is logged this often.
+/// How often unreachable members are logged.
 const REPORT: Duration = Duration::from_secs(15);
-/// Addresses asked in one search.
+/// Maximum number of addresses probed in one search.
 const ASKED_MAX: usize = 64;
 
-/// Searches on behalf of one Raft core.
+/// The search task of one Raft core.
 pub(crate) struct AddressDiscovery {
     pub(crate) raft: Raft,
     pub(crate) heard: Arc<LeaderContact>,
     pub(crate) applied: Arc<Applied>,
     pub(crate) channels: Channels,
-    /// This node.
+    /// This node's identity.
     pub(crate) identity: PeerIdentity,
-    /// Addresses that it was given to join.
+    /// The configured `join` addresses.
     pub(crate) join: Vec<String>,
 }
 
@@ -54,7 +54,7 @@ impl AddressDiscovery {
             }
             let missing = self.search().await;
             let membership = Arc::clone(&self.raft.metrics().borrow().membership_config);
-            // A search takes seconds, in which a leader may have come.
+            // A search takes seconds, so a leader may have been elected meanwhile.
             if !self.heard.misses_leader(&self.raft) || has_majority(membership.voter_ids(), &missing) {
                 reported = Instant::now();
             } else if reported.elapsed() >= REPORT {
@@ -68,8 +68,7 @@ impl AddressDiscovery {
         }
     }
 
-    /// Looks for the members that do not answer, and returns those that were not found, with their addresses in the
-    /// log.
+    /// Searches for unreachable members. Returns those that were not found, with their recorded addresses.
     async fn search(&self) -> BTreeMap<u64, String> {
         let known = self.channels.addresses();
         let others = known.iter().filter(|(node_id, _)| **node_id != self.identity.node_id);
@@ -91,7 +90,7 @@ impl AddressDiscovery {
         missing
     }
 
-    /// The nodes that answer at these addresses; a name may stand for several nodes.
+    /// Identifies the nodes at these addresses. A DNS name may resolve to several nodes.
     async fn who_is_at(&self, places: BTreeSet<&String>) -> Vec<(PeerIdentity, String)> {
         let resolved = join_all(places.into_iter().map(|place| Dialer::resolve(place))).await;
         let addresses: BTreeSet<_> = resolved.into_iter().flatten().flatten().take(ASKED_MAX).collect();
@@ -103,7 +102,7 @@ impl AddressDiscovery {
     }
 }
 
-/// Whether the voters that answer can elect a leader, so that those that are missing are not what the cluster lacks.
+/// Whether the reachable voters can elect a leader without the missing members.
 fn has_majority(voters: impl Iterator<Item = u64>, missing: &BTreeMap<u64, String>) -> bool {
     let (gone, there): (Vec<u64>, Vec<u64>) = voters.partition(|voter| missing.contains_key(voter));
     gone.is_empty() || there.len() > gone.len()
@@ -113,7 +112,7 @@ fn has_majority(voters: impl Iterator<Item = u64>, missing: &BTreeMap<u64, Strin
 mod tests {
     use super::*;
 
-    /// A leader that had just regained its quorum advised `cluster recover`, because the third voter was still away.
+    /// Regression test: a node must not advise `cluster recover` when only a minority of voters is offline.
     #[test]
     fn missing_members_are_blamed_only_if_the_others_are_no_majority() {
         let missing = |ids: &[u64]| ids.iter().map(|id| (*id, String::new())).collect();

@@ -1,27 +1,27 @@
-//! Decides how a node with an empty data directory gets into a cluster: it founds one, joins one, or waits.
-//! Pure.
+//! Decides whether a node with an empty data directory bootstraps ("founds") a cluster, joins one or waits. Does no
+//! I/O.
 //!
-//! A second cluster beside the first would be a split brain, so a cluster is founded in one case only: the expected
-//! number of nodes all answer, none belongs to a cluster, and each sees exactly the same nodes. Then the node with the
-//! lowest name founds it, and the others find the cluster when they next ask that node. A node that was seen once is
-//! counted for as long as this process runs: if it were forgotten, the rest could found a cluster although it has
-//! already founded one. A node that meets a member of a cluster joins that cluster and founds none.
+//! A second bootstrap would cause a split brain, so three conditions must hold: the expected number of nodes respond,
+//! none belongs to a cluster, and all see exactly the same set of nodes. The node with the lowest name then bootstraps,
+//! and the others discover the cluster when they next poll it. A discovered node stays in the set for the lifetime of
+//! this process, because it may have bootstrapped before it became unreachable. A node that finds a member of an
+//! existing cluster joins that cluster instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Nodes without a cluster that are remembered; more are not taken into account.
+/// Maximum number of tracked candidates, which are nodes without a cluster. Further ones are ignored.
 const CANDIDATES_MAX: usize = 16;
-/// Addresses that are asked in each round; more are not taken into account.
+/// Maximum number of addresses polled per round. Further ones are ignored.
 const ADDRESSES_MAX: usize = 32;
-/// An answer counts for this long.
+/// How long a hello response stays valid.
 pub(crate) const FRESH: Duration = Duration::from_secs(3);
-/// Longest name and address that is taken from another node.
+/// Maximum length of a name or address received from another node.
 pub(crate) const LABEL_BYTES_MAX: usize = 255;
 
-/// The name and address of a node before it has an identifier. The order decides which node founds the cluster.
+/// The name and address of a node that has no Raft ID yet. The node with the lowest label bootstraps the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Label {
     pub(crate) name: String,
@@ -34,31 +34,31 @@ impl std::fmt::Display for Label {
     }
 }
 
-/// What this node was started with.
+/// This node's bootstrap settings.
 #[derive(Debug, Clone)]
 pub(crate) struct OwnSettings {
     pub(crate) label: Label,
-    /// Random, for the life of the process.
+    /// A random ID of this process, by which the node recognizes its own responses.
     pub(crate) instance: Vec<u8>,
     pub(crate) expect_voters: Option<u8>,
-    /// It does not count as a founder, and the founders do not learn of it.
+    /// The node takes no part in bootstrapping, and does not announce itself as a candidate.
     pub(crate) never_votes: bool,
-    /// Addresses to ask, as the operator gave them.
+    /// The configured `join` addresses.
     pub(crate) join: Vec<String>,
 }
 
-/// What a node without a cluster said about itself.
+/// The hello response of a candidate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Sighting {
     pub(crate) label: Label,
     pub(crate) instance: Vec<u8>,
-    /// 0: none.
+    /// 0 if not configured.
     pub(crate) expect_voters: u32,
-    /// The nodes without a cluster that it knows, itself included.
+    /// The candidates that the node has discovered, including itself.
     pub(crate) sees: BTreeSet<Label>,
 }
 
-/// What one address answered.
+/// A response to a hello request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum HelloAnswer {
     /// A node without a cluster, perhaps this one.
@@ -66,30 +66,30 @@ pub(crate) enum HelloAnswer {
     /// A member of a cluster.
     Member {
         cluster_id: String,
-        /// Where members can be reached; the last address is that of the node that answered.
+        /// The members' addresses. The last one belongs to the responding node.
         addresses: Vec<String>,
     },
 }
 
-/// What to do now.
+/// The next step for a node without a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum FoundingDecision {
-    /// Found a cluster.
+    /// Bootstrap a new cluster.
     Found,
     /// Ask these addresses for admission to the cluster.
     Join { cluster_id: String, addresses: Vec<String> },
-    /// Ask again; the text says what this node is waiting for.
+    /// Poll again. The text explains what this node is waiting for.
     Wait(String),
 }
 
-/// Everything that was seen so far.
+/// The candidates and clusters discovered so far.
 pub(crate) struct Sightings {
     me: OwnSettings,
     addresses: BTreeSet<String>,
-    /// By address.
+    /// Each candidate's last response and its time, by advertised address.
     seen: BTreeMap<String, (Sighting, Instant)>,
     clusters: BTreeMap<String, BTreeSet<String>>,
-    /// Of `join`, those that answered.
+    /// The `join` addresses that have responded.
     answered: BTreeSet<String>,
 }
 
@@ -105,7 +105,7 @@ impl Sightings {
         }
     }
 
-    /// The addresses to ask.
+    /// The addresses to poll.
     pub(crate) fn addresses(&self) -> Vec<String> {
         self.addresses.iter().cloned().collect()
     }
@@ -116,7 +116,7 @@ impl Sightings {
         others.chain([self.me.label.clone()]).collect()
     }
 
-    /// Notes an address that another node mentioned; it is asked in the next round.
+    /// Adds an address learned from another node, to be polled in the next round.
     pub(crate) fn mention(&mut self, address: &str) {
         let usable = !address.is_empty() && address.len() <= LABEL_BYTES_MAX;
         if usable && address != self.me.label.address && self.addresses.len() < ADDRESSES_MAX {
@@ -124,7 +124,7 @@ impl Sightings {
         }
     }
 
-    /// Notes what `asked` answered, with proof of the secret.
+    /// Records a response from the address `asked`. The caller must have verified its proof of the join secret.
     pub(crate) fn note(&mut self, asked: &str, answer: HelloAnswer, now: Instant) {
         if self.me.join.iter().any(|address| address == asked) {
             self.answered.insert(asked.to_owned());
@@ -148,7 +148,7 @@ impl Sightings {
             self.mention(&label.address);
         }
         self.mention(&sighting.label.address);
-        // A node that came back under another address is the same node, unless the old one still answers.
+        // The same name at a new address is the same node, unless the old address still responds.
         let label = sighting.label.clone();
         self.seen.retain(|address, (old, at)| {
             let moved = old.label.name == label.name && *address != label.address && !is_fresh(*at, now);
@@ -159,12 +159,12 @@ impl Sightings {
         }
     }
 
-    /// Removes the addresses of the only node behind `asked` from the clusters that it no longer belongs to: its
-    /// directory may have been emptied. A cluster is forgotten when no address of it is left.
+    /// Removes the responding node's addresses from clusters that it has left, for example because its data directory
+    /// was wiped. A cluster without addresses is dropped. `asked` must resolve to a single node.
     pub(crate) fn outdate(&mut self, asked: &str, answer: &HelloAnswer) {
         let (current, own) = match answer {
             HelloAnswer::Candidate(sighting) => (None, Some(&sighting.label.address)),
-            // The last one is its own.
+            // The last address belongs to the responding node.
             HelloAnswer::Member { cluster_id, addresses } => (Some(cluster_id), addresses.last()),
         };
         for (_, known) in self.clusters.iter_mut().filter(|(cluster_id, _)| Some(*cluster_id) != current) {
@@ -173,7 +173,7 @@ impl Sightings {
         self.clusters.retain(|_, known| !known.is_empty());
     }
 
-    /// What follows from all that was seen.
+    /// Chooses the next step from the responses so far.
     pub(crate) fn decide(&self, now: Instant) -> FoundingDecision {
         let mut clusters = self.clusters.iter();
         match (clusters.next(), clusters.next()) {
@@ -209,7 +209,7 @@ impl Sightings {
         )
     }
 
-    /// Why this node does not found yet.
+    /// Why this node must not bootstrap yet, if there is a reason.
     fn obstacle(&self, expected: usize, now: Instant) -> Option<String> {
         let everyone = self.sees();
         let ambiguous = self.ambiguous_name().or_else(|| self.other_expectation(expected));
@@ -347,8 +347,8 @@ mod tests {
         waits_for(&board, Instant::now(), "only joins");
     }
 
-    /// Three machines had a cluster each. When two of them were to join the third, each waited forever for the cluster
-    /// that the other one had been.
+    /// Regression test: when two of three single-node clusters were wiped to join the third, each waited forever
+    /// because it remembered the other's former cluster.
     #[test]
     fn a_cluster_whose_only_node_has_begun_anew_is_forgotten() {
         let now = Instant::now();
@@ -364,7 +364,7 @@ mod tests {
         joiner.outdate("c:8550", &anew);
         joiner.note("c:8550", anew, now);
         assert!(matches!(joiner.decide(now), FoundingDecision::Join { cluster_id, .. } if cluster_id == "x"));
-        // A cluster that has other members is not over.
+        // A cluster with other known members is kept.
         let two = HelloAnswer::Member {
             cluster_id: "x".to_owned(),
             addresses: vec!["d:8550".to_owned(), "b:8550".to_owned()],
@@ -426,7 +426,7 @@ mod tests {
         let later = now + FRESH * 2;
         waits_for(&lowest, later, "no answer any more from b at b:8550, c at c:8550");
         assert_eq!(lowest.sees().len(), 3);
-        // The lowest has founded and is down: the others wait for it, however often they see each other.
+        // The lowest node has bootstrapped and is down. The others must wait for it, even though they see each other.
         let mut other = board("b", Some(3), &all);
         other.note("a:8550", candidate("a", 3, &all), now);
         other.note("c:8550", candidate("c", 3, &all), later);

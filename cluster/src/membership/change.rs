@@ -1,8 +1,8 @@
-//! Changes of the membership, made by the leader: one at a time, each followed to its final configuration.
+//! Performs membership changes on the leader, one at a time.
 //!
-//! The loss of the leader may interrupt a change at any point. That leaves one of two things, and the next leader
-//! finishes either before it does anything else ([`Changer::tidy`]): a joint configuration with two sets of voters, or
-//! a member whose identifier was removed. For this reason the removal of a node begins by removing its identifier.
+//! A leader may fail at any point of a change. That can leave a joint configuration, or a member whose Raft ID is
+//! already retired, and the next leader completes either first ([`Changer::tidy`]). For this reason, a removal begins
+//! by retiring the node's ID.
 
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,22 +37,22 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A newly elected leader gets this long to apply the entries in its log.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a change was not made.
+/// Why a membership change failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ChangeError {
     /// Only the leader changes the membership.
     #[error("this node is not the leader")]
     NotLeader { leader: Option<u64> },
-    /// A rule forbids it.
+    /// The change violates a membership rule.
     #[error(transparent)]
     Refused(#[from] ChangeRefusal),
-    /// A rule about a joining node forbids it.
+    /// The request is invalid or conflicts with the cluster's state, for example through a duplicate name.
     #[error("{0}")]
     NotAdmitted(String),
-    /// It could not be completed, and may still take effect.
+    /// The change was not confirmed, but may still take effect.
     #[error("the change was not confirmed: {0}; it may still take effect")]
     Unconfirmed(String),
-    /// It could not be begun.
+    /// The change could not be started.
     #[error("{0}")]
     Unavailable(String),
 }
@@ -63,21 +63,21 @@ impl From<RaftError<u64, ClientWriteError<u64, RaftMember>>> for ChangeError {
     }
 }
 
-/// Makes changes while this node leads.
+/// Performs membership changes while this node is the leader.
 pub(crate) struct Changer {
     pub(super) local_member: Arc<OnceLock<LocalMember>>,
     pub(super) raft: watch::Receiver<Option<Raft>>,
-    /// The replicated table of nodes, as far as this node has applied the log.
+    /// The replicated node table, as of the last applied entry.
     pub(super) nodes: watch::Receiver<Arc<Nodes>>,
     pub(super) channels: Channels,
     pub(super) proposals: Pause,
-    /// The lease of a cluster that has none on record.
+    /// The lease length to use if the log records none.
     unrecorded_lease: Duration,
     /// Held during a change.
     pub(super) serial: Mutex<()>,
 }
 
-/// What a leader works with during one change.
+/// The leader's Raft core and its view of the members at the start of a change.
 pub(super) struct Leading {
     pub(super) raft: Raft,
     pub(super) situation: MembershipSituation,
@@ -85,7 +85,7 @@ pub(super) struct Leading {
 }
 
 impl Changer {
-    /// Makes no change before the node belongs to a cluster.
+    /// All changes fail until the node belongs to a cluster.
     pub(crate) fn new(context: MembershipContext) -> Changer {
         let MembershipContext {
             local_member,
@@ -99,12 +99,12 @@ impl Changer {
         Changer { local_member, raft, nodes, channels, proposals, unrecorded_lease, serial: Mutex::new(()) }
     }
 
-    /// This node's identifier; 0 while it belongs to no cluster.
+    /// This node's ID; 0 while it belongs to no cluster.
     pub(crate) fn node_id(&self) -> u64 {
         self.local_member.get().map_or(0, |local_member| local_member.node_id)
     }
 
-    /// What this node needs to certify others.
+    /// This node's credentials, including the CA that signs the certificates of joining nodes.
     fn credentials(&self) -> Result<&PeerCredentials, ChangeError> {
         let credentials = self.local_member.get().and_then(|local_member| local_member.credentials.as_ref());
         credentials
@@ -135,12 +135,12 @@ impl Changer {
         peers
     }
 
-    /// Removes a member for good.
+    /// Removes a member permanently.
     pub(crate) async fn remove(&self, node_id: u64) -> Result<(), ChangeError> {
         self.change(async {
             let mut leading = self.leading().await?;
             leading.situation.removal(node_id)?;
-            // A node that has just died is still registered, and its vote would be counted on.
+            // A node that has just failed is still registered, and would wrongly count toward the quorum.
             self.drop_silent(&mut leading.situation).await;
             leading.situation.removal(node_id)?;
             self.remove_now(&leading, node_id).await
@@ -164,7 +164,7 @@ impl Changer {
         .await
     }
 
-    /// Probes the voters; those that do not answer do not count as registered.
+    /// Probes the voters, and treats unreachable ones as unregistered.
     async fn drop_silent(&self, situation: &mut MembershipSituation) {
         let own_id = self.node_id();
         let asked = situation.voters.iter().copied().filter(|node_id| *node_id != own_id);
@@ -224,7 +224,7 @@ impl Changer {
         .await
     }
 
-    /// Changes how long leases last.
+    /// Changes the lease length.
     pub(crate) async fn set_lease(&self, lease_ms: u32) -> Result<(), ChangeError> {
         self.change(async {
             let leading = self.leading().await?;
@@ -249,7 +249,7 @@ impl Changer {
         .await
     }
 
-    /// Finishes what an earlier leader has begun, and makes one learner a voter if there should be `wanted`.
+    /// Completes an interrupted change, or promotes one learner if there are fewer than `wanted` voters.
     pub(crate) async fn tidy(&self, wanted: usize) -> Result<(), ChangeError> {
         self.change(async {
             let leading = self.leading().await?;
@@ -274,8 +274,8 @@ impl Changer {
         is_leading(&metrics) && (removed || is_joint(&metrics) || situation.next_promotion(wanted).is_some())
     }
 
-    /// Admits a node that has proven the join secret: gives it an identifier and a certificate, and sends it
-    /// the log.
+    /// Admits a node that has proven the join secret: allocates a Raft ID, issues a certificate and adds the node as a
+    /// learner.
     pub(crate) async fn admit(&self, request: JoinRequest) -> Result<JoinResponse, ChangeError> {
         self.change(async {
             let leading = self.leading().await?;
@@ -311,8 +311,8 @@ impl Changer {
         .await
     }
 
-    /// Removes members that are gone and whose name the joining node has: an empty directory under an old
-    /// name.
+    /// Removes dead members with the joining node's name, which occurs when a node rejoins with an empty data
+    /// directory.
     async fn replace_namesakes(
         &self,
         leading: Leading,
@@ -375,14 +375,14 @@ impl Changer {
         if voters.contains(&node_id) { Ok(()) } else { Err(unconfirmed("the node is not a voter")) }
     }
 
-    /// From the first entry on, the identifier is refused permanently, whatever happens to this leader.
+    /// Retires the Raft ID first, so that the removal is permanent even if this leader fails.
     async fn remove_now(&self, leading: &Leading, node_id: u64) -> Result<(), ChangeError> {
         tracing::info!(node_id, "a member is removed");
         self.system(&leading.raft, SystemChange::Remove(RemoveNode { node_id, is_dead: false })).await?;
         self.expel(leading, node_id).await
     }
 
-    /// Takes a node whose identifier was removed out of the membership: first as a voter, then as a learner.
+    /// Removes a node with a retired ID from the Raft membership, demoting it first if it is a voter.
     async fn expel(&self, leading: &Leading, node_id: u64) -> Result<(), ChangeError> {
         let raft = &leading.raft;
         if leading.situation.voters.contains(&node_id) {
@@ -412,14 +412,14 @@ impl Changer {
         Ok(voters(&metrics))
     }
 
-    /// Commits a change of the table of nodes.
+    /// Commits a node table change.
     async fn system(&self, raft: &Raft, change: SystemChange) -> Result<(), ChangeError> {
         let batch = CommandBatch { groups: Vec::new(), system: Some(SystemCommand { change: Some(change) }) };
         raft.client_write(LogPayload(Arc::new(batch))).await?;
         Ok(())
     }
 
-    /// Runs one change at a time, for a bounded time.
+    /// Serializes changes and applies the timeout.
     pub(super) async fn change<T>(
         &self,
         change: impl Future<Output = Result<T, ChangeError>>,
@@ -437,7 +437,8 @@ impl Changer {
         }
     }
 
-    /// What this node may decide as the leader, in a final configuration.
+    /// Checks that this node is a leader with a quorum, completes any joint configuration, and returns the current
+    /// state.
     pub(super) async fn leading(&self) -> Result<Leading, ChangeError> {
         let raft = self.raft()?;
         // A new leader must base its decisions on everything that was committed before it.
@@ -450,7 +451,7 @@ impl Changer {
             return Err(ChangeError::NotLeader { leader });
         }
         if lost_quorum(&seen) {
-            // The registrations are unreliable then: without a quorum no node can be evicted.
+            // Without a quorum no node can be evicted, so the set of registered nodes is unreliable.
             return Err(ChangeError::Unavailable("the leader hears from no quorum of voters".to_owned()));
         }
         self.final_voters(&raft).await?;
@@ -458,7 +459,7 @@ impl Changer {
         Ok(Leading { raft, situation: self.situation(&seen), peers: members(&seen) })
     }
 
-    /// What is known about the members.
+    /// Collects the input for the membership rules.
     pub(super) fn situation(&self, metrics: &Metrics) -> MembershipSituation {
         let nodes = self.nodes();
         let voters = voters(metrics);
@@ -483,7 +484,7 @@ impl Changer {
 }
 
 impl Leading {
-    /// Refuses a name or an address that a live member has.
+    /// Rejects a name or address that another live member uses.
     fn refuse_taken(&self, name: &str, address: &str, own: Option<u64>) -> Result<(), ChangeError> {
         let alive =
             |node_id: &u64| *node_id == self.situation.leader || self.situation.registered.contains(node_id);
@@ -503,7 +504,7 @@ impl Leading {
     }
 }
 
-/// Waits until the Raft core's view of itself is as wanted. `None` if that takes too long, or the core ends.
+/// Waits until the Raft metrics satisfy `wanted`. Returns `None` on timeout or if the core stops.
 pub(super) async fn wait_for(
     raft: &Raft,
     limit: Duration,
@@ -514,7 +515,7 @@ pub(super) async fn wait_for(
     seen.ok().flatten()
 }
 
-/// A node that could not write what the cluster writes is not admitted.
+/// Rejects a joining node that cannot write the cluster's data format.
 fn check_formats(request: &JoinRequest, nodes: &Nodes) -> Result<(), ChangeError> {
     let (oldest, newest) = (request.oldest_format, request.newest_format);
     let formats = Formats::announced(oldest, newest).ok_or_else(|| {
@@ -525,7 +526,7 @@ fn check_formats(request: &JoinRequest, nodes: &Nodes) -> Result<(), ChangeError
     formats.check(nodes.format()).map_err(|error| ChangeError::NotAdmitted(error.to_string()))
 }
 
-/// Whether a process has run under the identifier, or none ever may.
+/// Whether a process has registered with this Raft ID, or the ID is retired.
 fn has_run(nodes: &Nodes, node_id: u64) -> bool {
     nodes.is_removed(node_id) || nodes.get(node_id).is_some_and(|node| node.incarnation != 0)
 }

@@ -1,5 +1,5 @@
-//! What happens to the membership without an operator: unfinished changes are finished, learners become voters, and a
-//! member that was started with another name or address notifies the others.
+//! Automatic membership maintenance: completes interrupted changes, promotes learners, and announces this node's new
+//! name or address.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use crate::entries::raft::RaftMember;
 
 /// How often the node checks whether there is something to do.
 const TICK: Duration = Duration::from_millis(250);
-/// After a failure, this long until the next attempt.
+/// The retry delay after a failure.
 const RETRY: Duration = Duration::from_secs(1);
 /// An error that persists is logged this often.
 const REPORT: Duration = Duration::from_secs(10);
 
-/// Runs until it is aborted or the node is removed. `me` is what the node was started with, except for its name if it
-/// `keeps_name`. Aims for `wanted` voters, if there are enough nodes.
+/// Runs until it is aborted or the node is removed. `me` holds the configured name and address; with `keeps_name`, the
+/// recorded name takes precedence. `wanted` is the target number of voters.
 pub(crate) async fn run(router: Router, mut me: RaftMember, keeps_name: bool, wanted: usize) {
     let mut problems = LoggedProblems::default();
     let mut tick = interval(TICK);

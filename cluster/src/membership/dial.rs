@@ -1,4 +1,5 @@
-//! Calls a node that is known only by its address: by TLS without a check of its certificate, see [`super::proof`].
+//! The client for hello and join requests. It uses TLS without verifying the server's certificate, and authenticates
+//! with the join secret instead ([`super::proof`]).
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -13,16 +14,16 @@ use super::proof::{JoinSecret, SecretDiffers};
 use crate::pki::SessionBinding;
 use crate::transport::dial::introduction_channel;
 
-/// Time to connect, and for a node to identify itself.
+/// The timeout for a DNS lookup, and for a hello request including its connection.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time for a cluster to admit a node: a few commits.
+/// The timeout for a join request, which takes several commits.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of socket addresses tried for one name.
 const RESOLVED_MAX: usize = 16;
-/// Largest message of an introduction, either way.
+/// Maximum size of a request or response.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 32 * 1024;
 
-/// Why a node without certificate could not be talked to.
+/// Why a hello or join request failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DialError {
     #[error("cannot resolve the address: {0}")]
@@ -46,7 +47,7 @@ impl From<Status> for DialError {
     }
 }
 
-/// Makes connections.
+/// Sends hello and join requests, each on a new connection.
 #[derive(Clone)]
 pub(crate) struct Dialer {
     source: Option<IpAddr>,
@@ -54,7 +55,7 @@ pub(crate) struct Dialer {
 }
 
 impl Dialer {
-    /// `source` is the local address of the connections, if it matters.
+    /// `source` is the local IP to bind outgoing connections to, if any.
     pub(crate) fn new(source: Option<IpAddr>, secret: JoinSecret) -> Dialer {
         Dialer { source, secret }
     }
@@ -66,7 +67,7 @@ impl Dialer {
         Ok(found.map_err(DialError::Resolve)?.take(RESOLVED_MAX).collect())
     }
 
-    /// Asks the node at an address to identify itself. The proof in the answer is verified.
+    /// Asks the node at an address to identify itself. The proof in the response is verified.
     pub(crate) async fn hello(
         &self,
         address: SocketAddr,
@@ -83,7 +84,7 @@ impl Dialer {
         timeout(HELLO_TIMEOUT, Box::pin(ask)).await.unwrap_or(Err(DialError::Timeout(HELLO_TIMEOUT)))
     }
 
-    /// Asks to become a member. The proof in the answer is verified.
+    /// Asks to become a member. The proof in the response is verified.
     pub(crate) async fn join(
         &self,
         address: SocketAddr,

@@ -1,11 +1,11 @@
-//! Notices that the nodes which this one is configured to join belong to another cluster.
+//! Detects that this node's `join` addresses belong to a different cluster.
 //!
-//! `join` leads a node to its cluster once; a directory that belongs to a cluster stays in it, whatever `join` says. So
-//! a member can be restarted with the same settings while others are down or have moved. But an operator who has first
-//! tried each machine alone has one cluster per machine, and all of them serve. A node that is the only member of its
-//! cluster, or hears no leader, therefore checks which nodes are at those addresses.
+//! A node joins only once. Its data directory then stays in that cluster regardless of `join`, so a member can restart
+//! with the same settings while others are down or have moved. But an operator who first ran each machine standalone
+//! ends up with one serving cluster per machine. A node that is the only member, or has no leader, therefore checks
+//! which nodes are at its `join` addresses.
 //!
-//! The certificates that answer are not verified. They make a hint for operators, and nothing else depends on it.
+//! The presented certificates are not verified, because the result is only a hint for operators.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -29,7 +29,7 @@ use crate::transport::dial::who_answers;
 /// The time between two checks.
 const POLL_INTERVALS: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
-/// The addresses to join that belong to another cluster, with its identifier.
+/// Maps each `join` address that belongs to another cluster to that cluster's ID.
 pub type ForeignClusters = BTreeMap<String, String>;
 
 /// Runs the checks for one Raft core.
@@ -37,9 +37,9 @@ pub(crate) struct ForeignClusterWatch {
     pub(crate) raft: Raft,
     pub(crate) heard: Arc<LeaderContact>,
     pub(crate) channels: Channels,
-    /// This node.
+    /// This node's identity.
     pub(crate) identity: PeerIdentity,
-    /// Addresses that it was given to join.
+    /// The configured `join` addresses.
     pub(crate) join: Vec<String>,
     pub(crate) found: watch::Sender<Arc<ForeignClusters>>,
 }
@@ -88,15 +88,15 @@ async fn look(own: &PeerIdentity, join: &[String], channels: &Channels) -> Forei
     others.map(|(address, who)| (address, who.cluster_id)).collect()
 }
 
-/// The members of clusters behind an address; a name may stand for several.
+/// Identifies the nodes at an address. A DNS name may resolve to several nodes.
 async fn who_is_at(address: &str, channels: &Channels) -> Vec<PeerIdentity> {
     let resolved = Dialer::resolve(address).await.unwrap_or_default();
     let asked = resolved.into_iter().map(|address| who_answers(address, channels.source()));
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// The cluster of the node with this data directory, which may run or not, and which of the addresses belong to another
-/// one. `None` if the node belongs to no cluster yet.
+/// Returns the cluster ID in `data_dir`, and the `join` addresses that belong to other clusters. Returns `None` if the
+/// node has no cluster yet. Works whether or not the node is running.
 ///
 /// # Errors
 /// When the directory cannot be read.

@@ -1,5 +1,5 @@
-//! Answers the hello and join requests of nodes that have no certificate. Without the join secret they only get a
-//! delayed refusal.
+//! Handles hello and join requests from nodes that have no certificate yet. A request without valid proof of the join
+//! secret is rejected after a delay.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -24,30 +24,31 @@ use crate::storage::join_request::REQUEST_ID_BYTES;
 use crate::transport::admission::PeerInfo;
 use crate::transport::origins::in_place_of_name;
 
-/// Admissions at the same time; further requests are refused and retried by the caller.
+/// Maximum number of concurrent join requests. Further ones are rejected, and the caller retries.
 const JOINS_MAX: usize = 16;
-/// A wrong proof is answered after this long.
+/// The delay before an invalid proof is rejected.
 const PENALTY: Duration = Duration::from_secs(1);
-/// Wrong proofs that wait for their answer; the next are refused at once, without a hint.
+/// Maximum number of delayed rejections. Further invalid proofs are rejected immediately.
 const PENALTIES_MAX: usize = 64;
-/// A wrong proof from the same address is logged again after this long.
+/// The minimum interval between log lines about invalid proofs from one IP address.
 const LOG_AGAIN: Duration = Duration::from_secs(10);
-/// Addresses whose last log line is remembered.
+/// Maximum number of IP addresses tracked for that rate limit.
 const LOGGED_MAX: usize = 256;
-/// Nodes without a cluster of which it is remembered from where they ask; further ones are found by name alone.
+/// Maximum number of callers whose source IP is remembered. Further callers are reachable only at their advertised
+/// address.
 const CALLERS_MAX: usize = 32;
 
-/// What a node offers to nodes without a certificate.
+/// The membership operations that the [`Introducer`] needs.
 pub(crate) trait Host: Send + Sync + 'static {
-    /// The cluster, once this node belongs to one.
+    /// The cluster ID, once this node is a member.
     fn cluster_id(&self) -> Option<String>;
-    /// Where its members can be reached.
+    /// The members' advertised addresses.
     fn member_addresses(&self) -> Vec<String>;
-    /// Admits the node, or says why not or which node to ask. The secret was proven.
+    /// Admits, rejects or redirects a node that has proven the join secret.
     fn admit(&self, request: JoinRequest) -> BoxFuture<JoinResponse>;
 }
 
-/// This node's part in introductions; clones share it.
+/// The `Introduction` gRPC service and this node's discovery state. Clones share the state.
 #[derive(Clone)]
 pub(crate) struct Introducer {
     inner: Arc<Inner>,
@@ -61,12 +62,12 @@ struct Inner {
     joins: Semaphore,
     penalties: Semaphore,
     logged: Mutex<HashMap<IpAddr, Instant>>,
-    /// By the address that they advertise.
+    /// The source IP of each caller, by advertised address.
     callers: Mutex<HashMap<String, IpAddr>>,
 }
 
 impl Introducer {
-    /// A node that says that it belongs to no cluster.
+    /// Creates the service, which reports no cluster until its host has one.
     pub(crate) fn new(secret: JoinSecret, me: OwnSettings) -> Introducer {
         Introducer {
             inner: Arc::new(Inner {
@@ -94,12 +95,12 @@ impl Introducer {
         *self.inner.host.lock() = Some(host);
     }
 
-    /// What this node was started with.
+    /// This node's bootstrap settings.
     pub(crate) fn me(&self) -> &OwnSettings {
         &self.inner.me
     }
 
-    /// Reads or changes what was seen so far.
+    /// Gives locked access to the nodes and clusters discovered so far.
     pub(crate) fn board<T>(&self, with: impl FnOnce(&mut Sightings) -> T) -> T {
         with(&mut self.inner.board.lock())
     }
@@ -110,7 +111,7 @@ impl Introducer {
         seen.into_iter().map(|label| Candidate { name: label.name, address: label.address }).collect()
     }
 
-    /// Where the node that advertises `address` has asked from: DNS may not know it yet.
+    /// A fallback for `address` that uses the node's source IP, because its DNS name may not resolve yet.
     pub(crate) fn origin_of(&self, address: &str) -> Option<SocketAddr> {
         in_place_of_name(address, *self.inner.callers.lock().get(address)?)
     }
@@ -172,7 +173,7 @@ impl Introducer {
         Ok(host.admit(request).await)
     }
 
-    /// Answers a wrong proof: late, and with one line in the log.
+    /// Logs an invalid proof and rejects it after a delay.
     async fn refuse(&self, remote: SocketAddr, differs: SecretDiffers) -> Status {
         if self.may_log(remote.ip()) {
             tracing::warn!(%remote, "join secret differs: the node that asks has another one");
@@ -219,7 +220,7 @@ impl Introduction for Introducer {
         let nonce = request.nonce.clone();
         let mut response = self.answer_join(request).await?;
         if !response.certificate.is_empty() {
-            // The new member calls nobody before it has got the log from this node.
+            // Record the source IP now, because the new member makes no calls until it has received the log.
             admission.origins.note(response.node_id, remote.ip());
         }
         secret.sign_join_response(binding, &nonce, &mut response);

@@ -1,11 +1,12 @@
-//! Which nodes belong to the cluster, and how that changes.
+//! Cluster membership: bootstrapping, joining, promotion, removal and leadership transfer.
 //!
-//! A node with an empty data directory becomes a member in [`obtain`]: [`bootstrap`] decides whether it founds or
-//! joins, [`dial`] asks others and [`introduction`] answers them, all by the join secret ([`proof`]). As a member it
-//! has a [`service`] that takes changes and sends them on to the leader, which makes them ([`change`], [`transfer`]) as
-//! far as the [`rules`] allow. The [`controller`] makes those that need no operator. [`address_discovery`] finds
-//! members again whose addresses have all changed, and [`foreign_clusters`] notices that this node is in another
-//! cluster than the nodes that it was configured to join.
+//! A node with an empty data directory becomes a member in [`obtain`], where [`bootstrap`] decides whether to create a
+//! cluster or join one. [`dial`] is the client and [`introduction`] the server of that exchange, and both authenticate
+//! with the join secret ([`proof`]).
+//!
+//! On a member, [`service`] forwards change requests to the leader, which checks the [`rules`] and performs them
+//! ([`change`], [`transfer`]). The [`controller`] makes the automatic changes. [`address_discovery`] finds members
+//! after all addresses have changed, and [`foreign_clusters`] detects `join` addresses that belong to another cluster.
 
 mod address_discovery;
 mod bootstrap;
@@ -48,7 +49,7 @@ use introduction::Introducer;
 use proof::JoinSecret;
 use service::Router;
 
-/// Length of the random name of a process in bytes.
+/// The length of a process's random instance ID.
 const INSTANCE_BYTES: usize = 16;
 
 /// The membership module of a node. It exists before the node belongs to a cluster.
@@ -60,13 +61,13 @@ pub(crate) struct MembershipModule {
     /// The number of voters that the cluster promotes automatically.
     voters_wanted: usize,
     never_votes: bool,
-    /// The name that the cluster has on record counts, see [`crate::NodeOptions::keeps_name`].
+    /// See [`crate::NodeOptions::keeps_name`].
     keeps_name: bool,
     veto: Option<FoundingVeto>,
     release: Release,
 }
 
-/// What this module shares with the others.
+/// The dependencies that the node passes to this module.
 pub(crate) struct MembershipContext {
     pub(crate) local_member: Arc<OnceLock<LocalMember>>,
     pub(crate) raft: watch::Receiver<Option<Raft>>,
@@ -74,12 +75,11 @@ pub(crate) struct MembershipContext {
     pub(crate) channels: Channels,
     pub(crate) proposals: Pause,
     pub(crate) release: Release,
-    /// The lease of a cluster that has none on record.
+    /// The lease length to use if the log records none.
     pub(crate) unrecorded_lease: Duration,
 }
 
 impl MembershipModule {
-    /// The module for a node with this name and these settings.
     pub(crate) fn new(
         options: &NodeOptions,
         settings: &PeerSettings,
@@ -122,15 +122,15 @@ impl MembershipModule {
         services.with(self.introducer.service()).with(self.router.service())
     }
 
-    /// Has the leader make a change.
+    /// Requests a change from the leader.
     pub(crate) fn change(&self, change: Change) -> BoxFuture<'_, Result<ChangeReport, MembershipError>> {
         Box::pin(self.router.ask(change))
     }
 
-    /// Waits until this node has found or founded its cluster.
+    /// Waits until this node has joined or bootstrapped a cluster.
     ///
     /// # Errors
-    /// When the data directory cannot be written, or no key can be made.
+    /// If the data directory is not writable or key generation fails.
     pub(crate) async fn obtain_credentials(
         &self,
         data_dir: &Path,
@@ -140,7 +140,7 @@ impl MembershipModule {
         obtain::obtain_credentials(introducer, dialer, data_dir, release, veto.as_ref(), waits_for).await
     }
 
-    /// Keeps the membership in order; runs until it is aborted, beside a Raft core.
+    /// The automatic maintenance task, which runs alongside a Raft core until it is aborted.
     pub(crate) fn controller(&self) -> impl Future<Output = ()> + Send + use<> {
         let me = RaftMember {
             name: self.me.name.clone(),
@@ -150,33 +150,33 @@ impl MembershipModule {
         controller::run(self.router.clone(), me, self.keeps_name, self.voters_wanted)
     }
 
-    /// Takes changes that operators ask for.
+    /// The entry point for change requests.
     pub(crate) fn router(&self) -> &Router {
         &self.router
     }
 }
 
-/// The result of a change that was made.
+/// The result of a successful membership change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChangeReport {
-    /// What the operator should know although the change was made.
+    /// A warning for the operator, such as an even number of voters.
     pub warning: Option<String>,
 }
 
-/// Why a change of the membership was not made, or not confirmed.
+/// Why a membership change failed or was not confirmed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
-    /// A rule forbids it. Nothing was changed.
+    /// The change violates a rule. Nothing was changed.
     #[error("refused: {reason}")]
     Refused {
-        /// The rule.
+        /// The violated rule.
         reason: String,
     },
     /// There is no leader, it cannot be reached, or it could not complete the change in time; the reason says
     /// whether the change may still take effect.
     #[error("not possible now: {reason}")]
     Unavailable {
-        /// What is in the way.
+        /// The cause.
         reason: String,
     },
 }

@@ -1,4 +1,4 @@
-//! How a node with an empty data directory joins or founds a cluster.
+//! Obtains cluster credentials for a node with an empty data directory, by joining or bootstrapping a cluster.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -21,18 +21,19 @@ use crate::pki::{ClusterAuthority, NodeKey, PeerCredentials, PeerIdentity, PeerP
 use crate::storage::identity::new_cluster_id;
 use crate::storage::join_request;
 
-/// Time between two rounds of questions.
+/// The interval between rounds of hello requests.
 const ROUND: Duration = Duration::from_millis(500);
 /// How often the node logs what it is waiting for.
 const REPORT: Duration = Duration::from_secs(10);
 /// Maximum number of members asked for admission in one attempt, including those that others redirect to.
 const ASKED_MAX: usize = 16;
 
-/// Gets this node into a cluster. Returns its credentials, not on disk yet, when it is a member, however long
-/// that takes. A founder has the identifier [`FOUNDER_NODE_ID`]. `waits_for` is told after each round what is missing.
+/// Retries until this node has joined or bootstrapped a cluster, and returns its credentials, which are not saved yet.
+/// The bootstrapping node gets [`FOUNDER_NODE_ID`]. After each round, `waits_for` is called with the reason for
+/// waiting.
 ///
 /// # Errors
-/// When the data directory cannot be written, or no key can be made.
+/// If the data directory is not writable or key generation fails.
 pub(crate) async fn obtain_credentials(
     introducer: &Introducer,
     dialer: &Dialer,
@@ -78,13 +79,13 @@ fn no_credentials(data_dir: &Path) -> impl Fn(PeerPkiError) -> ClusterStartError
     move |error| ClusterStartError::CredentialsInvalid { path: path.clone(), rule: error.to_string() }
 }
 
-/// One round: asks all known addresses at the same time and notes the answers.
+/// Sends hello requests to all known addresses concurrently, and records the responses.
 async fn ask_all(introducer: &Introducer, dialer: &Dialer, report: &mut Report) {
     let addresses = introducer.board(|board| board.addresses());
     let me = introducer.me();
     let hello = HelloRequest {
         name: me.label.name.clone(),
-        // A node without an address is not asked back, and is no candidate.
+        // An empty address keeps other nodes from polling this node and counting it as a candidate.
         address: if me.never_votes { String::new() } else { me.label.address.clone() },
         candidates: if me.never_votes { Vec::new() } else { introducer.candidates() },
         expect_voters: u32::from(me.expect_voters.unwrap_or_default()),
@@ -112,8 +113,8 @@ async fn ask_all(introducer: &Introducer, dialer: &Dialer, report: &mut Report) 
     }
 }
 
-/// Asks every node behind one address: a name may stand for several. If it leads to none, the node of that name is
-/// asked where it has called from.
+/// Sends a hello request to every IP that `address` resolves to. If all fail, tries the source IP from which that node
+/// last called.
 async fn ask(
     introducer: &Introducer,
     dialer: &Dialer,
@@ -129,7 +130,7 @@ async fn ask(
         return answers;
     };
     match each(origin).await {
-        // Another node may have that IP address by now, and its answer says nothing about this one.
+        // The IP may have been reassigned, so check that the expected node responded.
         Ok(answer) if answer.address == address => vec![Ok(answer)],
         _ => answers,
     }
@@ -157,11 +158,11 @@ struct Joining<'a> {
     release: &'a Release,
 }
 
-/// Why an attempt to join did not succeed; the next one may.
+/// The reason for a failed join attempt, which can be retried.
 type NotAdmitted = String;
 
 impl Joining<'_> {
-    /// Asks members for admission, following their pointers to the leader.
+    /// Sends join requests to members, following redirects to the leader.
     async fn join(
         &self,
         cluster_id: &str,
@@ -169,7 +170,7 @@ impl Joining<'_> {
     ) -> Result<Result<PeerCredentials, NotAdmitted>, ClusterStartError> {
         let key = NodeKey::generate().map_err(no_credentials(self.data_dir))?;
         let certificate_request = key.request().map_err(no_credentials(self.data_dir))?;
-        // A node that was a member before may still be on the list of the others.
+        // Skip this node's own address, which may still be listed if it was a member before.
         let mut asked = vec![self.introducer.me().label.address.clone()];
         let mut queue = VecDeque::from(addresses);
         let mut refused = None;
@@ -186,7 +187,7 @@ impl Joining<'_> {
                 Err(error) => reason = format!("{address}: {error}"),
                 Ok(response) if response.request_used && !renewed => {
                     join_request::discard(self.data_dir)?;
-                    // The same member takes the next one.
+                    // Retry at the same member with a new request ID.
                     renewed = true;
                     asked.pop();
                     queue.push_front(address);
@@ -195,7 +196,7 @@ impl Joining<'_> {
                     reason.clone_from(&response.refused);
                     queue.push_front(response.ask_address);
                 }
-                // Another one may know better: an address can lead to a node that has left the cluster.
+                // Try the other members too, because this address may belong to a node that has left the cluster.
                 Ok(response) if !response.refused.is_empty() => {
                     refused.get_or_insert(response.refused);
                 }
@@ -242,7 +243,7 @@ impl Joining<'_> {
     }
 }
 
-/// Checks what a member gave this node.
+/// Validates the credentials in a join response.
 fn credentials(cluster_id: &str, response: JoinResponse, key: &NodeKey) -> Result<PeerCredentials, String> {
     let given = PeerIdentity { cluster_id: response.cluster_id, node_id: response.node_id };
     let authority = ClusterAuthority::from_pem(&response.ca_certificate, &Zeroizing::new(response.ca_key));
@@ -266,7 +267,7 @@ struct Report {
 impl Report {
     fn waiting(&mut self, reason: &str) {
         let now = Instant::now();
-        // The first rounds of a start say little.
+        // Waiting is normal at startup, so the first info line is delayed.
         let first = self.waiting.get_or_insert_with(|| (String::new(), now));
         if now - first.1 >= REPORT {
             tracing::info!("this node belongs to no cluster yet: {reason}");
@@ -286,13 +287,13 @@ impl Report {
             DialError::Secret(_) => {
                 tracing::warn!(address, "a node cannot be asked about its cluster: {problem}");
             }
-            // Nodes that found a cluster never start at the same moment.
+            // Not a warning, because the nodes of a new cluster never start simultaneously.
             _ => tracing::info!(address, "a node cannot be asked about its cluster: {problem}"),
         }
         self.problems.insert(address.to_owned(), problem);
     }
 
-    /// What the node waits for, and what is wrong at each address.
+    /// The reason for waiting, followed by the last error for each address.
     fn summary(&self) -> String {
         let problems = self.problems.iter().map(|(address, problem)| format!("{address}: {problem}"));
         let reason = self.waiting.iter().map(|(reason, _)| reason.clone());

@@ -1,11 +1,10 @@
 //! Proof that both ends of a connection know the join secret.
 //!
-//! A node that wants to join cannot know the certificate of the node it asks, so it accepts any and relies on
-//! this proof instead. Each message carries HMAC-SHA-256 under the secret over everything it says, over the
-//! asker's nonce and over the channel binding: key material exported from the TLS session (RFC 5705, RFC
-//! 9266), equal at its two ends and different in every other session. So a man in the middle, who has two
-//! sessions, can pass on neither question nor answer, nothing that was recorded can be used again, and the
-//! secret itself is never sent.
+//! A joining node cannot know the server's certificate, so it accepts any and relies on this proof instead. Each
+//! message carries an HMAC-SHA-256, keyed with the secret, over its fields, the client's nonce and the channel binding.
+//! The binding is key material exported from the TLS session (RFC 5705, RFC 9266), which is unique to that session. A
+//! man in the middle has two sessions, so it can relay neither requests nor responses. Messages cannot be replayed, and
+//! the secret is never sent.
 
 use hmac::{Hmac, KeyInit, Mac};
 use rookery_proto::rookery::cluster::v1::{
@@ -23,12 +22,12 @@ pub(crate) const NONCE_BYTES: usize = 32;
 #[derive(Clone)]
 pub(crate) struct JoinSecret(SharedSecret);
 
-/// A proof was not made with this secret, on this connection, for this content.
+/// A proof does not match the secret, the connection or the message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("join secret differs")]
 pub(crate) struct SecretDiffers;
 
-/// The four messages; each has its own label, so that none can stand for another.
+/// The message types. Each has its own label for domain separation.
 #[derive(Debug, Clone, Copy)]
 enum ProofRole {
     HelloRequest,
@@ -48,7 +47,7 @@ impl ProofRole {
     }
 }
 
-/// The bytes under the proof: every field prefixed by its length, so that no two contents give the same bytes.
+/// The HMAC input. Every field is length-prefixed, so the encoding is unambiguous.
 struct Transcript(Hmac<Sha256>);
 
 impl Transcript {
@@ -86,7 +85,6 @@ impl Transcript {
 }
 
 impl JoinSecret {
-    /// The secret as it stands in its file.
     pub(crate) fn new(secret: SharedSecret) -> JoinSecret {
         JoinSecret(secret)
     }
@@ -106,7 +104,7 @@ impl JoinSecret {
         self.hello_request(binding, request).verify(&request.proof)
     }
 
-    /// Signs the answer to the question with this nonce.
+    /// Signs a hello response. `nonce` comes from the request.
     pub(crate) fn sign_hello_response(
         &self,
         binding: SessionBinding,
@@ -116,7 +114,7 @@ impl JoinSecret {
         response.proof = self.hello_response(binding, nonce, response).proof().into();
     }
 
-    /// Checks the answer to the question with this nonce.
+    /// Checks a hello response. `nonce` comes from the request.
     pub(crate) fn verify_hello_response(
         &self,
         binding: SessionBinding,
@@ -126,12 +124,12 @@ impl JoinSecret {
         self.hello_response(binding, nonce, response).verify(&response.proof)
     }
 
-    /// Signs a request to become a member.
+    /// Signs a join request.
     pub(crate) fn sign_join_request(&self, binding: SessionBinding, request: &mut JoinRequest) {
         request.proof = self.join_request(binding, request).proof().into();
     }
 
-    /// Checks a request to become a member.
+    /// Checks a join request.
     pub(crate) fn verify_join_request(
         &self,
         binding: SessionBinding,
@@ -141,7 +139,7 @@ impl JoinSecret {
         self.join_request(binding, request).verify(&request.proof)
     }
 
-    /// Signs the answer to the request with this nonce.
+    /// Signs a join response. `nonce` comes from the request.
     pub(crate) fn sign_join_response(
         &self,
         binding: SessionBinding,
@@ -151,7 +149,7 @@ impl JoinSecret {
         response.proof = self.join_response(binding, nonce, response).proof().into();
     }
 
-    /// Checks the answer to the request with this nonce.
+    /// Checks a join response. `nonce` comes from the request.
     pub(crate) fn verify_join_response(
         &self,
         binding: SessionBinding,
@@ -279,7 +277,7 @@ mod tests {
         assert_eq!(ours.verify_hello_response(HERE, &other, &response), Err(SecretDiffers));
         response.cluster_id = "c".to_owned();
         assert_eq!(ours.verify_hello_response(HERE, &asked, &response), Err(SecretDiffers));
-        // A question reflected as an answer: the labels differ.
+        // A request's proof is invalid in a response, because the labels differ.
         let mut request = HelloRequest { nonce: asked.clone(), ..HelloRequest::default() };
         ours.sign_hello_request(HERE, &mut request);
         let reflected = HelloResponse { proof: request.proof, ..HelloResponse::default() };
@@ -315,7 +313,7 @@ mod tests {
             change(&mut forged);
             assert_eq!(ours.verify_join_response(HERE, &asked, &forged), Err(SecretDiffers));
         }
-        // A byte that moves from one field to the next.
+        // Moving a byte across a field boundary invalidates the proof.
         let mut moved = response.clone();
         (moved.certificate, moved.ca_certificate) = ("certificatec".to_owned(), "a".to_owned());
         assert_eq!(ours.verify_join_response(HERE, &asked, &moved), Err(SecretDiffers));

@@ -1,35 +1,32 @@
-//! When a change of the membership is allowed. Pure: what is known goes in, a verdict comes out.
+//! The rules for membership changes, as pure functions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A learner that is further behind than this many log entries does not become a voter: until it has caught
-/// up, the quorum would rest on the others alone.
+/// A learner that lags by more entries is not promoted, because it could not contribute to a quorum until it has caught
+/// up.
 pub(crate) const PROMOTION_LAG_MAX: u64 = 500;
 /// Maximum number of voters. More would only make each commit slower.
 pub(crate) const VOTERS_MAX: usize = 5;
 /// The number of voters that a cluster promotes automatically as soon as it has the nodes.
 pub(crate) const VOTERS_WANTED: usize = 3;
 
-/// What the leader knows when it decides.
+/// The leader's view of the members, which is the input to the rules.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MembershipSituation {
-    /// The node that decides.
     pub(crate) leader: u64,
-    /// Nodes with a vote.
     pub(crate) voters: BTreeSet<u64>,
-    /// Nodes without one.
     pub(crate) learners: BTreeSet<u64>,
-    /// Nodes that serve: they are reachable and have renewed their lease.
+    /// The serving nodes, which are reachable and renew their leases.
     pub(crate) registered: BTreeSet<u64>,
-    /// Nodes that were started to stay learners.
+    /// The nodes that are configured to stay learners.
     pub(crate) never_vote: BTreeSet<u64>,
-    /// Identifiers that were removed, and are refused permanently.
+    /// The permanently retired Raft IDs.
     pub(crate) removed: BTreeSet<u64>,
-    /// How many log entries each node lacks; absent while the leader has heard nothing of it.
+    /// Each node's replication lag in entries. Absent while its match index is unknown.
     pub(crate) lag: BTreeMap<u64, u64>,
 }
 
-/// Why a change is refused. Each names its rule.
+/// The rule that a rejected change violates.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ChangeRefusal {
     #[error("node {0} is not a member of this cluster")]
@@ -66,7 +63,7 @@ pub(crate) enum ChangeRefusal {
     EnoughVoters,
 }
 
-/// What the operator should know although the change is made.
+/// A warning for the operator about an allowed change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Warning {
     #[error("{voters} voters survive no more losses than {} do; an odd number is better", voters - 1)]
@@ -95,14 +92,14 @@ impl MembershipSituation {
         Err(if removed { ChangeRefusal::Removed(node_id) } else { ChangeRefusal::Unknown(node_id) })
     }
 
-    /// Whether any change can be committed now.
+    /// Checks that a quorum of voters is healthy.
     pub(crate) fn can_commit(&self) -> Result<(), ChangeRefusal> {
         let (healthy, voters) = (self.healthy(&self.voters), self.voters.len());
         let needed = majority(voters);
         if healthy < needed { Err(ChangeRefusal::NoQuorum { healthy, voters, needed }) } else { Ok(()) }
     }
 
-    /// Whether the cluster could not commit any more if the voter were gone for good.
+    /// Checks that the remaining voters would have a healthy quorum without `node_id`.
     pub(crate) fn would_lose_quorum(&self, node_id: u64) -> Result<(), ChangeRefusal> {
         if !self.voters.contains(&node_id) {
             return Ok(());
@@ -155,7 +152,7 @@ impl MembershipSituation {
         Ok(voters.is_multiple_of(2).then_some(Warning::EvenVoters { voters }))
     }
 
-    /// Whether leadership may go to the node. `Ok(false)`: it leads already.
+    /// Checks a leadership transfer. Returns `Ok(false)` if the node is already the leader.
     pub(crate) fn transfer(&self, node_id: u64) -> Result<bool, ChangeRefusal> {
         self.known(node_id)?;
         if self.removed.contains(&node_id) {
@@ -167,7 +164,8 @@ impl MembershipSituation {
         if node_id == self.leader {
             return Ok(false);
         }
-        // A new leader does not know yet how long the logs of the others are; it waits for that.
+        // Lag is not checked here, because a new leader does not know it yet. The transfer waits for the node to catch
+        // up.
         if !self.is_healthy(node_id) {
             return Err(ChangeRefusal::NotRegistered(node_id));
         }
@@ -197,7 +195,8 @@ impl MembershipSituation {
     }
 }
 
-/// The number of voters that a cluster promotes automatically: the number it begins with, or the configured number.
+/// The target number of voters for automatic promotion: the greater of the two settings, and at least
+/// [`VOTERS_WANTED`].
 pub(crate) fn voters_wanted(expect_voters: Option<u8>, voters: Option<u8>) -> usize {
     usize::from(expect_voters.max(voters).unwrap_or_default()).max(VOTERS_WANTED)
 }
@@ -229,10 +228,10 @@ mod tests {
         let two_dead = situation(&[1, 2, 3], &[], &[1]);
         let no_quorum = ChangeRefusal::NoQuorum { healthy: 1, voters: 3, needed: 2 };
         assert_eq!(two_dead.removal(3), Err(no_quorum));
-        // Four voters of which two live: enough for the three that would stay, not enough to decide it.
+        // Two live voters are a quorum of the remaining three, but not of the four that must commit the removal.
         let half = situation(&[1, 2, 3, 4], &[], &[1, 2]);
         assert_eq!(half.removal(4), Err(ChangeRefusal::NoQuorum { healthy: 2, voters: 4, needed: 3 }));
-        // Two members, one dead: it cannot be removed, the other one can never decide that alone.
+        // One of two voters cannot commit the removal of the other.
         let pair = situation(&[1, 2], &[], &[1]);
         assert_eq!(pair.removal(2), Err(ChangeRefusal::NoQuorum { healthy: 1, voters: 2, needed: 2 }));
     }

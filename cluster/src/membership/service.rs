@@ -1,4 +1,4 @@
-//! Changes that operators and members ask for: any node takes them and sends them on to the leader.
+//! Accepts membership change requests on any node, and forwards them to the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +19,12 @@ use super::{ChangeReport, MembershipError};
 use crate::interface::peer::BoxFuture;
 use crate::transport::{Purpose, authenticated};
 
-/// A request is sent on at most this often.
+/// Maximum number of times that a request is forwarded.
 const HOPS_MAX: u32 = 3;
-/// Time for the leader to make a change; longer than it gives itself.
+/// The timeout of a forwarded request, which exceeds the leader's own timeout.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// Takes changes; clones share their state.
+/// Routes change requests to the leader. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Router {
     changer: Arc<Changer>,
@@ -35,7 +35,6 @@ impl Router {
         Router { changer }
     }
 
-    /// What makes the changes while this node leads.
     pub(crate) fn changer(&self) -> &Arc<Changer> {
         &self.changer
     }
@@ -47,7 +46,7 @@ impl Router {
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// Has a change made, here or by the leader.
+    /// Performs a change locally if this node is the leader, and forwards it otherwise.
     pub(crate) async fn ask(&self, change: Change) -> Result<ChangeReport, MembershipError> {
         let request = ChangeRequest { change: Some(change), hops: 0 };
         match self.route(request).await {
@@ -105,7 +104,8 @@ impl Router {
         Ok(response)
     }
 
-    /// Asks every member in turn, for a node that hears no leader: its address may be what has changed.
+    /// Like [`Self::ask`], but falls back to each member in turn. A node whose address has changed gets no heartbeats,
+    /// so it may not know the leader.
     pub(crate) async fn ask_any_member(&self, change: Change) -> Result<ChangeReport, MembershipError> {
         let mut answer = self.ask(change.clone()).await;
         for node_id in self.changer.peers().into_keys() {

@@ -1,4 +1,4 @@
-//! Introductions over real connections, with members that only certify.
+//! Tests hello and join requests over real connections, against mock members that only issue certificates.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -36,7 +36,7 @@ fn secret(text: &str) -> JoinSecret {
     JoinSecret::new(SharedSecret::new(Zeroizing::new(text.as_bytes().to_vec())))
 }
 
-/// A listener that answers introductions, and the state behind it.
+/// A listener that responses introductions, and the state behind it.
 struct Peer {
     introducer: Introducer,
     dialer: Dialer,
@@ -95,7 +95,7 @@ struct Certifier {
     credentials: PeerCredentials,
     address: String,
     given: Mutex<BTreeMap<Vec<u8>, u64>>,
-    /// The next answer instead of an admission.
+    /// If set, the response to the next join request.
     refuse: Mutex<Option<JoinResponse>>,
 }
 
@@ -184,7 +184,7 @@ async fn nobody_founds_while_the_founder_is_away() {
     let (a, b, c) = (start("a"), start("b"), start("c"));
     let (joins_b, joins_c) = (b.obtain(), c.obtain());
     let founded = within(a.obtain()).await.unwrap();
-    // The founder dies before any node could ask it, and comes back with what it has on disk.
+    // The bootstrapping node fails before any node has joined, and restarts from its saved credentials.
     credentials::save(&founded, a.dir.path()).unwrap();
     let address = a.address;
     drop(a);
@@ -261,7 +261,7 @@ async fn a_node_with_another_secret_gets_nothing() {
     assert!(host.given.lock().is_empty());
 }
 
-/// Calls without the proofs that [`Dialer`] makes.
+/// Uses the gRPC client directly, because [`Dialer`] would sign each request again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_recorded_on_one_connection_is_worthless_on_another() {
     let (one, host) = member("one");
@@ -290,7 +290,7 @@ async fn what_was_recorded_on_one_connection_is_worthless_on_another() {
     let mut client = IntroductionClient::new(channel);
     assert_eq!(within(client.hello(hello)).await.unwrap_err().code(), Code::Unauthenticated);
     assert_eq!(within(client.join(join.clone())).await.unwrap_err().code(), Code::Unauthenticated);
-    // Altered on the way.
+    // A request that is modified after signing.
     let mut forged = JoinRequest { nonce: nonce(), ..join };
     ours.sign_join_request(other, &mut forged);
     forged.certificate_request = NodeKey::generate().unwrap().request().unwrap().into();

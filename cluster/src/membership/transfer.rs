@@ -1,12 +1,13 @@
-//! Hands leadership over without the pause of an election by timeout.
+//! Transfers leadership without waiting for an election timeout.
 //!
-//! The Raft library of this version has no transfer. A voter that is asked for its vote while it still hears from a
-//! leader refuses, for as long as the leader's lease in its view lasts, so the successor must end that first. It does
-//! so with a call that is allowed at any time: a node that meets the vote of a later term in any message adopts it, and
-//! with that no longer follows the old leader. The message is an empty append after an entry that no node has, so it is
-//! answered with a conflict and changes no log. Its vote is not committed: it makes no node the leader and counts for
-//! nothing but the term. The election that follows is an ordinary one, with the comparison of logs and votes that are
-//! on disk before they are answered. Should the successor die in between, the others elect after their usual timeout.
+//! openraft 0.9 has no leadership transfer. Voters reject vote requests during the current leader's lease, so the
+//! successor must end that lease first. It relies on the rule that a node adopts a later term's vote from any append,
+//! and then stops following the old leader.
+//!
+//! The successor sends an empty append whose previous entry exists on no node, so the response is a conflict and no log
+//! changes. The vote in it is uncommitted, so it only advances the term. A normal election follows, with the usual log
+//! comparison and persisted votes. If the successor fails in between, the other voters hold an election after their
+//! usual timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +31,7 @@ const CATCH_UP: Duration = Duration::from_secs(2);
 const STEP_DOWN: Duration = Duration::from_millis(500);
 /// Time for the election.
 const ELECTION: Duration = Duration::from_secs(2);
-/// Time for a node to show that it lives.
+/// The timeout of a liveness probe.
 const PROBE: Duration = Duration::from_secs(1);
 
 impl Changer {
@@ -43,7 +44,7 @@ impl Changer {
             }
             tracing::info!(node_id, "leadership is transferred");
             caught_up(&leading.raft, node_id, 0, PROMOTION_LAG_MAX).await?;
-            // Until this ends no command enters the log, so that the successor can catch up with a fixed end.
+            // Pause proposals, so that the log stops growing while the successor catches up.
             let _paused = self.proposals.hold().await;
             let end = end_of_log(&leading.raft).await?;
             let request = caught_up(&leading.raft, node_id, end, 0).await?;
@@ -61,7 +62,7 @@ impl Changer {
         .await
     }
 
-    /// Becomes the leader in place of `from`, which asks for it.
+    /// Runs on the successor: campaigns at the request of the current leader `from`.
     pub(crate) async fn take_over(&self, from: u64, request: TakeOverRequest) -> Result<(), ChangeError> {
         let raft = self.raft()?;
         let wanted = request.last_log_id.map_or(0, |id| id.index);
@@ -85,7 +86,7 @@ impl Changer {
         raft.trigger().elect().await.map_err(|fatal| ChangeError::Unavailable(fatal.to_string()))
     }
 
-    /// Whether the holder of this identifier's certificate answers.
+    /// Whether a node with the certificate for `node_id` responds.
     pub(super) async fn answers(&self, node_id: u64) -> bool {
         let Ok(channel) = self.channels.channel(node_id, Purpose::Raft) else { return false };
         // No leader has term 0, so every node refuses this.
@@ -109,7 +110,7 @@ impl Changer {
             let (channel, request) = (self.channels.channel(node_id, Purpose::Raft), request.clone());
             async move {
                 let Ok(channel) = channel else { return };
-                // A voter that does not hear this refuses its vote; a majority is enough.
+                // A voter that misses this message denies its vote, but a majority is enough.
                 let _answered = timeout(STEP_DOWN, RaftClient::new(channel).append_entries(request)).await;
             }
         };
@@ -117,8 +118,8 @@ impl Changer {
     }
 }
 
-/// Waits until the successor lacks no more than `lag_max` entries of this leader's log, which reaches `end` at
-/// least, and says where the log ends.
+/// Waits until the successor is within `lag_max` entries of the end of the log, which is at least `end`. Returns a
+/// request with the last log ID.
 async fn caught_up(
     raft: &Raft,
     node_id: u64,
@@ -141,8 +142,8 @@ async fn caught_up(
     Ok(TakeOverRequest { term: seen.current_term, last_log_id: Some(last_log_id) })
 }
 
-/// Commits an empty entry after all commands that were handed to the Raft core before this call, of which its metrics
-/// may not know yet, and returns its index.
+/// Commits an empty entry and returns its index. It follows all commands already handed to the Raft core, which the
+/// metrics may not show yet.
 async fn end_of_log(raft: &Raft) -> Result<u64, ChangeError> {
     let written = raft.client_write(LogPayload(Arc::new(CommandBatch::default()))).await?;
     Ok(written.log_id.index)

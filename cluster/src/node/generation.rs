@@ -1,4 +1,4 @@
-//! One Raft core with its open log. A node has one at a time and a new one after its storage failed.
+//! A generation: one Raft core and its open log. A node replaces its generation after a storage failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::node::shared::SharedNode;
 use crate::node::tasks::{self, NodeTasks};
 use crate::storage::log_store::LogStore;
 
-/// What runs between opening the log and closing it.
+/// A Raft core, its log and the tasks that depend on them.
 pub(crate) struct Generation {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
@@ -30,8 +30,8 @@ pub(crate) struct Generation {
 static NUMBERS: AtomicU64 = AtomicU64::new(1);
 
 impl Generation {
-    /// Opens the log and applies what is known to be committed and was not applied yet. A node that is the only voter
-    /// leads when this returns, has applied everything, and serves.
+    /// Opens the log and applies any committed entries that are not applied yet. When this returns, a sole voter is the
+    /// leader, has applied its whole log and is serving.
     pub(crate) async fn open(shared: &Arc<SharedNode>) -> Result<Generation, ClusterStartError> {
         let storage = Arc::clone(shared);
         let opening = tokio::task::spawn_blocking(move || open_storage(&storage));
@@ -67,7 +67,6 @@ impl Generation {
         stop_raft(&self.raft, &self.log).await;
     }
 
-    /// The Raft core's view of itself.
     pub(crate) fn metrics(&self) -> watch::Receiver<Metrics> {
         self.raft.metrics()
     }
@@ -105,12 +104,12 @@ async fn start_raft(
     Ok(raft)
 }
 
-/// Where peers reach this node; empty if it runs alone.
+/// This node's advertised peer address; empty on a standalone node.
 fn own_address(shared: &SharedNode) -> String {
     shared.peer_settings.as_ref().map_or_else(String::new, |settings| settings.advertise.clone())
 }
 
-/// Accepts calls of other nodes, waits until a node that is the only voter leads, and starts the tasks.
+/// Exposes the core to peer RPCs, elects this node if it is the sole voter, and starts the background tasks.
 async fn begin(
     shared: &Arc<SharedNode>,
     raft: &Raft,
@@ -126,7 +125,8 @@ async fn begin(
     let is_only_voter = voters == BTreeSet::from([shared.local_member().node_id]);
     if is_only_voter {
         if raft.metrics().borrow().state != ServerState::Leader {
-            // The only voter can elect itself at once. But learners may know terms that it has forgotten.
+            // A sole voter can elect itself immediately. If its disk was rolled back, however, learners may have seen
+            // higher terms.
             let has_learners =
                 raft.metrics().borrow().membership_config.membership().nodes().nth(1).is_some();
             match has_learners {
@@ -143,13 +143,14 @@ async fn begin(
         until_serving(raft).await?;
         shared.elections.history.mark_verified(shared.machine.applied_index().unwrap_or_default());
         shared.number_process()?;
-        // It leads now, but tasks that follow the metrics may not have seen it yet, and they propose at once.
+        // Publish the route to the new leader now, because the tasks propose as soon as they start.
         shared.attach(raft, number);
     }
     tasks::start(shared, raft, log, is_only_voter).await
 }
 
-/// Refuses to go on with a log that does not continue what this directory has held before.
+/// Fails if the log is empty although the node has run before, or if there is a gap between the applied state and the
+/// log.
 fn check_history(shared: &SharedNode, log: &LogStore) -> Result<(), ClusterStartError> {
     if shared.local_member().identity.is_initialized() && !log.has_vote() {
         return Err(ClusterStartError::LogMissing { path: shared.log_path() });

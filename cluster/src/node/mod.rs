@@ -1,9 +1,9 @@
-//! A running node: everything below put together, and what its owner holds of it.
+//! [`ClusterNode`], the application's handle to a running node, and the code that assembles the other modules.
 //!
-//! [`starting`] opens the files and makes the node a member of its cluster. [`supervisor`] then watches one
-//! [`generation`] after the other (a Raft core with its log) and the [`tasks`] beside it, among them [`upgrade`].
-//! [`raft_service`] takes the calls of other nodes. [`shared`] holds what all of them need, [`view`] what the owner
-//! sees.
+//! [`starting`] opens the data directory and sets up the node's identity. The [`supervisor`] then runs one
+//! [`generation`] (a Raft core with its log) at a time, with background [`tasks`] such as the format [`upgrade`].
+//! [`raft_service`] handles RPCs from other nodes. [`shared`] holds the common state, and [`view`] publishes the status
+//! to the application.
 
 mod generation;
 mod raft_service;
@@ -55,10 +55,10 @@ use shared::{ProcessResources, SharedNode};
 use starting::{Prepared, serve_peers};
 use supervisor::SupervisorRequest;
 
-/// Requests to the supervisor that may wait.
+/// The capacity of the supervisor's request channel.
 const REQUESTS_MAX: usize = 16;
-/// A request for a snapshot is repeated this often, because the Raft core ignores one while it still counts the
-/// snapshot before as unfinished.
+/// The retry interval for snapshot requests, which openraft ignores while it considers the previous snapshot
+/// unfinished.
 const SNAPSHOT_REPEAT: Duration = Duration::from_millis(100);
 
 /// A running node. Dropping it ends the node without waiting; [`ClusterNode::shutdown`] waits.
@@ -75,15 +75,15 @@ pub struct ClusterNode<R: Replica> {
 }
 
 impl<R: Replica> ClusterNode<R> {
-    /// Opens the data directory, restores the newest snapshot and applies what the log holds and is known to be
-    /// committed. An empty directory becomes a new cluster with this node as its only voter, or the node looks for a
-    /// cluster ([`PeerOptions::join`], [`PeerOptions::expect_voters`]) after this has returned.
+    /// Opens the data directory, restores the newest snapshot and applies the entries known to be committed. With an
+    /// empty directory, the node either bootstraps a single-node cluster, or looks for a cluster in the background
+    /// ([`PeerOptions::join`], [`PeerOptions::expect_voters`]).
     ///
     /// A node that is the only voter leads when this returns: `replica` holds every command that was ever acknowledged,
     /// and commands are accepted. Otherwise this does not wait for a leader: the replica may lag until one is found.
     ///
     /// # Errors
-    /// See [`ClusterStartError`]. A damaged file is always an error; the node never starts with less than it had.
+    /// See [`ClusterStartError`]. A damaged file is always an error: the node never starts with data missing.
     pub async fn start(
         options: NodeOptions,
         replica: Arc<R>,
@@ -112,37 +112,37 @@ impl<R: Replica> ClusterNode<R> {
         Proposer::new(Arc::clone(&self.shared.commands.queue), self.shared.machine.format())
     }
 
-    /// The node's status, now and whenever it changes. It may lag behind an answered command by a moment.
+    /// Watches the node's status, which may briefly lag behind a completed command.
     #[must_use]
     pub fn status(&self) -> watch::Receiver<NodeStatus> {
         self.shared.view.status.subscribe()
     }
 
-    /// Whether this node may serve clients.
+    /// This node's permission to serve clients.
     #[must_use]
     pub fn lease(&self) -> Lease {
         self.shared.machine.applied().lease.clone()
     }
 
-    /// Lets a read wait until this node has caught up with its cluster.
+    /// A handle for linearizable reads.
     #[must_use]
     pub fn reader(&self) -> StateReader {
         self.shared.reader.clone()
     }
 
-    /// Whether this node was removed from its cluster, as far as it knows: then it never serves again.
+    /// Whether this node has learned that it was removed from its cluster. It then never serves again.
     #[must_use]
     pub fn is_removed(&self) -> bool {
         self.shared.machine.applied().is_removed()
     }
 
-    /// Waits until an entry is in effect everywhere.
+    /// A handle for waiting until an entry is in effect on all serving nodes.
     #[must_use]
     pub fn barrier(&self) -> Barrier {
         self.shared.machine.applied().barrier.clone()
     }
 
-    /// This node's lease state, and what it knows of the others while it leads.
+    /// This node's lease state and, on the leader, the state of all nodes.
     #[must_use]
     pub fn liveness(&self) -> Liveness {
         self.shared.liveness.report()
@@ -160,7 +160,7 @@ impl<R: Replica> ClusterNode<R> {
         self.shared.links.clone()
     }
 
-    /// The partitions of the cluster. What is asked of them waits until [`Self::start_partitions`].
+    /// A handle to the partitions. Requests are queued until [`Self::start_partitions`] is called.
     #[must_use]
     pub fn partitions(&self) -> Partitions {
         self.shared.partitions.clone()
@@ -169,7 +169,7 @@ impl<R: Replica> ClusterNode<R> {
     /// Starts the thread of the partitions, which ends with the node. Only the first call has an effect.
     ///
     /// # Errors
-    /// When the system refuses a thread.
+    /// If the thread cannot be spawned.
     pub fn start_partitions(
         &self,
         owner: Box<dyn PartitionOwner>,
@@ -201,38 +201,38 @@ impl<R: Replica> ClusterNode<R> {
         }
     }
 
-    /// The members of the cluster, now and whenever they change.
+    /// Watches the cluster's members.
     #[must_use]
     pub fn members(&self) -> watch::Receiver<Arc<Vec<ClusterMember>>> {
         self.shared.view.members.subscribe()
     }
 
-    /// Which of the addresses to join belong to another cluster than this node, now and whenever that changes. Checked
-    /// only while this node is alone in its cluster or hears no leader.
+    /// Watches which `join` addresses belong to another cluster. Checked only while this node is the only member or has
+    /// no leader.
     #[must_use]
     pub fn foreign_clusters(&self) -> watch::Receiver<Arc<ForeignClusters>> {
         self.shared.view.foreign_clusters.subscribe()
     }
 
-    /// Where the peer listener listens; `None` if the node runs alone.
+    /// The peer listener's local address; `None` on a standalone node.
     #[must_use]
     pub fn peer_address(&self) -> Option<SocketAddr> {
         self.peer_address
     }
 
     /// A secret key for one purpose, which is the same on all members and different in each cluster. It is neither in
-    /// the log nor in backups. `None` while the node belongs to no cluster, and on one that runs alone.
+    /// the log nor in backups. `None` while the node belongs to no cluster, and on a standalone node.
     #[must_use]
     pub fn derived_key(&self, purpose: &str) -> Option<Zeroizing<[u8; 32]>> {
         let credentials = self.shared.local_member.get()?.credentials.as_ref()?;
         Some(credentials.authority().derived_key(purpose))
     }
 
-    /// Asks a member something that only the owners of the nodes understand ([`PeerService::answer`]). This node's own
-    /// identifier asks this node.
+    /// Sends an opaque request to a member's [`PeerService::answer`]. A request to this node's own ID is handled
+    /// locally.
     ///
     /// # Errors
-    /// See [`AskError`]; after 5 s at the latest.
+    /// See [`AskError`]. The timeout is 5 s.
     pub async fn ask(&self, node_id: u64, question: Bytes) -> Result<Bytes, AskError> {
         match self.shared.local_member.get() {
             None => Err(AskError::UnknownNode { node_id }),
@@ -243,8 +243,8 @@ impl<R: Replica> ClusterNode<R> {
         }
     }
 
-    /// Removes a member for good: it loses its vote, then its membership, and its identifier is refused from then on.
-    /// Any node can be asked; the leader decides. Refused if the cluster could not commit any more without it.
+    /// Removes a member and retires its Raft ID permanently. Rejected if the cluster would lose its quorum. The request
+    /// is forwarded to the leader.
     ///
     /// # Errors
     /// See [`MembershipError`].
@@ -252,7 +252,7 @@ impl<R: Replica> ClusterNode<R> {
         self.change(Change::Remove(node_id)).await
     }
 
-    /// Makes a learner a voter, of which there are at most five. Any node can be asked; the leader decides.
+    /// Promotes a learner to voter, up to a limit of five voters. The request is forwarded to the leader.
     ///
     /// # Errors
     /// See [`MembershipError`].
@@ -260,7 +260,7 @@ impl<R: Replica> ClusterNode<R> {
         self.change(Change::Promote(node_id)).await
     }
 
-    /// Makes another voter the leader. Any node can be asked. Returns when that node leads.
+    /// Transfers leadership to another voter, and waits for its election. The request is forwarded to the leader.
     ///
     /// # Errors
     /// See [`MembershipError`].
@@ -268,8 +268,7 @@ impl<R: Replica> ClusterNode<R> {
         self.change(Change::TransferLeaderTo(node_id)).await
     }
 
-    /// Changes how long a node may serve without hearing from a quorum, for the whole cluster. Any node can be asked;
-    /// the leader decides.
+    /// Changes the cluster's lease length. The request is forwarded to the leader.
     ///
     /// # Errors
     /// See [`MembershipError`].
@@ -286,8 +285,8 @@ impl<R: Replica> ClusterNode<R> {
         }
     }
 
-    /// Makes a snapshot and opens its file, for a backup: everything replicated at the returned log index. The file can
-    /// be read for as long as it is open, whatever becomes of it.
+    /// Creates a snapshot for a backup, and returns its log index and open file. The file stays readable even if the
+    /// snapshot is deleted.
     ///
     /// # Errors
     /// See [`NodeSnapshotError`].
@@ -351,12 +350,12 @@ impl<R: Replica> ClusterNode<R> {
         }
     }
 
-    /// Refuses new commands, commits those that wait, closes the files and releases the data directory.
+    /// Rejects new commands, commits the queued ones, closes the files and unlocks the data directory.
     pub async fn shutdown(&self) {
         self.shared.partitions.stop();
         let thread = self.partition_thread.lock().take();
         if let Some(thread) = thread {
-            // A panic there is on record already.
+            // A panic on that thread has already been reported.
             let _ended = tokio::task::spawn_blocking(move || thread.join()).await;
         }
         // A supervisor that is gone has shut down already.

@@ -1,4 +1,4 @@
-//! Takes the calls of other nodes for this node's Raft core.
+//! Handles Raft, proposal, lease and ReadIndex RPCs from other nodes.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ use crate::storage::disk::DiskGuard;
 use crate::transport::admission::PeerInfo;
 use crate::transport::authenticated;
 
-/// The service of replication. It exists before the node belongs to a cluster, and outlives its Raft cores.
+/// The `Raft` gRPC service. It exists before the node belongs to a cluster, and outlives its Raft cores.
 #[derive(Clone)]
 pub(crate) struct RaftService {
     node_name: String,
@@ -85,7 +85,7 @@ impl RaftService {
         Ok(convert::append_answer_message(&answer))
     }
 
-    /// Refuses a leader for as long as this node may have forgotten a later one.
+    /// Rejects leaders until vote recovery is complete, because this node may have lost its vote for a newer leader.
     fn admit(&self, from: u64, vote: &Vote) -> Result<(), Status> {
         own_vote(from, vote)?;
         if vote.is_committed() && !self.elections.vote_recovery.admits_leader() {
@@ -104,7 +104,7 @@ impl RaftService {
             || self.elections.voters(raft).ask().await.supports(candidate)
     }
 
-    /// Ends this node's part in the cluster when a leader contradicts what was applied here.
+    /// Stops replication on this node if the append conflicts with entries that are committed here.
     fn refuse_contradiction(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Status> {
         let ElectionContext { history, applied, .. } = &self.elections;
         match history.contradiction(request, applied.last()) {

@@ -1,4 +1,4 @@
-//! What the tasks of one node share, from its start to its end.
+//! The state that a node's tasks share for the lifetime of the node.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -35,11 +35,11 @@ use crate::transport::{Channels, PeerAdmission};
 /// The modules of a running node. Only [`crate::node`] sees it as a whole; everything else is given what it needs.
 pub(crate) struct SharedNode {
     pub(crate) options: NodeOptions,
-    /// `None` on a node that runs alone.
+    /// `None` on a standalone node.
     pub(crate) peer_settings: Option<PeerSettings>,
-    /// `None` on a node that runs alone.
+    /// `None` on a standalone node.
     pub(crate) membership: Option<membership::MembershipModule>,
-    /// The owner of the node, for other nodes.
+    /// The application's handler for messages and requests from other nodes.
     pub(crate) service: Arc<dyn PeerService>,
     /// Empty until the node belongs to a cluster.
     pub(crate) local_member: Arc<OnceLock<LocalMember>>,
@@ -48,12 +48,12 @@ pub(crate) struct SharedNode {
     pub(crate) channels: Channels,
     pub(crate) links: Links,
     pub(crate) partitions: Partitions,
-    /// Until the partitions are started.
+    /// Taken when the partition thread starts.
     pub(crate) partition_inbox: Mutex<Option<PartitionInbox>>,
     pub(crate) commands: Commands<AnyResponse>,
     pub(crate) machine: Arc<Machine>,
     pub(crate) reader: StateReader,
-    /// Answers readers while this node leads.
+    /// Serves ReadIndex requests while this node is the leader.
     pub(crate) read_index: ReadIndex,
     /// The Raft core while there is one.
     pub(crate) raft: watch::Sender<Option<Raft>>,
@@ -72,12 +72,12 @@ impl SharedNode {
         self.local_member.get().expect("only a node that has a place replicates")
     }
 
-    /// Proposes changes of the table of nodes.
+    /// A handle for proposing node table changes.
     pub(crate) fn system_proposer(&self) -> SystemProposer {
         self.commands.system_proposer(&self.channels)
     }
 
-    /// Gives this process its incarnation, as soon as it has applied what the cluster has on record of this node.
+    /// Assigns this process its incarnation number, once it has caught up far enough to know all earlier ones.
     pub(crate) fn number_process(&self) -> Result<(), ClusterStartError> {
         let local_member = self.local_member();
         if local_member.origin().incarnation == 0
@@ -88,13 +88,13 @@ impl SharedNode {
         Ok(())
     }
 
-    /// A Raft core runs: other nodes can call it, and it can call them. The status follows when commands are accepted.
+    /// Connects a running Raft core to the peer transport. The status is published later, when commands are accepted.
     pub(crate) fn attach(&self, raft: &Raft, number: u64) {
         self.publish_reach(raft, number, &raft.metrics().borrow());
         self.raft.send_replace(Some(raft.clone()));
     }
 
-    /// No Raft core runs.
+    /// Disconnects the Raft core from RPCs, reads and proposals.
     pub(crate) fn detach(&self) {
         self.raft.send_replace(None);
         self.read_index.end();
@@ -113,13 +113,13 @@ impl SharedNode {
         self.commands.set_route(route(metrics, raft, number));
     }
 
-    /// Publishes a state without a Raft core.
+    /// Publishes the status while no Raft core is running.
     pub(crate) fn publish_down(&self, state: NodeState, failure: Option<String>) {
         self.view.show_down(state, failure, self.machine.applied_index());
     }
 }
 
-/// What belongs to the process as long as the node runs: the locked directory, the listener, the task that proposes.
+/// The resources held until shutdown: the data directory lock, the peer listener and the proposer's driver task.
 pub(crate) struct ProcessResources {
     pub(crate) data_dir: DataDir,
     pub(crate) server: Option<PeerServer>,

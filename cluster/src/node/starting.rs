@@ -1,4 +1,4 @@
-//! How a node starts: it opens its files and takes on its identity in a cluster.
+//! Node startup: opens the data directory, assembles the modules, and loads or creates the node's identity.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
@@ -76,7 +76,7 @@ impl Prepared {
     }
 }
 
-/// Puts the modules of a node together. None of them does anything yet.
+/// Creates and connects the modules of a node.
 fn assemble(
     options: NodeOptions,
     peer_settings: Option<PeerSettings>,
@@ -138,15 +138,15 @@ fn assemble(
     }
 }
 
-/// What the data directory says about the node.
+/// The identity and credentials in the data directory.
 struct StoredIdentity {
-    /// `None` if the node has still to find a cluster.
+    /// `None` if the node has not joined a cluster yet.
     identity: Option<NodeIdentity>,
     credentials: Option<PeerCredentials>,
 }
 
 impl StoredIdentity {
-    /// Reads it, or founds a cluster in an empty directory if no other node needs to be asked.
+    /// Loads the identity. In an empty directory, bootstraps a cluster if that needs no other nodes.
     fn open(data_dir: &DataDir, peers: Option<&PeerSettings>) -> Result<StoredIdentity, ClusterStartError> {
         let mut identity = data_dir.open_identity()?;
         if identity.is_none() && peers.is_none_or(PeerSettings::founds_alone) {
@@ -155,7 +155,7 @@ impl StoredIdentity {
             identity = Some(founded);
         }
         if identity.is_some() {
-            // After a crash between the two, see `settle`.
+            // Clean up after a crash in `settle`, between saving the identity and deleting the join request.
             join_request::discard(&data_dir.path)?;
         }
         let credentials = match (&mut identity, peers) {
@@ -179,8 +179,8 @@ fn channels_from(listener: Option<&std::net::TcpListener>) -> Channels {
     Channels::new(source.filter(|source| !source.is_unspecified()))
 }
 
-/// Makes the identity of a node that has just joined or founded a cluster, and puts it on disk together with its
-/// certificates. After a crash in between, the node starts over.
+/// Saves the certificates and then the identity of a node that has just joined or bootstrapped a cluster. After a crash
+/// between the two writes, the node starts over.
 pub(crate) fn settle(
     data_dir: &DataDir,
     credentials: &PeerCredentials,
@@ -194,8 +194,8 @@ pub(crate) fn settle(
     Ok(identity)
 }
 
-/// Makes the node a member: restores the newest snapshot into the replica and lets certificates take effect. Blocks on
-/// disk.
+/// Activates the node's identity and certificates, and restores the newest snapshot into the replica. Blocks on disk
+/// I/O.
 pub(crate) fn take(
     shared: &SharedNode,
     identity: &NodeIdentity,
@@ -246,7 +246,7 @@ fn restore(shared: &SharedNode, newest: Option<Verified>) -> Result<(), ClusterS
     shared.machine.restore(&newest, None).map_err(|source| ClusterStartError::Restore { path, source })
 }
 
-/// The certificates of a node that has an identity. A node that ran alone so far gets its cluster's authority now.
+/// Loads the certificates for `identity`. A previously standalone node creates the cluster CA here.
 pub(crate) fn open_credentials(
     data_dir: &DataDir,
     identity: &mut NodeIdentity,
@@ -280,7 +280,7 @@ pub(crate) fn open_credentials(
     Ok(credentials)
 }
 
-/// Turns an error about certificates into one about this node's files.
+/// Converts a PKI error to a startup error that names the certificate directory.
 pub(crate) fn unusable(shared: &SharedNode) -> impl Fn(PeerPkiError) -> ClusterStartError {
     let path = shared.options.data_dir.join("peer");
     move |error| ClusterStartError::CredentialsInvalid { path: path.clone(), rule: error.to_string() }

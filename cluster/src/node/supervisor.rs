@@ -1,4 +1,4 @@
-//! Watches one node: publishes its status, asks for snapshots, and brings it back after its storage failed.
+//! Supervises a node: publishes its status, triggers snapshots, and reopens its storage after a failure.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,12 +17,12 @@ use crate::proposer::queue::Gate;
 
 /// Free space is measured and the status updated this often.
 const TICK: Duration = Duration::from_secs(1);
-/// After a snapshot could not be made, this long until the next one is tried.
+/// The retry delay after a failed snapshot.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(10);
-/// At the end, queued commands get this long to be committed.
+/// The timeout for committing queued commands at shutdown.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
 
-/// What the node's owner asks of the supervisor.
+/// A request from the [`crate::ClusterNode`] handle.
 pub(crate) enum SupervisorRequest {
     Snapshot,
     Shutdown,
@@ -40,7 +40,7 @@ enum GenerationEnd {
     Died,
 }
 
-/// Runs until the owner asks for the end or is gone. Without a generation the node still has to find its cluster.
+/// Runs until the node is shut down or dropped. `generation` is `None` if the node must first join a cluster.
 pub(crate) async fn run(
     shared: Arc<SharedNode>,
     generation: Option<Generation>,
@@ -65,7 +65,7 @@ pub(crate) async fn run(
                 let why = fail(&shared, fault.as_deref(), reason);
                 shared.detach();
                 generation.close().await;
-                // A command may have slipped in between the two.
+                // Fail any command that slipped in while the generation was closing.
                 shared.commands.refuse(why);
                 present = match fault {
                     Some(_) => wait_for_shutdown(&mut requests).await,
@@ -82,7 +82,7 @@ pub(crate) async fn run(
     }
     shared.links.close();
     if let Some(local_member) = shared.local_member.get() {
-        // A Raft core that ends leaves a snapshot that is being written alone; the data directory is about to be free.
+        // Stopping the Raft core does not stop a snapshot write, which must end before the data directory is unlocked.
         let snapshots = Arc::clone(&local_member.snapshots);
         if let Err(error) = tokio::task::spawn_blocking(move || snapshots.close()).await {
             tracing::error!(%error, "writing of snapshots did not end in order");
@@ -91,7 +91,7 @@ pub(crate) async fn run(
     drop(home);
 }
 
-/// Answers all callers after a generation failed, and returns why.
+/// Fails all outstanding commands and publishes the failure. Returns the reason that callers were given.
 fn fail(shared: &SharedNode, fault: Option<&str>, reason: String) -> UnavailableReason {
     let (state, why) = match fault {
         Some(_) => (NodeState::ReplicaFailed, UnavailableReason::ReplicaFailed),
@@ -108,8 +108,7 @@ fn fail(shared: &SharedNode, fault: Option<&str>, reason: String) -> Unavailable
     why
 }
 
-/// Joins or founds a cluster and opens the first generation, however long that takes. `None` when the owner requests
-/// shutdown.
+/// Joins or bootstraps a cluster and opens the first generation, retrying indefinitely. Returns `None` on shutdown.
 async fn join(
     shared: &Arc<SharedNode>,
     home: &mut ProcessResources,
@@ -152,19 +151,19 @@ async fn join(
     Some(generation)
 }
 
-/// Waits until the node has found its cluster, or founded one.
+/// Waits until the node has joined or bootstrapped a cluster.
 async fn obtain_credentials(shared: &SharedNode) -> Result<PeerCredentials, ClusterStartError> {
     match &shared.membership {
         Some(membership) => {
             let waits_for = |reason| shared.publish_down(NodeState::Joining, Some(reason));
             membership.obtain_credentials(&shared.options.data_dir, &waits_for).await
         }
-        // A node without peers founds its cluster when it is opened.
+        // Not reached: a standalone node bootstraps when it opens its data directory.
         None => std::future::pending().await,
     }
 }
 
-/// Writes the new identity to disk and lets it take effect.
+/// Saves and activates the new identity.
 async fn become_member(
     shared: &Arc<SharedNode>,
     home: &mut ProcessResources,
@@ -181,7 +180,7 @@ async fn become_member(
     Ok(())
 }
 
-/// Notes on disk that the log has held a vote.
+/// Records in the identity file that the log has a vote, so that a later start can detect a deleted log.
 pub(crate) fn note_vote(shared: &SharedNode, generation: &Generation) -> Result<(), ClusterStartError> {
     if !shared.local_member().identity.is_initialized() && generation.log.has_vote() {
         shared.local_member().identity.change(|identity| identity.initialized = true)?;
@@ -189,7 +188,7 @@ pub(crate) fn note_vote(shared: &SharedNode, generation: &Generation) -> Result<
     Ok(())
 }
 
-/// Follows one Raft core until it ends.
+/// Supervises one Raft core until it fails or the node shuts down.
 async fn watch_generation(
     shared: &SharedNode,
     generation: &Generation,
@@ -266,7 +265,7 @@ async fn trigger_snapshot(generation: &Generation) {
     }
 }
 
-/// Retries reopening the storage forever, with a growing delay. `None` when the owner requests shutdown.
+/// Reopens the storage, retrying indefinitely with backoff. Returns `None` on shutdown.
 async fn reopen(
     shared: &Arc<SharedNode>,
     requests: &mut mpsc::Receiver<SupervisorRequest>,
@@ -301,7 +300,7 @@ async fn wait_for_shutdown(requests: &mut mpsc::Receiver<SupervisorRequest>) -> 
     None
 }
 
-/// Drops requests that need a Raft core.
+/// Waits for shutdown, and discards requests that need a Raft core.
 async fn until_shutdown(requests: &mut mpsc::Receiver<SupervisorRequest>) {
     loop {
         match requests.recv().await {
@@ -315,7 +314,7 @@ async fn until_shutdown(requests: &mut mpsc::Receiver<SupervisorRequest>) {
     }
 }
 
-/// Commits what is queued and closes everything.
+/// Commits the queued commands and closes the generation.
 async fn end(shared: &SharedNode, home: &mut ProcessResources, mut generation: Generation) {
     generation.end_tasks().await;
     shared.commands.queue.set_gate(Gate::Closing);

@@ -1,4 +1,4 @@
-//! The services of the peer listener, and the tasks that run beside a Raft core.
+//! Sets up the peer listener's services and the background tasks of a Raft core.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ const UNREACHABLE_TICK: Duration = Duration::from_millis(250);
 /// How often a leader checks whether its disk is full. If all disks are full, leadership rotates no faster than this.
 const STEP_ASIDE_TICK: Duration = Duration::from_secs(3);
 
-/// How long the only voter among several nodes waits at most until it serves.
+/// How long startup waits for a sole voter with peers to start serving.
 const SERVE_MAX: Duration = Duration::from_secs(10);
 
 /// The services of the peer listener. They exist before the node belongs to a cluster, and outlive its Raft cores.
@@ -50,7 +50,7 @@ pub(crate) fn services(shared: &Arc<SharedNode>) -> Services {
     }
 }
 
-/// The tasks that run as long as one Raft core. They end with this value.
+/// The background tasks of one Raft core. Dropping this aborts them.
 pub(crate) struct NodeTasks {
     tasks: JoinSet<()>,
     liveness: LivenessControl,
@@ -65,8 +65,7 @@ impl NodeTasks {
     }
 }
 
-/// Starts the tasks beside a Raft core. A node that is the only voter
-/// serves when this returns, unless a peer keeps it from that.
+/// Starts the background tasks. On a sole voter, also waits for the node to start serving ([`until_serving`]).
 pub(crate) async fn start(
     shared: &Arc<SharedNode>,
     raft: &Raft,
@@ -136,7 +135,7 @@ pub(crate) async fn start(
 /// Reports to `liveness` which members this node has no working link to.
 async fn report_unreachable(links: Links, reported: watch::Sender<BTreeSet<u64>>) {
     let mut ticks = tokio::time::interval(UNREACHABLE_TICK);
-    // The report outlives a Raft core, and this task does not.
+    // Start from the last report, which may come from the previous Raft core's task.
     let mut known = reported.borrow().clone();
     loop {
         ticks.tick().await;
@@ -148,7 +147,7 @@ async fn report_unreachable(links: Links, reported: watch::Sender<BTreeSet<u64>>
     }
 }
 
-/// Lets another voter lead while the disk of the leader is nearly full: the other one can still take commands.
+/// Transfers leadership while the leader's disk is nearly full, so that the cluster can still accept commands.
 async fn step_aside(shared: Arc<SharedNode>) {
     let Some(router) = shared.membership.as_ref().map(|membership| membership.router()) else { return };
     let mut ticks = tokio::time::interval(STEP_ASIDE_TICK);
@@ -178,8 +177,8 @@ async fn step_aside(shared: Arc<SharedNode>) {
     }
 }
 
-/// Waits until this node serves, or its Raft core has ended. With peers not for long: one of them, a learner, may keep
-/// this node from serving, and the owner must be able to ask why.
+/// Waits until this node serves or its Raft core stops. With peers the wait is limited: an unreachable learner can
+/// block registration, and the application must start so that it can report the reason.
 async fn until_serving(shared: &SharedNode, raft: &Raft) -> Result<(), ClusterStartError> {
     let (mut state, mut metrics) = (shared.machine.applied().lease.state(), raft.metrics());
     let wait_max = if shared.peer_settings.is_some() { SERVE_MAX } else { Duration::MAX };

@@ -1,4 +1,4 @@
-//! The leader lets the cluster write a newer format as soon as all members can.
+//! The leader's task that switches the cluster to a newer data format once all members can write it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use crate::interface::formats::{self, FORMAT_OF_LEASES, Formats};
 use crate::interface::options::{LEASE_OF_NEW_CLUSTERS, LEASE_UNRECORDED};
 use crate::node::shared::SharedNode;
 
-/// How often the leader checks. Nothing waits for it.
+/// How often the leader checks. The switch is not urgent.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Runs beside a Raft core until it is aborted.
+/// Runs alongside a Raft core until it is aborted.
 pub(crate) async fn run(shared: Arc<SharedNode>) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -41,8 +41,8 @@ pub(crate) async fn run(shared: Arc<SharedNode>) {
     }
 }
 
-/// The lease that comes on record with a format: a new cluster begins with its own, and one that exists keeps what it
-/// has.
+/// The lease length to record with `format`, if the log has none yet. A new cluster gets the configured or default
+/// length, and an existing cluster keeps its current length.
 fn first_lease(shared: &SharedNode, format: u32) -> Option<SetLease> {
     let nodes = shared.machine.nodes();
     let configured = shared.peer_settings.as_ref().and_then(|settings| settings.lease);

@@ -1,4 +1,4 @@
-//! What the owner of a node sees of it: status and members, made from the Raft core's metrics.
+//! Publishes the node's status and member list to the application, based on the Raft metrics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use crate::storage::disk::DiskGuard;
 use crate::storage::local_member::LocalMember;
 use crate::transport::Channels;
 
-/// What the owner sees, now and whenever it changes.
+/// The watch channels that the application subscribes to.
 pub(crate) struct NodeView {
     guard: Arc<DiskGuard>,
     pub(crate) status: watch::Sender<NodeStatus>,
     pub(crate) members: watch::Sender<Arc<Vec<ClusterMember>>>,
-    /// From which entry and which table of nodes [`Self::members`] was made.
+    /// The membership log ID and node table from which [`Self::members`] was built.
     members_from: Mutex<Option<(Option<LogId>, Arc<Nodes>)>>,
-    /// Which of the addresses to join belong to another cluster.
+    /// The `join` addresses that belong to another cluster.
     pub(crate) foreign_clusters: watch::Sender<Arc<ForeignClusters>>,
 }
 
@@ -40,12 +40,12 @@ impl NodeView {
         }
     }
 
-    /// Whether this node leads, as far as the owner sees.
+    /// Whether the published status names `node_id` as the leader.
     pub(crate) fn shows_leader(&self, node_id: u64) -> bool {
         self.status.borrow().leader_id == Some(node_id)
     }
 
-    /// Shows the cluster and the identifier that the node got.
+    /// Publishes the cluster ID and this node's Raft ID.
     pub(crate) fn show_membership(&self, local_member: &LocalMember) {
         self.update(|status| {
             status.cluster_id.clone_from(&local_member.cluster_id);
@@ -54,7 +54,7 @@ impl NodeView {
         });
     }
 
-    /// Shows the state of a Raft core.
+    /// Publishes the state of a running Raft core.
     pub(crate) fn show_core(&self, metrics: &Metrics, hears_leader: bool, local_member: &LocalMember) {
         let is_full = self.guard.check().is_err();
         self.update(|status| {
@@ -66,7 +66,7 @@ impl NodeView {
         });
     }
 
-    /// Shows the members and where they are, if they may have changed, and lets `channels` dial them there.
+    /// Publishes the members if they may have changed, and updates their addresses in `channels`.
     pub(crate) fn show_members(&self, metrics: &Metrics, nodes: Arc<Nodes>, channels: &Channels) {
         let entry = *metrics.membership_config.log_id();
         let mut made_from = self.members_from.lock();
@@ -79,7 +79,7 @@ impl NodeView {
         *made_from = Some((entry, nodes));
     }
 
-    /// Shows a state without a Raft core.
+    /// Publishes the status while no Raft core is running.
     pub(crate) fn show_down(&self, state: NodeState, failure: Option<String>, applied_index: Option<u64>) {
         self.update(|status| {
             status.state = state;
@@ -101,7 +101,7 @@ impl NodeView {
     }
 }
 
-/// Where the members are.
+/// The members' advertised addresses.
 fn addresses(membership: &Membership) -> BTreeMap<u64, String> {
     membership.nodes().map(|(node_id, peer)| (*node_id, peer.address.clone())).collect()
 }

@@ -1,4 +1,4 @@
-//! The path of one node's commands into the log, for the life of the node.
+//! Sets up and controls a node's proposal pipeline.
 
 use std::sync::{Arc, OnceLock};
 
@@ -19,18 +19,18 @@ use crate::storage::disk::DiskGuard;
 use crate::storage::local_member::LocalMember;
 use crate::transport::Channels;
 
-/// Everything that a command passes through on this node. It outlives the Raft cores.
+/// The shared state of the proposal pipeline, which outlives the Raft cores.
 pub(crate) struct Commands<T> {
     pub(crate) queue: Arc<CommandQueue<T>>,
     pub(crate) pending: Arc<PendingCommands<T>>,
-    /// Holds commands back from the log.
+    /// Pauses proposals during a leadership transfer.
     pub(crate) pause: Pause,
     /// The route to the leader.
     pub(crate) routes: watch::Sender<LeaderRoute>,
 }
 
 impl<T: Send + 'static> Commands<T> {
-    /// Nothing is accepted until the gate of the queue is open.
+    /// Creates the pipeline, which rejects commands until the queue's gate is opened.
     pub(crate) fn new(options: &NodeOptions, guard: &Arc<DiskGuard>) -> Commands<T> {
         Commands {
             queue: Arc::new(CommandQueue::new(options, Arc::clone(guard))),
@@ -40,7 +40,7 @@ impl<T: Send + 'static> Commands<T> {
         }
     }
 
-    /// Starts the task that proposes. Called once, when the node belongs to a cluster.
+    /// Starts the driver task. Called once, when the node belongs to a cluster.
     pub(crate) fn start(
         &self,
         local_member: &Arc<OnceLock<LocalMember>>,
@@ -57,12 +57,12 @@ impl<T: Send + 'static> Commands<T> {
         tokio::spawn(task::essential("proposer", driver.run()).boxed())
     }
 
-    /// Proposes changes of the table of nodes.
+    /// A handle for proposing node table changes.
     pub(crate) fn system_proposer(&self, channels: &Channels) -> SystemProposer {
         SystemProposer::new(self.routes.subscribe(), channels.clone())
     }
 
-    /// Commands go this way from now on.
+    /// Updates the route to the leader, and wakes the driver if it has changed.
     pub(crate) fn set_route(&self, route: LeaderRoute) {
         self.routes.send_if_modified(|known| {
             let changed = !known.is_same(&route);
@@ -71,8 +71,8 @@ impl<T: Send + 'static> Commands<T> {
         });
     }
 
-    /// Refuses new commands and answers all waiting ones: those in the queue never reached the log; the outcome of the
-    /// others is unknown.
+    /// Rejects new commands and fails all outstanding ones: queued commands as not applied, and in-flight commands with
+    /// an unknown outcome.
     pub(crate) fn refuse(&self, reason: UnavailableReason) {
         self.queue.set_gate(Gate::Shut(reason));
         let outcome = CommandOutcome::NotApplied;
@@ -80,7 +80,7 @@ impl<T: Send + 'static> Commands<T> {
         self.fail_pending(reason);
     }
 
-    /// Answers the commands that were sent and whose outcome is unknown.
+    /// Fails the in-flight commands with an unknown outcome.
     pub(crate) fn fail_pending(&self, reason: UnavailableReason) {
         let outcome = CommandOutcome::Unknown;
         self.pending.fail_all(&ProposeError::Unavailable { reason, outcome });

@@ -1,4 +1,4 @@
-//! The task that gets commands into the log, whichever node leads.
+//! The task that batches queued commands and sends them to the current leader.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -17,19 +17,18 @@ use crate::proposer::pause::Pause;
 use crate::storage::local_member::LocalMember;
 use crate::transport::Channels;
 
-/// Without a leader for longer than this, commands are refused at once: no election is about to succeed. Until then
+/// After this long without a leader, an election is unlikely to succeed soon, so commands fail immediately. Until then
 /// each command waits for its own timeout.
 const LEADERLESS_MAX: Duration = Duration::from_secs(30);
 /// The same limit during shutdown, so that shutdown does not wait for a leader.
 const LEADERLESS_MAX_AT_END: Duration = Duration::from_secs(1);
 /// Deadlines are checked this often.
 const TICK: Duration = Duration::from_millis(250);
-/// A link that was lost is opened again after this long, at first and at most.
+/// The initial and maximum backoff for reconnecting to the leader.
 const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(500);
 
-/// Proposes until the queue is closed and everything is answered. Lives as long as the node belongs to its cluster,
-/// also while its storage is down.
+/// The state of the driver task, which keeps running while the node's storage is down.
 pub(crate) struct Driver<T> {
     queue: Arc<CommandQueue<T>>,
     pending: Arc<PendingCommands<T>>,
@@ -40,9 +39,9 @@ pub(crate) struct Driver<T> {
     proposals: Pause,
     window: ProposalWindow,
     link: Option<LeaderLink>,
-    /// Whether the link takes batches.
+    /// Whether the link is ready for batches.
     is_open: bool,
-    /// When a link took batches last.
+    /// When a link was last open.
     last_open: Instant,
     retry_at: Instant,
     backoff: Backoff,
@@ -74,7 +73,7 @@ impl<T: Send + 'static> Driver<T> {
         }
     }
 
-    /// Runs until the queue is closed and everything is answered, or the node is gone.
+    /// Runs until the queue is closed and all commands have completed, or the node is dropped.
     pub(crate) async fn run(mut self) {
         let mut tick = interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -101,8 +100,8 @@ impl<T: Send + 'static> Driver<T> {
         }
     }
 
-    /// Drops from the window what was applied here, and sends everything again if some arrived without their
-    /// predecessors.
+    /// Removes applied batches from the window, and resends the rest if a batch reached the log without its
+    /// predecessor.
     fn check_progress(&mut self) {
         let progress = self.pending.take_progress();
         self.window.forget(progress.settled, progress.abandoned);
@@ -152,7 +151,7 @@ impl<T: Send + 'static> Driver<T> {
         self.window.rewind();
     }
 
-    /// Sends what waits: first what was sent on another link, then what is new. Returns when deferred commands are due.
+    /// Resends the batches of a lost link, then sends new ones. Returns the time at which deferred commands are due.
     async fn send(&mut self) -> Option<Instant> {
         let link = self.link.as_mut().filter(|_| self.is_open)?;
         loop {
@@ -170,7 +169,7 @@ impl<T: Send + 'static> Driver<T> {
         }
     }
 
-    /// The leader has changed or is gone: the batches in flight follow the new route.
+    /// Drops the link after a leader change, so that in-flight batches are resent on the new route.
     fn follow_route(&mut self) {
         (self.link, self.is_open) = (None, false);
         self.retry_at = Instant::now();

@@ -1,4 +1,4 @@
-//! The leader's end of a stream of batches from another node.
+//! The leader's side of a `Propose` stream, on which another node forwards batches of commands.
 
 use std::sync::Arc;
 
@@ -32,8 +32,8 @@ pub(crate) struct ProposalIntake {
 }
 
 impl ProposalIntake {
-    /// Appends what comes in the order in which it comes, all from this task, and answers in the same order. Ends with
-    /// the first batch that is not committed: what follows it must not be committed without it.
+    /// Appends batches and responds in arrival order. Stops at the first batch that fails to commit, because later
+    /// batches depend on it.
     pub(crate) async fn run(self, mut requests: Streaming<ProposeRequest>, answers: mpsc::Sender<Answer>) {
         let mut writes: FuturesOrdered<BoxFuture<'static, Answer>> = FuturesOrdered::new();
         let mut is_reading = true;
@@ -51,7 +51,7 @@ impl ProposalIntake {
                             }
                         }
                     }
-                    // The sender has gone; what it sent so far still gets its answers.
+                    // The request stream has ended. Batches already received still get their responses.
                     Ok(None) | Err(_) => is_reading = false,
                 },
                 Some(answer) = writes.next(), if !writes.is_empty() => {
@@ -65,7 +65,7 @@ impl ProposalIntake {
         }
     }
 
-    /// Hands a batch to the Raft core and returns the future of its answer.
+    /// Hands a batch to the Raft core and returns the future of its response.
     async fn append(&self, first_sequence: u64, batch: CommandBatch) -> BoxFuture<'static, Answer> {
         let open = self.proposals.pass().await;
         let sent = self.raft.client_write_ff(LogPayload(Arc::new(batch))).await;
@@ -96,8 +96,8 @@ impl ProposalIntake {
         if !is_batch || first_sequence == 0 || after_sequence >= first_sequence {
             return Err(Status::invalid_argument("not a batch of commands"));
         }
-        // A batch may hold both kinds of commands; its sender has held back ordinary ones by the reserve of its own
-        // disk.
+        // A batch may mix ordinary and essential commands, so use the lower disk reserve. The sender has checked the
+        // ordinary ones against its own reserve.
         self.guard.admit(bytes as u64, Importance::Essential).map_err(|_below| PeerRefusal::DiskFull)?;
         let group =
             CommandGroup { node_id: self.from, incarnation, first_sequence, commands, after_sequence };

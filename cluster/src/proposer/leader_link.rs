@@ -1,4 +1,4 @@
-//! How batches reach the leader: into this node's own Raft core, or over a stream to another node.
+//! Sends batches to the leader: directly to the local Raft core, or over a stream to another node.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -29,7 +29,7 @@ pub(crate) enum LeaderRoute {
     /// This node.
     Local {
         raft: Raft,
-        /// Which Raft core of this process, and in which term.
+        /// The Raft core's generation and the term.
         key: (u64, u64),
     },
     /// Another node.
@@ -51,20 +51,20 @@ impl LeaderRoute {
     }
 }
 
-/// What happens on a link.
+/// A result or state change of a [`LeaderLink`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum LeaderLinkEvent {
-    /// The leader takes batches.
+    /// The link is ready for batches.
     Opened,
     /// The batch that begins with this sequence is committed.
     Committed { first_sequence: u64 },
-    /// The leader's disk is full: it has not taken the first batch that is not committed, nor any after it.
+    /// The leader's disk is full. It has rejected the first uncommitted batch and all later ones.
     Full,
-    /// The link is of no use any more. What was sent may be in the log.
+    /// The link has failed. Batches already sent may still be in the log.
     Lost { reason: String },
 }
 
-/// Takes batches, in order, from one task.
+/// An ordered channel from the driver task to the leader.
 pub(crate) enum LeaderLink {
     Local {
         raft: Raft,
@@ -158,7 +158,7 @@ impl LeaderLink {
     }
 }
 
-/// Opens the stream and turns its answers into events. The last one is that the link is lost.
+/// Opens the stream and converts its responses to events. The last event is always `Lost`.
 fn remote(
     client: RaftClient<tonic::transport::Channel>,
     batches: mpsc::Receiver<ProposeRequest>,

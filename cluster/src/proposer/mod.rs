@@ -1,17 +1,16 @@
-//! How commands enter the log.
+//! The proposal pipeline, which takes commands from local callers to the leader's log.
 //!
-//! [`queue`] bounds what waits, [`driver`] forms batches of whatever waits as soon as one of the window's slots
-//! is free (deferrable commands may first wait for a group commit) and gets them into the log by a
-//! [`leader_link`] to the leader, [`window`] knows what is not applied yet, [`pending`] holds the callers until their
-//! command was applied here. [`intake`] is the other end of a link. Order: commands submitted by one caller are applied
-//! in that order.
+//! Commands wait in a bounded [`queue`]. The [`driver`] batches them as soon as the [`window`] of in-flight batches has
+//! room, although deferrable commands may first wait for a group commit. It sends each batch over a [`leader_link`],
+//! whose remote end is [`intake`]. [`pending`] holds the callers until their commands are applied locally. One caller's
+//! commands are applied in submission order.
 //!
-//! A batch leaves the window when it was applied on this node, so a change of the leader, a lost stream and a leader
-//! that steps down all mean the same: send the window again, to the current leader. The replicated dedup table ensures
-//! that nothing takes effect twice, and that nothing is skipped over ([`crate::machine::dedup`]).
+//! A batch stays in the window until it is applied locally. A leader change and a broken stream are therefore handled
+//! alike, by resending the window to the current leader. The replicated deduplication table ensures that no command is
+//! applied twice or skipped ([`crate::machine::dedup`]).
 //!
-//! [`commands`] is a node's entry to all this, [`system`] proposes changes of the table of nodes, and [`pause`] holds
-//! commands back while leadership is handed over.
+//! [`commands`] assembles the pipeline, [`system`] proposes node table changes, and [`pause`] suspends proposals during
+//! a leadership transfer.
 
 pub(crate) mod commands;
 pub(crate) mod driver;
@@ -37,8 +36,7 @@ use crate::storage::disk::Importance;
 use pending::Waiter;
 use queue::CommandQueue;
 
-/// A handle to propose commands; clones are cheap and stay valid until the node ends, then they answer
-/// [`ProposeError::Closing`].
+/// A cheaply cloneable handle for proposing commands. After shutdown it returns [`ProposeError::Closing`].
 pub struct Proposer<R: Replica> {
     queue: Arc<CommandQueue<AnyResponse>>,
     format: WrittenFormat,
@@ -56,14 +54,14 @@ impl<R: Replica> Proposer<R> {
         Proposer { queue, format, replica: PhantomData }
     }
 
-    /// The format in which commands are to be written: all members read it.
+    /// The data format in which to encode commands. All members can read it.
     #[must_use]
     pub fn format(&self) -> u32 {
         self.format.get()
     }
 
-    /// Proposes a command and waits until it is on disk, committed and applied on this node. The command takes effect
-    /// also when the returned future is dropped.
+    /// Proposes a command and waits until it is fsynced, committed and applied on this node. Dropping the future does
+    /// not cancel a submitted command.
     ///
     /// # Errors
     /// See [`ProposeError`]; [`ProposeError::may_have_applied`] tells whether the command may still take effect.
@@ -82,8 +80,8 @@ impl<R: Replica> Proposer<R> {
     /// Proposes a command without waiting. `on_done` is called exactly once: with the response after the command was
     /// applied here, in the order of the log, or with an error.
     ///
-    /// A refusal calls it before this method returns, on the caller's thread; otherwise it runs on the thread that
-    /// applies commands or supervises the node, so it must be short and must not block.
+    /// If the command is rejected immediately, `on_done` runs on the caller's thread before this method returns.
+    /// Otherwise it runs on one of the node's tasks, so it must be short and must not block.
     pub fn try_submit(
         &self,
         command: Bytes,
@@ -102,9 +100,8 @@ impl<R: Replica> Proposer<R> {
         self.queue.submit(command, Importance::Ordinary, urgency, waiter(on_done));
     }
 
-    /// Proposes like [`Self::try_submit`], and is refused for lack of space only when half of the reserve is used up:
-    /// for commands without which connected clients could not continue. They are small and few compared with the
-    /// reserve.
+    /// Like [`Self::try_submit`], but may use half of the disk reserve. Meant for the few small commands that clients
+    /// need to stay connected.
     pub fn try_submit_essential(
         &self,
         command: Bytes,
@@ -114,7 +111,7 @@ impl<R: Replica> Proposer<R> {
     }
 }
 
-/// A waiter that gives the response its type back.
+/// Creates a waiter that downcasts the type-erased response.
 fn waiter<T: 'static>(on_done: impl FnOnce(Result<T, ProposeError>) + Send + 'static) -> Waiter<AnyResponse> {
     let typed = |response: AnyResponse| *response.downcast().expect("a proposer has the type of its replica");
     Waiter::new(move |result| on_done(result.map(typed)))

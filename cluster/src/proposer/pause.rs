@@ -1,25 +1,25 @@
-//! Holds commands back from the log for a moment, while leadership is handed over.
+//! Briefly pauses proposals during a leadership transfer.
 
 use std::sync::Arc;
 
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
 
-/// Held back commands wait here; clones share their state.
+/// A gate that proposals pass before they reach the Raft core. Clones share the gate.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Pause {
     gate: Arc<RwLock<()>>,
 }
 
-/// While it exists no command enters the log.
+/// Proposals are paused until this guard is dropped.
 pub(crate) type Paused = OwnedRwLockWriteGuard<()>;
 
 impl Pause {
-    /// Passes when nothing is held back. To be kept until the command was handed to the Raft core, no longer.
+    /// Waits until proposals are allowed. Hold the guard only until the command has been handed to the Raft core.
     pub(crate) async fn pass(&self) -> RwLockReadGuard<'_, ()> {
         self.gate.read().await
     }
 
-    /// Holds back what comes from now on, for as long as the result exists.
+    /// Pauses proposals until the returned guard is dropped.
     pub(crate) async fn hold(&self) -> Paused {
         Arc::clone(&self.gate).write_owned().await
     }

@@ -1,4 +1,4 @@
-//! The callers whose commands are in flight.
+//! Tracks the callers of in-flight commands, and delivers their results.
 
 use std::collections::VecDeque;
 
@@ -9,7 +9,7 @@ use crate::interface::error::{CommandOutcome, ProposeError, UnavailableReason};
 
 type OnDone<T> = Box<dyn FnOnce(Result<T, ProposeError>) + Send>;
 
-/// A caller that waits for its answer. Dropping it answers "outcome unknown", so no caller waits forever.
+/// A caller's completion callback. Dropping it reports an unknown outcome, so no caller waits forever.
 pub(crate) struct Waiter<T> {
     on_done: Option<OnDone<T>>,
 }
@@ -19,7 +19,7 @@ impl<T> Waiter<T> {
         Waiter { on_done: Some(Box::new(on_done)) }
     }
 
-    /// Calls the caller back.
+    /// Runs the callback.
     pub(crate) fn answer(mut self, result: Result<T, ProposeError>) {
         if let Some(on_done) = self.on_done.take() {
             on_done(result);
@@ -53,14 +53,14 @@ struct State<T> {
     progress: Progress,
 }
 
-/// What happened to the commands of this process, as far as this node has applied the log.
+/// The progress of this process's commands, as of the last applied entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Progress {
-    /// Up to here all are applied, or never will be.
+    /// All commands up to this sequence number are applied, or never will be.
     pub(crate) settled: u64,
-    /// Up to here all were answered without being applied, and are not to be sent again.
+    /// All outstanding commands up to this sequence number were failed, and must not be resent.
     pub(crate) abandoned: u64,
-    /// Some arrived in the log without those before them and must be sent again.
+    /// A batch reached the log without its predecessor and must be resent.
     pub(crate) gap: bool,
 }
 
@@ -72,14 +72,15 @@ impl<T> Default for PendingCommands<T> {
 }
 
 impl<T> PendingCommands<T> {
-    /// Adds the waiters of a batch, whose sequences are greater than all before.
+    /// Adds the waiters of a batch. Sequence numbers must increase from call to call.
     pub(crate) fn register(&self, first_sequence: u64, waiters: Vec<Waiter<T>>) {
         let mut state = self.state.lock();
         state.waiters.extend((first_sequence..).zip(waiters));
         state.registered = state.waiters.back().map_or(state.registered, |(sequence, _)| *sequence);
     }
 
-    /// The commands from `first_sequence` on were applied. Those without a caller that waits are skipped.
+    /// Delivers the responses of applied commands, starting at `first_sequence`. Responses without a waiter are
+    /// dropped.
     pub(crate) fn complete(&self, first_sequence: u64, responses: Vec<T>) {
         let end = first_sequence + responses.len() as u64;
         let waiters = self.take(first_sequence, end);
@@ -92,31 +93,31 @@ impl<T> PendingCommands<T> {
         self.settle(end - 1);
     }
 
-    /// The commands up to `sequence` were applied without their responses being known: by a snapshot, or before. A
-    /// caller that still waits can learn no more.
+    /// Fails the waiters up to `sequence`. Their commands were applied earlier or through a snapshot, so the responses
+    /// are not available.
     pub(crate) fn applied_unseen(&self, sequence: u64, error: &ProposeError) {
         self.fail(0, sequence + 1, error);
         self.settle(sequence);
     }
 
-    /// Commands arrived in the log without those before them.
+    /// Records that a batch reached the log without its predecessor.
     pub(crate) fn gap(&self) {
         self.state.lock().progress.gap = true;
         self.changed.notify_one();
     }
 
-    /// Answers the commands of `start..end` with an error.
+    /// Fails the commands in `start..end`.
     pub(crate) fn fail(&self, start: u64, end: u64, error: &ProposeError) {
         for (_, waiter) in self.take(start, end) {
             waiter.answer(Err(error.clone()));
         }
     }
 
-    /// Answers all callers with an error; their commands are not sent again.
+    /// Fails all commands, and marks them so that they are not resent.
     pub(crate) fn fail_all(&self, error: &ProposeError) {
         let mut state = self.state.lock();
         state.progress.abandoned = state.registered;
-        // Under one lock: a waiter that is added later is neither answered here nor abandoned.
+        // Use the same critical section, so that exactly the failed commands are marked as abandoned.
         let waiters = std::mem::take(&mut state.waiters);
         drop(state);
         self.changed.notify_one();
@@ -133,7 +134,7 @@ impl<T> PendingCommands<T> {
         taken
     }
 
-    /// Resolves when the progress may have changed since the last call. For one waiting task.
+    /// Resolves when the progress may have changed since the last call. Supports only one waiting task.
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
     }

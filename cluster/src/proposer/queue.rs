@@ -1,4 +1,4 @@
-//! The bounded queue in front of the log.
+//! The bounded queue of commands that have not been proposed yet.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,12 +15,12 @@ use crate::interface::group_commit::{CommitDecision, CommitSchedule, Urgency};
 use crate::interface::options::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, COMMAND_BYTES_LIMIT, NodeOptions};
 use crate::storage::disk::{BelowReserve, DiskGuard, Importance};
 
-/// Whether commands are let in.
+/// Whether the queue accepts commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Gate {
     Open,
     Shut(UnavailableReason),
-    /// The node ends: what is queued is still committed.
+    /// The node is shutting down. New commands are rejected, but queued ones are still committed.
     Closing,
 }
 
@@ -59,12 +59,12 @@ pub(crate) struct Taken<T> {
     pub(crate) first_sequence: u64,
     pub(crate) commands: Vec<Bytes>,
     pub(crate) waiters: Vec<Waiter<T>>,
-    /// When the first of them was submitted.
+    /// When the first command was submitted.
     pub(crate) since: Instant,
 }
 
 impl<T> CommandQueue<T> {
-    /// An empty queue that is shut until the node serves.
+    /// Creates an empty queue, which rejects commands until its gate is opened.
     pub(crate) fn new(options: &NodeOptions, guard: Arc<DiskGuard>) -> CommandQueue<T> {
         CommandQueue {
             state: Mutex::new(State {
@@ -85,7 +85,7 @@ impl<T> CommandQueue<T> {
         }
     }
 
-    /// Queues a command or answers its waiter with the reason why not.
+    /// Queues a command, or fails its waiter immediately.
     pub(crate) fn submit(&self, command: Bytes, importance: Importance, urgency: Urgency, waiter: Waiter<T>) {
         let mut state = self.state.lock();
         if let Err(error) = self.admit(&state, command.len(), importance) {
@@ -130,7 +130,7 @@ impl<T> CommandQueue<T> {
         self.guard.admit(bytes as u64, importance).map_err(storage_full)
     }
 
-    /// Why a write failed just now: measures whether there is space.
+    /// Classifies a failed write by measuring the free disk space.
     pub(crate) fn storage_failure(&self) -> UnavailableReason {
         self.guard.refresh();
         match self.guard.check() {
@@ -139,13 +139,13 @@ impl<T> CommandQueue<T> {
         }
     }
 
-    /// Lets commands in, or not. Queued commands stay.
+    /// Opens or closes the queue for new commands. Queued commands are kept.
     pub(crate) fn set_gate(&self, gate: Gate) {
         self.state.lock().gate = gate;
         self.wake.notify_one();
     }
 
-    /// Answers all queued commands with an error.
+    /// Fails all queued commands.
     pub(crate) fn fail_all(&self, error: &ProposeError) {
         let waiting = {
             let mut state = self.state.lock();
@@ -157,7 +157,7 @@ impl<T> CommandQueue<T> {
         }
     }
 
-    /// Whether no leader can be reached: then commands are refused at once and those that wait are answered.
+    /// Sets whether the leader is unreachable. If so, queued and new commands fail immediately.
     pub(crate) fn set_leaderless(&self, is_leaderless: bool) {
         let mut state = self.state.lock();
         let begins = is_leaderless && !state.is_leaderless;
@@ -168,7 +168,7 @@ impl<T> CommandQueue<T> {
         }
     }
 
-    /// Answers the commands that have waited since before `before`.
+    /// Fails the commands that were submitted earlier than `before`.
     pub(crate) fn expire(&self, before: Instant, error: &ProposeError) {
         let expired: Vec<_> = {
             let mut state = self.state.lock();
@@ -182,23 +182,23 @@ impl<T> CommandQueue<T> {
         }
     }
 
-    /// Whether nothing waits and nothing more will.
+    /// Whether the queue is closing and empty.
     pub(crate) fn is_drained(&self) -> bool {
         let state = self.state.lock();
         state.gate == Gate::Closing && state.waiting.is_empty()
     }
 
-    /// Whether no more commands are let in because the node ends.
+    /// Whether the node is shutting down.
     pub(crate) fn is_closing(&self) -> bool {
         self.state.lock().gate == Gate::Closing
     }
 
-    /// Resolves when something may have changed since the last call. For one waiting task.
+    /// Resolves when the queue may have changed since the last call. Supports only one waiting task.
     pub(crate) async fn changed(&self) {
         self.wake.notified().await;
     }
 
-    /// Whether the next log entry cannot grow by waiting.
+    /// Whether the queued commands fill a log entry.
     pub(crate) fn has_full_batch(&self) -> bool {
         let state = self.state.lock();
         state.waiting.len() >= BATCH_COMMANDS_MAX || state.bytes >= BATCH_BYTES_MAX
@@ -219,7 +219,7 @@ impl<T> CommandQueue<T> {
         None
     }
 
-    /// Takes what fits into one log entry; at least one command if any waits.
+    /// Dequeues the commands that fit into one log entry, and at least one unless the queue is empty.
     pub(crate) fn take(&self) -> Option<Taken<T>> {
         let mut state = self.state.lock();
         let mut bytes = 0;
@@ -238,7 +238,7 @@ impl<T> CommandQueue<T> {
     }
 }
 
-/// The answer to a command while no leader can be reached.
+/// The error for commands while no leader is reachable.
 pub(crate) const NO_LEADER: ProposeError =
     ProposeError::Unavailable { reason: UnavailableReason::NoLeader, outcome: CommandOutcome::NotApplied };
 

@@ -1,4 +1,4 @@
-//! Changes of the cluster's own table of nodes, proposed by any node.
+//! Proposes node table changes, such as registrations and evictions, from any node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +19,11 @@ use crate::transport::{Channels, Purpose};
 
 /// A change that is not committed within this time fails.
 const CHANGE_MAX: Duration = Duration::from_secs(10);
-/// After an attempt failed; often a leader is just being elected.
+/// The retry delay after a failed attempt, which often means that an election is in progress.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Proposes changes of the table of nodes; clones share their state. Such changes are harmless when repeated, so one
-/// that may have been committed is simply proposed again.
+/// A handle for proposing node table changes. They are idempotent, so a change with an unknown outcome is simply
+/// retried.
 #[derive(Clone)]
 pub(crate) struct SystemProposer {
     routes: watch::Receiver<LeaderRoute>,
@@ -33,7 +33,7 @@ pub(crate) struct SystemProposer {
 /// How an attempt ended.
 enum ProposeAttempt {
     Committed(u64),
-    /// It never reached a leader.
+    /// The change never reached a leader.
     NotSent,
     Unknown,
 }
@@ -43,8 +43,8 @@ impl SystemProposer {
         SystemProposer { routes, channels }
     }
 
-    /// Gets a change committed, by the current leader, and returns its index. It may not be applied here yet. On a node
-    /// that does not lead, only `Register` and `Evict` of this node are allowed.
+    /// Commits a change through the current leader and returns its log index, which may not be applied locally yet. A
+    /// node other than the leader may only register or evict itself.
     ///
     /// # Errors
     /// `Unavailable` after 10 s.
@@ -82,7 +82,7 @@ impl SystemProposer {
             return ProposeAttempt::NotSent;
         };
         let request = ProposeRequest { system: record::encode(command).into(), ..ProposeRequest::default() };
-        // The stream stays open until the answer is there: its end is that of this future.
+        // Keep the request stream open until the response arrives or this future is dropped.
         let requests = tokio_stream::StreamExt::chain(tokio_stream::once(request), tokio_stream::pending());
         let mut answers = match RaftClient::new(channel).propose(requests).await {
             Ok(response) => response.into_inner(),

@@ -1,4 +1,4 @@
-//! The batches of this process that are not applied yet: pure bookkeeping.
+//! Tracks the batches that this process has proposed but not yet applied, so that they can be resent.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -28,9 +28,9 @@ struct Outstanding {
     first_sequence: u64,
     commands: Vec<Bytes>,
     since: Instant,
-    /// Whether it is in flight on the present link.
+    /// Whether the batch was sent on the current link.
     is_sent: bool,
-    /// Whether it was in flight on an earlier link, and may be in the log by that.
+    /// Whether the batch was sent on an earlier link, and may therefore be in the log.
     was_sent: bool,
     is_committed: bool,
 }
@@ -38,19 +38,19 @@ struct Outstanding {
 /// A batch as it is sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Sending {
-    /// The batch follows the command of this sequence.
+    /// The sequence number that must be applied before this batch.
     pub(crate) after_sequence: u64,
     pub(crate) first_sequence: u64,
     pub(crate) commands: Vec<Bytes>,
 }
 
-/// A batch that is not sent any more.
+/// A batch that will not be resent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct AbandonedBatch {
-    /// Sequences of its commands: the first, and one past the last.
+    /// The batch's sequence numbers are `start..end`.
     pub(crate) start: u64,
     pub(crate) end: u64,
-    /// Whether it may take effect all the same.
+    /// Whether the batch may still be committed.
     pub(crate) may_be_in_log: bool,
 }
 
@@ -73,12 +73,12 @@ impl ProposalWindow {
         self.batches.is_empty()
     }
 
-    /// Whether one more batch may go, which is full or not.
+    /// Whether another batch may be sent. Full batches have a larger window.
     pub(crate) fn has_room(&self, for_full_batch: bool) -> bool {
         self.batches.len() < if for_full_batch { WINDOW_ENTRIES } else { EAGER_ENTRIES }
     }
 
-    /// Adds a batch, whose sequences follow all before.
+    /// Adds a batch. Sequence numbers must increase from call to call.
     pub(crate) fn push(&mut self, first_sequence: u64, commands: Vec<Bytes>, since: Instant) {
         self.batches.push_back(Outstanding {
             first_sequence,
@@ -90,14 +90,14 @@ impl ProposalWindow {
         });
     }
 
-    /// The commands up to `settled` are applied; those up to `abandoned` were answered and are not sent again.
+    /// Removes the batches that are applied (up to `settled`) or have already failed (up to `abandoned`).
     pub(crate) fn forget(&mut self, settled: u64, abandoned: u64) {
         self.settled = self.settled.max(settled);
         let done = settled.max(abandoned);
         self.batches.retain(|batch| batch.end() > done + 1);
     }
 
-    /// Everything is to be sent again.
+    /// Marks all batches for resending.
     pub(crate) fn rewind(&mut self) {
         for batch in &mut self.batches {
             batch.was_sent |= batch.is_sent;
@@ -105,7 +105,7 @@ impl ProposalWindow {
         }
     }
 
-    /// The leader has refused the first batch that is not committed, and with it all that follow. Returns them.
+    /// Removes and returns all uncommitted batches, after the leader has rejected the first of them.
     pub(crate) fn refused(&mut self) -> Vec<AbandonedBatch> {
         let refused = self.batches.iter_mut().filter(|batch| !batch.is_committed);
         let abandoned = refused.map(|batch| {
@@ -117,7 +117,7 @@ impl ProposalWindow {
         abandoned
     }
 
-    /// The next batch to send, which counts as sent from now on.
+    /// Returns the next unsent batch and marks it as sent.
     pub(crate) fn next(&mut self) -> Option<Sending> {
         let place = self.batches.iter().position(|batch| !batch.is_sent)?;
         let after_sequence = match place.checked_sub(1) {
@@ -133,7 +133,7 @@ impl ProposalWindow {
         })
     }
 
-    /// The batch is committed, and will be applied here in a moment.
+    /// Marks a batch as committed. It stays in the window until it is applied locally.
     pub(crate) fn committed(&mut self, first_sequence: u64) {
         let sent = |batch: &&mut Outstanding| batch.first_sequence == first_sequence && batch.is_sent;
         if let Some(batch) = self.batches.iter_mut().find(sent) {
@@ -141,7 +141,7 @@ impl ProposalWindow {
         }
     }
 
-    /// Abandons the batches that have waited too long. Later batches no longer wait for them.
+    /// Abandons the batches that have timed out. Later batches no longer name them as predecessors.
     pub(crate) fn expire(&mut self, now: Instant) -> Vec<AbandonedBatch> {
         let is_late = |batch: &Outstanding| {
             let allowed = if batch.is_committed { COMMITTED_MAX } else { COMMAND_MAX };

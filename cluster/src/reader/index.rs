@@ -1,9 +1,8 @@
-//! The leader's side of reads: up to where the log must be applied to hold everything that was ever acknowledged.
+//! The leader's side of ReadIndex: finds a log index that covers every acknowledged write.
 //!
-//! The index is recorded first. Then a quorum of the voters confirms that it still follows this leader, so no other
-//! leader had committed anything when the index was recorded. The Raft library could do this as well, but when a
-//! leader's process is restarted and continues in its term, the library's index misses what was committed before. It
-//! also complains about every unreachable voter, at every read.
+//! The leader records the index first. A quorum then confirms its leadership, which shows that no newer leader had
+//! committed anything at that time. openraft's own implementation is not used, because its index misses earlier commits
+//! when a restarted leader resumes its term. It also logs every unreachable voter on every read.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,10 +22,10 @@ use crate::entries::raft::{LogId, Raft, Vote};
 use crate::storage::log_store::LogStore;
 use crate::transport::{Channels, Purpose};
 
-/// Time for a voter to confirm. It may be syncing its log.
+/// The timeout for a voter's confirmation, which may have to wait for an fsync.
 const CONFIRM_MAX: Duration = Duration::from_millis(500);
 
-/// Why there is no index.
+/// Why a ReadIndex request failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NoIndex {
     #[error("this node does not lead")]
@@ -35,8 +34,8 @@ pub(crate) enum NoIndex {
     NoQuorum,
 }
 
-/// Returns how far to apply the log before a read; clones share their state. Concurrent callers share one round of
-/// confirmation by the voters.
+/// Provides the index to apply before a linearizable read. Concurrent callers share one round of confirmations, and
+/// clones share their state.
 #[derive(Clone)]
 pub(crate) struct ReadIndex {
     core: Arc<Mutex<Option<Core>>>,
@@ -49,7 +48,7 @@ struct Core {
     raft: Raft,
     log: LogStore,
     node_id: u64,
-    /// The end of the log when the core began.
+    /// The last log ID when the core started.
     begun_with: Option<LogId>,
 }
 
@@ -66,18 +65,18 @@ impl ReadIndex {
         ReadIndex { core, proofs }
     }
 
-    /// This Raft core runs from now on.
+    /// Attaches a running Raft core.
     pub(crate) fn begin(&self, raft: &Raft, log: &LogStore, node_id: u64) {
         let core = Core { raft: raft.clone(), log: log.clone(), node_id, begun_with: log.last() };
         *self.core.lock() = Some(core);
     }
 
-    /// No Raft core runs.
+    /// Detaches the Raft core.
     pub(crate) fn end(&self) {
         *self.core.lock() = None;
     }
 
-    /// Everything that was acknowledged before this call is in the log up to the returned index.
+    /// Returns an index that covers every write acknowledged before this call.
     pub(crate) async fn get(&self) -> Result<u64, NoIndex> {
         self.proofs.ask().await.unwrap_or(Err(NoIndex::NotLeader))
     }
@@ -103,23 +102,22 @@ impl Core {
     }
 }
 
-/// For the leader of `vote`: an index that covers everything any leader has ever committed.
+/// An index that covers all committed entries, assuming that `vote` names the current leader.
 fn read_index(vote: &Vote, committed: Option<LogId>, begun_with: Option<LogId>, last: Option<LogId>) -> u64 {
     let is_own = |id: &LogId| id.leader_id == vote.leader_id;
     let index = match committed.filter(is_own) {
-        // It knows what it has committed itself; except for what it had committed before its process was restarted.
+        // The commit index is exact, except that it may miss entries that this leader committed before a restart.
         Some(committed) => begun_with.filter(is_own).max(Some(committed)),
-        // What the leaders before had committed is somewhere in its log.
+        // A new leader does not know the commit index yet, but its log contains all committed entries.
         None => last,
     };
     index.map_or(0, |id| id.index)
 }
 
-/// The other voters, as a leader asks them.
+/// Asks the other voters to confirm this node's leadership.
 struct ConfirmingVoters {
     channels: Channels,
-    /// The voters that have not answered yet. They are not asked again meanwhile, or calls to a slow voter would pile
-    /// up.
+    /// Voters with a request in flight. They are skipped, so that requests to a slow voter do not pile up.
     silent: Arc<Mutex<BTreeSet<u64>>>,
 }
 
@@ -139,7 +137,7 @@ impl ConfirmingVoters {
                     let follows = timeout(CONFIRM_MAX, confirm(&channels, voter, &vote)).await;
                     silent.lock().remove(&voter);
                     if follows == Ok(true) {
-                        // Others may have been enough.
+                        // The receiver is gone if a quorum has already confirmed.
                         let _enough = confirmed.send(voter).await;
                     }
                 });
@@ -160,7 +158,7 @@ impl ConfirmingVoters {
     }
 }
 
-/// Sends a voter a heartbeat: it follows the leader unless it has voted for a later one.
+/// Sends a heartbeat, and returns whether the voter responded without a higher vote.
 async fn confirm(channels: &Channels, voter: u64, vote: &Vote) -> bool {
     let Ok(channel) = channels.channel(voter, Purpose::Raft) else { return false };
     let heartbeat =
@@ -193,8 +191,7 @@ mod tests {
 
     #[test]
     fn a_restarted_leader_takes_all_that_it_may_have_committed_before() {
-        // Which entries are committed is written with the next ones, so it may read an older position than the others
-        // know.
+        // The commit index is persisted lazily, so after a restart it may be lower than on the followers.
         let vote = Vote::new_committed(5, 1);
         assert_eq!(read_index(&vote, id(5, 12), id(5, 18), id(5, 18)), 18);
         assert_eq!(read_index(&vote, id(5, 19), id(5, 18), id(5, 20)), 19);

@@ -1,8 +1,8 @@
-//! Lets a read see everything that was acknowledged before it, by whichever node.
+//! Linearizable reads on any node, using ReadIndex.
 //!
-//! The leader is asked up to where the log must be applied for that ([`index`]), and the read waits until this node has
-//! applied it. One question serves all reads that wait for it ([`shared_call`]). While a leader is being replaced the
-//! next one is asked, as long as the read may wait. The only node of a cluster need not ask.
+//! The node gets a read index from the leader ([`index`]) and waits until it has applied that index. Concurrent reads
+//! share one request ([`shared_call`]). After a leader change, the request is retried until the read times out. A
+//! single-node cluster skips the request.
 
 mod index;
 mod shared_call;
@@ -29,27 +29,27 @@ use crate::storage::local_member::LocalMember;
 use crate::transport::{Channels, Purpose};
 use shared_call::SharedCall;
 
-/// A read without a deadline of its own waits this long for a leader, and for this node to catch up.
+/// The default timeout for reaching a leader and catching up.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// The same on a node that has been without its cluster for longer than that.
+/// The default timeout on a node that has been fenced for longer than [`WAIT_MAX`].
 const WAIT_MAX_WHEN_LOST: Duration = Duration::from_secs(1);
-/// An answer of the leader that takes longer is not waited for: it may be gone.
+/// The timeout of one request to the leader.
 const ANSWER_MAX: Duration = Duration::from_millis(1500);
 /// The delay after a failed request, unless another leader is known sooner.
 const RETRY: Duration = Duration::from_millis(50);
-/// After this time the leader is asked again up to where to apply: it may be another, whose log ends earlier.
+/// If the index is not applied within this time, it is requested again, because a new leader's log may be shorter.
 const APPLY_MAX: Duration = Duration::from_secs(1);
 
-/// Why a node does not know whether its state is the newest.
+/// Why a node could not confirm that its state is up to date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// No leader has answered in time.
+    /// No leader has responded in time.
     #[error("no leader can be reached")]
     NoLeader,
     /// The node is behind, and did not catch up in time.
     #[error("this node has not caught up with the leader")]
     Behind,
-    /// The node has ended.
+    /// The node has shut down.
     #[error("node stopped")]
     Stopped,
 }
@@ -81,11 +81,11 @@ impl StateReader {
         StateReader { local_member, members, applied, lease, questions }
     }
 
-    /// Waits until the replica of this node holds everything that any node had acknowledged when this was called: at
-    /// most for `wait_max`, or 5 s if the caller has no deadline.
+    /// Waits until the local replica has every write that any node acknowledged before this call. The timeout
+    /// `wait_max` defaults to 5 s.
     ///
     /// # Errors
-    /// [`ReadError`]; then the replica may be older.
+    /// See [`ReadError`]. The replica may then be stale.
     pub async fn catch_up(&self, wait_max: Option<Duration>) -> Result<(), ReadError> {
         if self.is_alone() {
             return Ok(());
@@ -107,7 +107,7 @@ impl StateReader {
         in_time.unwrap_or(Err(late))
     }
 
-    /// Whether this node is its whole cluster: then no other node can have acknowledged anything.
+    /// Whether this node is the only member, so that no other node can have acknowledged a write.
     fn is_alone(&self) -> bool {
         let own_id = self.local_member.get().map(|local_member| local_member.node_id);
         matches!(self.members.borrow().as_slice(), [only] if Some(only.node_id) == own_id)
@@ -125,18 +125,17 @@ impl StateReader {
     }
 }
 
-/// How this node asks the leader.
+/// Requests the read index from the current leader.
 pub(crate) struct Leader {
     local_member: Arc<OnceLock<LocalMember>>,
     routes: watch::Receiver<LeaderRoute>,
     channels: Channels,
-    /// For the time in which this node leads.
+    /// Used while this node is the leader.
     own: ReadIndex,
     entries: SystemProposer,
 }
 
 impl Leader {
-    /// `own` answers while this node leads itself.
     pub(crate) fn new(
         local_member: &Arc<OnceLock<LocalMember>>,
         routes: &watch::Sender<LeaderRoute>,
@@ -152,7 +151,7 @@ impl Leader {
         }
     }
 
-    /// Asks once. `None` if there was no answer; then it may be time to ask again.
+    /// Makes one request. On failure, returns `None` after the retry delay.
     async fn ask(&self) -> Option<u64> {
         let mut routes = self.routes.clone();
         let route = routes.borrow_and_update().clone();
@@ -180,9 +179,8 @@ impl Leader {
         }
     }
 
-    /// For a leader of an older release, which does not know the request: everything acknowledged so far precedes an
-    /// entry that is written now. The entry is an eviction decided by a leader that never existed, which every release
-    /// ignores.
+    /// The fallback for a leader whose release has no `ReadIndex`: commits a no-op, which follows all acknowledged
+    /// writes. The no-op is an eviction decided in a nonexistent term, which every release ignores.
     pub(crate) async fn append_entry(&self) -> Option<u64> {
         let own_id = self.local_member.get()?.node_id;
         let void = EvictNode {

@@ -1,4 +1,4 @@
-//! Shares one call, and its answer, among all waiting callers.
+//! Coalesces concurrent requests into one call, whose result all callers share.
 
 use futures::FutureExt as _;
 use rookery_background::task;
@@ -11,8 +11,8 @@ const WAITING_MAX: usize = 1024;
 
 /// Repeats the same call while callers are waiting. Clones share it.
 ///
-/// A caller that arrives while a call is in flight waits for the next one: the first answer may be older than its
-/// question.
+/// A caller that arrives while a call is in flight waits for the next one, because the result of the current call may
+/// be stale.
 #[derive(Debug)]
 pub(crate) struct SharedCall<T> {
     waiting: mpsc::Sender<oneshot::Sender<T>>,
@@ -25,14 +25,14 @@ impl<T> Clone for SharedCall<T> {
 }
 
 impl<T: Clone + Send + 'static> SharedCall<T> {
-    /// Must be called on the runtime on which the calls are to be made.
+    /// Spawns the task that makes the calls on the current runtime.
     pub(crate) fn new(call: impl FnMut() -> BoxFuture<T> + Send + 'static) -> SharedCall<T> {
         let (waiting, asked) = mpsc::channel(WAITING_MAX);
         tokio::spawn(task::essential("consistent reads", serve(asked, call)).boxed());
         SharedCall { waiting }
     }
 
-    /// The answer of a call that began after this one. `None` when the calling task has ended.
+    /// Returns the result of a call that starts after this request; `None` if the background task has ended.
     pub(crate) async fn ask(&self) -> Option<T> {
         let (answer, answered) = oneshot::channel();
         self.waiting.send(answer).await.ok()?;
@@ -89,7 +89,7 @@ mod tests {
             tokio::task::yield_now().await;
         }
         let later: Vec<_> = (0..100).map(|_| ask()).collect();
-        // One of them has stopped waiting.
+        // One caller cancels its request.
         ask().abort();
         while shared_call.waiting.capacity() > WAITING_MAX - later.len() {
             tokio::task::yield_now().await;

@@ -1,4 +1,4 @@
-//! Links over a network that cuts and stalls.
+//! Tests links over connections that break or stall.
 
 use bytes::Bytes;
 

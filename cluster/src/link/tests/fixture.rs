@@ -1,4 +1,4 @@
-//! Nodes that are nothing but links, over the real transport.
+//! Test nodes that run only the links, over the real transport.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -46,7 +46,7 @@ pub(super) struct Reports {
     pub(super) changed: usize,
 }
 
-/// Records everything.
+/// A [`PeerService`] that records all callbacks.
 pub(super) struct Recorder {
     pub(super) reports: Mutex<Reports>,
     /// A permit is taken for each delivery.
@@ -88,7 +88,7 @@ impl PeerService for Recorder {
     }
 }
 
-/// The credentials of the node with this identifier in the test cluster.
+/// The credentials of the node with this ID in the test cluster.
 fn credentials(id: u8) -> PeerCredentials {
     static AUTHORITY: OnceLock<(String, Zeroizing<String>)> = OnceLock::new();
     let (certificate, key) = AUTHORITY.get_or_init(|| {
@@ -102,14 +102,13 @@ fn credentials(id: u8) -> PeerCredentials {
     PeerCredentials::new(authority, &certificate, key.pem()).unwrap()
 }
 
-/// Dials as the node with this identifier.
+/// Dials as the node with this ID.
 pub(super) fn channels(id: u8) -> Channels {
     let channels = Channels::new(None);
     channels.set_identity(member_client(&credentials(id)).unwrap());
     channels
 }
 
-/// A node.
 pub(super) struct TestNode {
     pub(super) id: u64,
     pub(super) links: Links,
@@ -123,7 +122,7 @@ pub(super) struct TestNode {
 }
 
 impl TestNode {
-    /// A node that takes everything at once.
+    /// Starts a node that accepts all chunks immediately.
     pub(super) fn start(id: u8) -> TestNode {
         let recorder = Arc::new(Recorder::default());
         let service = Arc::clone(&recorder) as Arc<dyn PeerService>;
@@ -163,7 +162,7 @@ impl TestNode {
         }
     }
 
-    /// Takes nothing more, except as many as permits are added to its gate.
+    /// Blocks deliveries. Each permit added to the gate lets one complete.
     pub(super) fn stalls(&self) {
         let gate = &self.recorder.gate;
         gate.forget_permits(gate.available_permits());
@@ -176,7 +175,7 @@ impl TestNode {
         self.channels.set_addresses(addresses.clone());
     }
 
-    /// The nodes with their epochs have changed.
+    /// Simulates a node table change to these (node ID, epoch) pairs.
     pub(super) fn applies(&self, epochs: &[(u64, u64)]) {
         let registered = epochs.iter().filter(|(_, epoch)| *epoch != 0).map(|(node_id, _)| *node_id);
         let index = epochs.iter().map(|(_, epoch)| *epoch).max().unwrap_or(0);
@@ -189,7 +188,7 @@ impl TestNode {
         self.links.send(to, chunk.into()).expect("both nodes are registered")
     }
 
-    /// What came from a node in an epoch.
+    /// The chunks received from a node in one epoch.
     pub(super) fn delivered(&self, node_id: u64, epoch: u64) -> Vec<Bytes> {
         let reports = self.recorder.reports.lock();
         let from = LinkSource { node_id, epoch };

@@ -1,4 +1,4 @@
-//! Random connections, breaks, late openings and ends of epochs against the two pure sides of a link.
+//! A model test of a link's sender and receiver state, with random reconnects, delayed openings and epoch changes.
 
 use std::collections::VecDeque;
 
@@ -20,7 +20,7 @@ enum Step {
     Arrive(usize),
     /// A message reaches the receiver.
     Receive(usize),
-    /// An answer reaches the sender.
+    /// A response reaches the sender.
     Answer(usize),
     Lose(usize),
     EndEpoch,
@@ -55,7 +55,7 @@ struct Model {
     connections: Vec<Connection>,
     /// The attempt that the receiver listens to: the one that arrived last.
     heard: u64,
-    /// Sequences that were given in the current epochs.
+    /// The sequence numbers assigned in the current epochs.
     pushed: Vec<u64>,
     delivered: Vec<u64>,
     acknowledged: u64,
@@ -99,7 +99,7 @@ impl Model {
         self.pushed.push(last + 1);
     }
 
-    /// What the queue holds no more.
+    /// The last sequence number that has left the queue.
     fn settled(&self) -> u64 {
         self.acknowledged
     }
@@ -176,7 +176,7 @@ impl Model {
         self.epochs = next;
     }
 
-    /// What was delivered in the current epochs is what was pushed in them, in order, each once, without gaps.
+    /// Checks that the delivered chunks are a prefix of the chunks pushed in the current epochs.
     fn check_order(&self) {
         assert!(self.pushed.starts_with(&self.delivered), "{:?} of {:?}", self.delivered, self.pushed);
     }

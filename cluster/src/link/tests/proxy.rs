@@ -9,13 +9,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// What the proxy does to every byte.
+/// The fault that the proxy injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
     None,
     /// Connections break, new ones are closed at once.
     Cut,
-    /// Nothing passes and nothing breaks.
+    /// Connections stay open, but no data passes.
     Stall,
     /// Nothing passes from the dialling node.
     StallRequests,

@@ -1,4 +1,4 @@
-//! Links over a good network.
+//! Tests links without network faults.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -87,7 +87,7 @@ async fn a_node_that_is_evicted_gets_nothing_until_it_registers_again() {
         (&*one.recorder.reports.lock().ended, &*two.recorder.reports.lock().ended),
         (&[2][..], &[1][..])
     );
-    // Both still find out whether they reach each other, for it may register again only when they do.
+    // The links stay connected, because the evicted node needs them to register again.
     until("they reach each other", || two.is_connected(1) && one.is_connected(2)).await;
     assert!(two.links.unreachable().is_empty() && one.links.unreachable().is_empty());
     for node in [&one, &two] {
@@ -123,7 +123,7 @@ async fn a_slow_receiver_holds_no_more_than_the_credit() {
     }
 }
 
-/// Dials `node` as another one.
+/// Connects to `node` with the identity of node `from`.
 fn dial(node: &TestNode, from: u8) -> LinkClient<Channel> {
     let channels = channels(from);
     channels.set_addresses(BTreeMap::from([(node.id, node.address.to_string())]));

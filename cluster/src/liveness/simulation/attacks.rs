@@ -1,4 +1,4 @@
-//! What must hold, whatever goes wrong.
+//! Safety and liveness properties of leases, checked under random faults.
 
 use proptest::prelude::{ProptestConfig, any};
 use proptest::{prop_assert, prop_assert_eq, proptest};
@@ -44,7 +44,7 @@ proptest! {
 
     #[test]
     fn a_node_that_is_fine_keeps_its_lease(seed in any::<u64>(), delay_ms in 0_u64..400) {
-        // A request and its answer take up to 0.8 s; three of them fit into a lease with what lies between.
+        // A round trip takes up to 0.8 s, so three of them and the intervals between them fit into one lease.
         let mut world = World::new(seed, 3, Weather { delay_max: delay_ms * MS, ..CALM });
         world.run(15_000 * MS);
         prop_assert!((0..3).all(|index| world.has_lease(index)), "all have registered");
@@ -71,7 +71,7 @@ proptest! {
 
     #[test]
     fn the_election_is_not_waited_for_besides_the_lease(seed in any::<u64>()) {
-        // The log commits at once: a random delay has no bound.
+        // Commit immediately, because a random delay has no upper bound.
         let mut world = World::new(seed, 3, Weather { delay_max: 20 * MS, commits: 1000, ..CALM });
         world.run(15_000 * MS);
         let leader = world.elections.last().unwrap().1.1;

@@ -1,7 +1,7 @@
-//! A cluster of clocks, votes and messages, in which everything goes wrong, against the rules of `grants`.
+//! Simulates clocks, elections and messages with injected faults, to test the lease rules in `grants`.
 //!
-//! The log is modelled as Raft guarantees it: one committed order; a leader commits only while a majority holds its
-//! vote; a new leader takes over what is committed and, at random, some of what was not.
+//! The log is modelled by Raft's guarantees: there is one committed order, a leader commits only while a majority holds
+//! its vote, and a new leader inherits all committed entries and a random prefix of the uncommitted ones.
 //!
 //! Reading order: [`process`] is one simulated node, [`attacks`] states what must hold.
 
@@ -39,11 +39,11 @@ enum Message {
     Answer { to: u64, from: Ballot, number: u64, answer: LeaseAnswer },
 }
 
-/// How bad the network and the machines are.
+/// The fault rates and delays of a run.
 #[derive(Clone, Copy)]
 struct Weather {
     delay_max: u64,
-    /// Of 1,000 messages, and of 1,000 steps.
+    /// Lost messages per 1,000. The fields below are probabilities per 1,000 steps.
     lost: u32,
     crashes: u32,
     pauses: u32,
@@ -51,7 +51,7 @@ struct Weather {
     reports: u32,
     /// How often the lease is changed.
     leases: u32,
-    /// How ready a leader is to commit what it has.
+    /// How often a leader commits pending entries.
     commits: u32,
     /// In how many of 1,000 steps an admitted node proposes its registration.
     registrations: u32,
@@ -146,7 +146,7 @@ impl World {
         }
     }
 
-    /// Any node that gets a majority of votes; only the votes matter for leases.
+    /// Elects a random running node with a random majority. Only the votes matter for leases.
     fn elect(&mut self) {
         let running: Vec<usize> =
             (0..self.processes.len()).filter(|index| self.processes[*index].is_running(self.now)).collect();
@@ -163,7 +163,7 @@ impl World {
             }
         }
         let highest = voters.iter().map(|voter| self.processes[*voter].ballot).max().unwrap();
-        // The library lets a node with a higher identifier win in the same term.
+        // openraft lets a node with a higher ID win in the same term.
         let ballot = if highest.1 < node_id { (highest.0.max(1), node_id) } else { (highest.0 + 1, node_id) };
         for voter in voters {
             let process = &mut self.processes[voter];
@@ -222,7 +222,7 @@ impl World {
         self.ask(index);
     }
 
-    /// A leader commits, learns, and decides.
+    /// One step of a leader: sends heartbeats, commits entries and decides evictions.
     fn lead(&mut self, index: usize) {
         self.beat(index);
         self.commit(index);
@@ -321,7 +321,7 @@ impl World {
         assert_eq!(leading.tail_base, self.committed.len(), "nobody else commits meanwhile");
         let own = leading.tail.iter().position(|(author, _)| *author == ballot);
         let Some(own) = own else { return };
-        // Entries of former leaders are committed only together with an own one.
+        // Entries of former leaders are committed only together with an entry of this leader.
         let least = own + 1;
         let length = self.rng.random_range(least..=leading.tail.len());
         let entries: Vec<Logged> = leading.tail.drain(..length).collect();
@@ -351,7 +351,7 @@ impl World {
         self.evicted.push((self.now, node_id));
     }
 
-    /// Sends a request if it is time, and asks to be registered.
+    /// Proposes a registration and sends a lease request, if they are due.
     fn ask(&mut self, index: usize) {
         let nodes = self.nodes(self.processes[index].applied);
         let wants = self.chance(self.weather.registrations);

@@ -29,22 +29,23 @@ pub(super) struct Process {
     pub(super) lease_epoch: u64,
     pub(super) echo: Option<(Ballot, u64)>,
     pub(super) echo_at: u64,
-    /// When it last proved something to a leader, or led in an earlier leadership, or started.
+    /// The latest of: the arrival of the last echoed timestamp, the end of an earlier leadership, and the process
+    /// start.
     pub(super) proved_at: u64,
-    /// When it last led in its latest leadership.
+    /// The last moment of the node's most recent leadership.
     pub(super) led_at: u64,
     pub(super) relinquished: Option<(Ballot, u64)>,
     pub(super) may_register: bool,
-    /// The request that awaits its answer: its number, and when it was sent on this node's clock.
+    /// The request that awaits its response: its number, and when it was sent on this node's clock.
     pub(super) waiting: Option<(u64, u64)>,
     pub(super) next_request: u64,
-    /// The leader that it was for.
+    /// The leader to which the last request was sent.
     pub(super) asked: Ballot,
     pub(super) unreachable: BTreeSet<u64>,
     pub(super) leading: Option<Leading>,
     /// Distinguishes the Raft cores of this node.
     pub(super) generation: u64,
-    /// When it was elected, until it has noticed.
+    /// When the node notices that it has been elected.
     pub(super) notices_at: u64,
 }
 

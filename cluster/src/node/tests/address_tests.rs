@@ -1,4 +1,4 @@
-//! Members have other addresses than the log or DNS says.
+//! Tests members whose actual addresses differ from the membership or DNS.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -10,7 +10,7 @@ use super::testbed::{Machines, until};
 use crate::interface::formats::Formats;
 use crate::interface::options::PeerOptions;
 
-/// A cluster whose addresses had all changed never had a leader again: each node dialled where the others had been.
+/// Regression test: after all addresses changed, nodes kept dialling the old ones and never elected a leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_that_changed_places_find_each_other() {
     let mut machines = Machines::three().await;
@@ -34,8 +34,7 @@ async fn members_that_changed_places_find_each_other() {
     machines.shutdown().await;
 }
 
-/// Where the name `localhost:PORT` leads: connections are taken and never answered, as at an address that a pod has
-/// left.
+/// Simulates a pod's stale DNS entry: `localhost:PORT` accepts connections but never responds.
 struct StaleName {
     _silent: TcpListener,
     port: u16,
@@ -72,7 +71,7 @@ async fn until_all_serve_and_reach_each_other(peers: &[&Peer]) {
     }
 }
 
-/// New and restarted pods waited half a minute, until DNS caches had forgotten where they were not.
+/// Regression test: new and restarted pods waited 30 s, until stale DNS entries expired.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_whose_names_lead_elsewhere_are_dialled_where_they_call_from() {
     let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
@@ -96,7 +95,7 @@ async fn a_cluster_is_founded_with_a_node_whose_name_leads_elsewhere() {
     let (name, (one, at_one), (two, at_two)) = (StaleName::new(), listener(), listener());
     let join = [at_one, at_two, name.address()];
     let formats = Formats::new(1, 1);
-    // Their names come last, so they have to ask the third for admission.
+    // These names sort last, so both nodes must join through the third.
     let one = start_release("y", dirs[0].path(), settings(one, &join, Some(3)), formats).await;
     let two = start_release("z", dirs[1].path(), settings(two, &join, Some(3)), formats).await;
     let founder = name.start("127.0.0.2", dirs[2].path(), &join, Some(3)).await;

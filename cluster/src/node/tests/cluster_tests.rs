@@ -12,7 +12,7 @@ use crate::interface::options::PeerOptions;
 use crate::interface::peer::NoPeers;
 use crate::proposer::Proposer;
 
-/// What one proposer submitted, in order, and how each was answered.
+/// One proposer's command numbers and their results.
 type Answers = Vec<(u64, Result<usize, ProposeError>)>;
 
 /// Submits numbered commands without waiting for each, until told to stop.
@@ -43,7 +43,7 @@ fn propose_steadily(
     })
 }
 
-/// Checks what was applied against the answers that the proposers got.
+/// Checks what was applied against the responses that the proposers got.
 fn check(applied: &Journal, name: u64, answers: &Answers) {
     let of_proposer = applied.of(name);
     assert!(of_proposer.is_sorted_by(|one, next| one < next), "in order, each at most once: {of_proposer:?}");
@@ -86,7 +86,7 @@ async fn acknowledged_commands_survive_the_death_of_leaders() {
         let leader = machines.leader().await;
         let proposers: Vec<_> = (1..=3)
             .map(|node_id| {
-                // A process has a name of its own: its commands are ordered among themselves.
+                // Each process gets a unique name, because commands are ordered only within a process.
                 let name = round * 10 + node_id;
                 let proposer = machines.node(node_id).proposer();
                 (name, propose_steadily(proposer, name, stopped.clone()))
@@ -162,7 +162,7 @@ async fn a_node_that_lags_gets_a_snapshot() {
         .await;
     }
     let term = machines.raft(leader).metrics().borrow().current_term;
-    // Longer than the silence of a leader for which a node asks for votes.
+    // Longer than the election timeout.
     machines.restore_time = Duration::from_secs(4);
     machines.start(lagging).await;
     assert_eq!(machines.agreed(21).await.len(), 21);
@@ -185,7 +185,7 @@ async fn a_node_starts_without_a_quorum_and_serves_what_it_knows() {
     assert!(machines.journal(2).entries().len() >= 9, "what was known to be committed is applied");
     let term = machines.raft(2).metrics().borrow().current_term;
     let error = patiently(machines.node(2).propose(command(2, 1, 16))).await.unwrap_err();
-    // If it led when it ended, it goes on in its term, takes the command, and waits for the others in vain.
+    // A former leader that resumes its term would accept the command and then time out without a quorum.
     let is_expected = matches!(
         error,
         ProposeError::Unavailable { reason: UnavailableReason::NoLeader | UnavailableReason::TimedOut, .. }

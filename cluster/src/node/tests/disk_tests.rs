@@ -1,4 +1,4 @@
-//! A node whose disk refuses a write; the full disk and the kill are tested from outside, in `tests/replication`.
+//! Tests failed disk writes. `tests/replication` covers full disks and killed processes.
 
 use std::io::{Read, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -80,7 +80,7 @@ async fn a_failed_write_is_answered_and_the_node_comes_back() {
         assert!(node.lease().is_valid(), "there can be no other leader, so what needs no disk goes on");
         assert!(counter.0.load(Ordering::SeqCst) >= acknowledged, "the replica is still there");
         until(&node, NodeState::Leader).await;
-        // A command submitted before the node is back is refused, which is an answer too.
+        // Commands are rejected until the node has recovered.
         while node.propose(Bytes::from_static(b"two")).await.is_err() {}
         acknowledged += 1;
     }

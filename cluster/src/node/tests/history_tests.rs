@@ -1,12 +1,10 @@
-//! Directories that are restored from copies: what a quorum acknowledged wins, and no node serves a different state
-//! than the others.
+//! Tests data directories restored from old copies: acknowledged writes survive, and no node serves a diverged state.
 
 use super::testbed::{Machines, until};
 use super::*;
 use crate::interface::lease::LeaseState;
 
-/// A node whose volume came back from an older snapshot resumed its leadership, and what the others had acknowledged
-/// was gone.
+/// Regression test: a leader with a rolled-back volume resumed its leadership and lost acknowledged writes.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_old_volume_of_the_leader_loses_nothing() {
     let mut machines = Machines::three().await;
@@ -31,7 +29,8 @@ async fn the_old_volume_of_the_leader_loses_nothing() {
     machines.shutdown().await;
 }
 
-/// After a disaster all volumes came back from snapshots of different age, and each node served a different state.
+/// Regression test: after all volumes were restored from snapshots of different ages, each node served a different
+/// state.
 #[tokio::test(flavor = "multi_thread")]
 async fn of_copies_of_different_age_the_newest_wins() {
     for oldest in 0..3 {
@@ -62,8 +61,8 @@ async fn of_copies_of_different_age_the_newest_wins() {
     }
 }
 
-/// Two of three nodes go on without the third, although one of them has forgotten what it had confirmed to it. The
-/// third does not mix its changes with theirs.
+/// Two nodes continue without the third, although one of them has lost an entry that it had acknowledged. The third
+/// must not mix its diverged log with theirs.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_changes_that_the_others_lack_serves_nobody() {
     let mut machines = Machines::three().await;
@@ -104,8 +103,8 @@ async fn a_node_with_changes_that_the_others_lack_serves_nobody() {
     machines.shutdown().await;
 }
 
-/// A directory that was restored from a copy counted its processes anew. The cluster took the commands of such a
-/// process for duplicates, and its registration for a late one.
+/// Regression test: a restored directory reused incarnation numbers, so the cluster dropped the node's commands as
+/// duplicates and its registration as stale.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_forgot_its_last_processes_is_heard() {
     let mut machines = Machines::three().await;
@@ -114,7 +113,7 @@ async fn a_node_that_forgot_its_last_processes_is_heard() {
     for number in 1..=4 {
         machines.kill(node_id).await;
         if number > 2 {
-            // The second time, the number that follows the copy's is taken as well.
+            // On the second restore, the next incarnation number after the copy's has been used as well.
             machines.put_back(node_id, &old);
         }
         machines.start(node_id).await;

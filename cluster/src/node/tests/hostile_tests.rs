@@ -1,4 +1,4 @@
-//! Which callers the peer listener refuses.
+//! Tests the peer listener's authentication and authorization.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,8 +26,7 @@ fn channel_to(address: &str, credentials: &PeerCredentials, node_id: u64) -> Cha
     channels.channel(node_id, Purpose::Raft).unwrap()
 }
 
-/// Asks for a vote in term 0, which changes nothing, in the name of `node_id`. That the asked node hears a leader is an
-/// answer.
+/// Sends a pre-vote as `node_id`. A rejection because the target has a leader counts as success.
 async fn vote(channel: Channel, node_id: u64) -> Result<(), Code> {
     let vote = Some(VoteId { term: 0, node_id, committed: false });
     let mut client = RaftClient::new(channel);
@@ -76,7 +75,7 @@ async fn a_node_speaks_only_for_itself() {
     assert_eq!(appended.unwrap_err().code(), Code::PermissionDenied);
     assert!(machines.raft(1).metrics().borrow().current_term < u64::MAX);
 
-    // Nor does it decide about others.
+    // A member cannot propose the removal of another node either.
     let remove =
         SystemCommand { change: Some(SystemChange::Remove(RemoveNode { node_id: 3, is_dead: false })) };
     let request = ProposeRequest { system: record::encode(&remove).into(), ..ProposeRequest::default() };

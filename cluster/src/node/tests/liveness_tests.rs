@@ -1,4 +1,4 @@
-//! Leases between real nodes: which are fenced, evicted and come back when nodes die, are cut off, or shut down.
+//! Tests fencing, eviction and recovery of real nodes after crashes, network partitions and shutdowns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ struct Running {
     effects: Arc<Effects>,
 }
 
-/// Three nodes behind proxies that serve.
+/// Three serving nodes, each behind a proxy.
 struct Cluster {
     dir: TempDir,
     proxies: Proxies,
@@ -73,7 +73,7 @@ impl Cluster {
             };
             raft.add_learner(node_id, peer, true).await.unwrap();
         }
-        // The node keeps its membership in order by itself and may come first with the second half of the change.
+        // Retry, because the membership controller may complete the joint configuration concurrently.
         while raft.change_membership([1, 2, 3], false).await.is_err() {}
         cluster.all_serve().await;
         cluster
@@ -87,7 +87,7 @@ impl Cluster {
         self.node(node_id).lease().epoch()
     }
 
-    /// Waits until all nodes serve in the epochs that they know of each other.
+    /// Waits until all nodes serve and agree on each other's epochs.
     async fn all_serve(&self) -> BTreeMap<u64, u64> {
         let serve = || {
             let epochs: BTreeMap<u64, u64> =
@@ -132,8 +132,7 @@ impl Cluster {
         until("later epoch", || self.epoch(node_id).filter(|epoch| *epoch > after)).await
     }
 
-    /// Makes `node_id` say that it cannot reach `other`, whatever its links report meanwhile. Awaiting the result
-    /// takes that back.
+    /// Forces `node_id` to report `other` as unreachable, until the returned future is awaited.
     fn insist(&self, node_id: u64, other: u64) -> impl Future<Output = ()> + use<> {
         let said = self.node(node_id).shared.liveness.unreachable().clone();
         let saying = said.clone();
@@ -168,7 +167,7 @@ async fn start(path: &std::path::Path, peers: PeerOptions, effects: Arc<Effects>
     Running { node: started.await.unwrap(), effects }
 }
 
-/// Carries the nodes' reports to each other, as the links do.
+/// Forwards effective indices between the nodes, as the links do.
 fn carry_reports(running: &BTreeMap<u64, Running>) -> impl Future<Output = ()> + use<> {
     let nodes: Vec<_> = running
         .iter()
@@ -185,7 +184,7 @@ fn carry_reports(running: &BTreeMap<u64, Running>) -> impl Future<Output = ()> +
     }
 }
 
-/// Becomes true when the barrier lets through what waits for everything that the node has applied.
+/// A flag that is set when the node's barrier passes `index`.
 fn waiter(node: &ClusterNode<Journal>, index: u64) -> Arc<AtomicBool> {
     let passed = Arc::new(AtomicBool::new(false));
     let passing = Arc::clone(&passed);
@@ -237,7 +236,7 @@ async fn a_node_that_is_cut_off_is_fenced_and_comes_back_in_a_new_epoch() {
     assert!(!passed.load(Ordering::SeqCst));
     cluster.evicted(other, lonely, epochs[&lonely]).await;
     assert!(!own.lease().is_valid());
-    // As long as a connection of its last epoch is not closed, it must not begin the next.
+    // The node must not register again while a side effect of its last epoch is pending.
     let held = cluster.running[&lonely].effects.hold(own.shared.machine.applied_index().unwrap() + 1);
     cluster.proxies.heal();
     cluster.fenced(lonely, "still being closed").await;
@@ -262,7 +261,7 @@ async fn a_follower_that_was_cut_off_does_not_depose_the_leader_when_it_returns(
     let written = cut_off.propose(command(1, 1, 16)).await.unwrap();
     let term = cut_off.status().borrow().term;
     cluster.proxies.isolate(cut_off.status().borrow().node_id);
-    // For longer than the others need to elect.
+    // Stay isolated for longer than an election timeout.
     until("end of the leader", || cut_off.status().borrow().leader_id.is_none().then_some(())).await;
     assert_eq!(cut_off.status().borrow().term, term);
     let led = other.status().borrow().leader_id;
@@ -282,7 +281,7 @@ async fn a_node_that_hears_the_leader_but_is_not_heard_is_fenced_too() {
     cluster.proxies.cut(mute, leader);
     cluster.evicted(leader, mute, epochs[&mute]).await;
     assert!(!cluster.node(mute).lease().is_valid());
-    // It hears from the leader that it was evicted.
+    // Replication still works, so the node applies its own eviction.
     cluster.fenced(mute, "evicted by the cluster at index").await;
     assert_eq!(cluster.epoch(leader), Some(epochs[&leader]));
     cluster.proxies.heal();
@@ -379,7 +378,7 @@ async fn nobody_waits_for_a_process_whose_successor_has_the_directory() {
     let listener = bind(&cluster.targets[&killed].to_string());
     let advertise = cluster.proxies.address(killed);
     let settings = PeerOptions { listener, advertise, lease: Some(lease), ..peers("127.0.0.1:0") };
-    // The new process cannot serve yet, and yet the epoch of the one before ends.
+    // The previous incarnation's epoch ends even though the new process cannot serve yet.
     let effects = Effects::new();
     let held = effects.hold(1);
     let back = start(&cluster.dir.path().join(killed.to_string()), settings, effects).await;
@@ -399,7 +398,7 @@ async fn a_leader_that_is_cut_off_does_not_take_its_state_for_the_newest() {
     let other = leader % 3 + 1;
     let old = cluster.node(leader).reader();
     cluster.proxies.isolate(leader);
-    // It does not know yet that no node follows it.
+    // The isolated node still considers itself the leader.
     assert_eq!(old.catch_up(Some(Duration::from_millis(100))).await, Err(crate::ReadError::NoLeader));
     while cluster.node(other).propose(command(1, 1, 16)).await.is_err() {}
     let written = cluster.node(other).shared.machine.applied_index();
@@ -423,7 +422,7 @@ async fn an_old_volume_gives_no_quorum_to_a_leader_that_it_has_helped_to_replace
     let forgetful = (1..=3).find(|id| ![replaced, leader].contains(id)).unwrap();
     cluster.running.remove(&forgetful).unwrap().node.die().await;
 
-    // Only the replaced leader calls it.
+    // Only the deposed leader can reach the restored node.
     cluster.proxies.cut(leader, forgetful);
     cluster.proxies.mend(replaced, forgetful);
     cluster.proxies.mend(forgetful, replaced);

@@ -1,4 +1,4 @@
-//! Clusters of nodes in one process: founding, joining, changes of the membership.
+//! Tests bootstrapping, joining and membership changes with several nodes in one process.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +18,7 @@ pub(super) use crate::transport::test_ports::listener;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A running node with its directory, which outlives it.
+/// A running node. The test owns its data directory separately.
 pub(super) struct Peer {
     pub(super) node: ClusterNode<Counter>,
     counter: Arc<Counter>,
@@ -130,7 +130,7 @@ pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     tokio::time::timeout(LIMIT, waiting).await.unwrap_or_else(|_| panic!("not in time: {what}"));
 }
 
-/// Three voters, started at the same moment. The first is the founder, with identifier 1.
+/// Three voters, started at the same moment. The first is the founder, with ID 1.
 pub(super) async fn three() -> (Vec<Peer>, Vec<TempDir>) {
     let (sockets, addresses): (Vec<_>, Vec<_>) = (0..3).map(|_| listener()).unzip();
     let dirs: Vec<TempDir> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
@@ -173,7 +173,7 @@ async fn three_nodes_form_one_cluster_and_a_fourth_learns() {
     for peer in peers.iter().chain([&fourth]) {
         until("all nodes hold all", || peer.count() == 4).await;
     }
-    // There are enough voters; more are made by hand, through any node.
+    // The voter target is reached, so further promotions are manual. Any node accepts the request.
     until("it serves", || fourth.node.shared.machine.nodes().epoch(4).is_some()).await;
     let changed = fourth.node.promote(4).await.unwrap();
     assert!(changed.warning.unwrap().contains("4 voters"), "an even number");
@@ -183,18 +183,18 @@ async fn three_nodes_form_one_cluster_and_a_fourth_learns() {
     let refused = peers[2].node.promote(9).await.unwrap_err();
     assert!(refused.to_string().contains("node 9 is not a member"), "{refused}");
 
-    // Its request to join, shown again by an empty directory: the identifier has voted and is not given a
-    // second time.
+    // Replay the fourth node's join request from an empty directory. Its Raft ID has been used and must not be
+    // reissued.
     let used = fourth.node.shared.machine.nodes().get(4).unwrap().request_id.clone();
     let empty = tempfile::tempdir().unwrap();
     std::fs::write(empty.path().join("join.request"), &used).unwrap();
     let fifth = join("e", empty.path(), &peers[0]).await;
     assert_eq!(fifth.id(), 5);
-    // Its own removal is the last entry that it is sent.
+    // The node's own removal is the last entry that it receives.
     fifth.node.remove(5).await.unwrap();
     fifth.end().await;
 
-    // It is away when it is removed, so the entry that says so never reaches it.
+    // The fourth node is offline when it is removed, so it never receives that entry.
     fourth.end().await;
     peers[2].node.remove(4).await.unwrap();
     for peer in &peers {
@@ -202,7 +202,7 @@ async fn three_nodes_form_one_cluster_and_a_fourth_learns() {
     }
     let refused = peers[1].node.remove(4).await.unwrap_err();
     assert!(refused.to_string().contains("node 4 was removed"), "{refused}");
-    // It comes back with all that it had, learns why it is refused, and changes nothing.
+    // The removed node restarts with its data, learns of its removal from its peers, and cannot write.
     let again = start("d", dir.path(), listener().0, &[], None).await;
     assert_eq!(again.id(), 4);
     let state = again.node.lease().state();
@@ -225,7 +225,7 @@ async fn three_nodes_form_one_cluster_and_a_fourth_learns() {
 async fn a_node_that_never_votes_is_no_founder_and_stays_a_learner() {
     let (mut sockets, addresses): (Vec<_>, Vec<_>) = (0..2).map(|_| listener()).unzip();
     let dirs: Vec<TempDir> = (0..4).map(|_| tempfile::tempdir().unwrap()).collect();
-    // Of all names the lowest, and there before the others.
+    // The non-voting node has the lowest name and starts first.
     let never = PeerOptions { never_votes: true, ..settings(listener().0, &addresses, None) };
     let edge = start_with("0", dirs[3].path(), never).await;
     let first = start("a", dirs[0].path(), sockets.remove(0), &addresses[..1], Some(1)).await;
@@ -237,7 +237,7 @@ async fn a_node_that_never_votes_is_no_founder_and_stays_a_learner() {
     assert!(refused.to_string().contains("stays a learner"), "{refused}");
     let second = join("b", dirs[1].path(), &edge).await;
     second.has_roles(&[1, 3], &[2]).await;
-    // It is restarted with other settings.
+    // Restart the learner with voting enabled.
     edge.end().await;
     let edge = start("0", dirs[3].path(), listener().0, &addresses, None).await;
     edge.has_roles(&[1, 2, 3], &[]).await;
@@ -252,9 +252,9 @@ async fn a_founder_that_dies_at_once_is_joined_when_it_comes_back() {
     let dirs: Vec<TempDir> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
     let c = start("c", dirs[2].path(), sockets.pop().unwrap(), &addresses, Some(3)).await;
     let b = start("b", dirs[1].path(), sockets.pop().unwrap(), &addresses, Some(3)).await;
-    // The third comes late, and is the one that founds.
+    // The node with the lowest name starts last and bootstraps the cluster.
     let a = start("a", dirs[0].path(), sockets.pop().unwrap(), &addresses, Some(3)).await;
-    // Its identity is on disk, and it has not served yet.
+    // Kill the node once its identity is saved, before it serves.
     until("it has founded", || {
         let status = a.node.status().borrow().clone();
         status.node_id == 1 && status.state != NodeState::Joining
@@ -328,7 +328,7 @@ async fn leadership_moves_while_commands_flow_and_the_old_leader_can_be_removed(
     peers.remove(place).end().await;
     let by_id = |node_id: u64| peers.iter().find(|peer| peer.id() == node_id).unwrap();
     by_id(heir).gives_up(other).await;
-    // Of three voters one is gone: the second must stay, and the one that is gone cannot become the leader.
+    // With one of three voters down, no live voter can be removed, and the dead one cannot become the leader.
     let refused = by_id(leader).node.remove(leader).await.unwrap_err();
     assert!(refused.to_string().contains("only 1 of 2 voters would be reachable"), "{refused}");
     let refused = by_id(leader).node.transfer_leader(other).await.unwrap_err();
@@ -354,7 +354,7 @@ async fn an_empty_directory_under_an_old_name_is_a_new_node() {
     let through = [peers[0].node.peer_address().unwrap().to_string()];
     let dir = tempfile::tempdir().unwrap();
     let new = start(&name, dir.path(), listener().0, &through, None).await;
-    // The old one is alive: the name is taken, and no node is removed for it.
+    // While the old node is alive, its name is taken and it is not replaced.
     until("the new node was refused", || dir.path().join("join.request").exists()).await;
     third.propose().await;
     peers[0].has_roles(&[1, 2, 3], &[]).await;
@@ -432,8 +432,7 @@ async fn one_survivor_becomes_a_new_cluster_that_shuts_the_old_one_out() {
     assert_eq!(alone.node.status().borrow().cluster_id, recovered.cluster_id);
     let nodes = alone.node.shared.machine.nodes();
     assert!(nodes.is_removed(1) && nodes.is_removed(2) && nodes.is_removed(old_id));
-    // The others go on as the old cluster; an empty directory joins the new one with an identifier of its
-    // own.
+    // The other nodes continue as the old cluster. An empty node joins the new cluster with a new Raft ID.
     assert!(peers[0].count() == all);
     let empty = tempfile::tempdir().unwrap();
     let joined = join("d", empty.path(), &alone).await;

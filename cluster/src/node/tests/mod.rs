@@ -1,4 +1,5 @@
-//! Whole nodes in one process, with their disks and connections: [`testbed`] starts them, [`proxies`] cut them off.
+//! Tests of complete nodes in one process, with real disks and connections. [`testbed`] starts the nodes, and
+//! [`proxies`] partition them.
 
 use super::*;
 

@@ -1,5 +1,4 @@
-//! A network that can be cut between two nodes, in one direction: each node is reached through a proxy, which knows the
-//! caller by the address that it calls from.
+//! Simulates one-way network partitions. Each node is behind a proxy that identifies callers by their source IP.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -16,7 +15,7 @@ pub(super) struct Proxies {
     addresses: BTreeMap<u64, SocketAddr>,
 }
 
-/// Where a node listens, and from where it calls.
+/// A node's listening and source IP.
 pub(super) fn home(node_id: u64) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(127, 0, 1, node_id as u8))
 }
@@ -34,7 +33,7 @@ impl Proxies {
         Proxies { cuts, addresses }
     }
 
-    /// Where the node is reached.
+    /// The address of the node's proxy.
     pub(super) fn address(&self, node_id: u64) -> String {
         self.addresses[&node_id].to_string()
     }
@@ -76,7 +75,7 @@ async fn serve(listener: TcpListener, node_id: u64, target: SocketAddr, cuts: wa
                     _ended = copy_bidirectional(&mut caller, &mut called) => return,
                     _cut = cuts.wait_for(|cuts| cuts.contains(&way)) => {}
                 }
-                // Kept open: a cut cable closes no connection.
+                // Keep the sockets open, as in a real network partition.
                 let _healed = cuts.wait_for(|cuts| !cuts.contains(&way)).await;
                 return;
             }

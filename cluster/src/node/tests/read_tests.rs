@@ -1,4 +1,4 @@
-//! Reads through any node: they see what any node has acknowledged before, or fail.
+//! Tests that a read on any node either sees all acknowledged writes or fails.
 
 use super::testbed::{Machines, PATIENCE, command};
 use super::*;
@@ -6,7 +6,7 @@ use crate::ReadError;
 use crate::interface::peer::NoPeers;
 use crate::reader::Leader;
 
-/// For reads that can never succeed.
+/// The timeout for reads that are not expected to wait for a leader.
 const MOMENT: Duration = Duration::from_millis(100);
 
 /// Waits until the node has caught up with its cluster, and returns the last number that `proposer` wrote.

@@ -1,4 +1,4 @@
-//! A node installs a snapshot of its leader, and something happens at each step of that.
+//! Injects failures at each step of installing a snapshot from the leader.
 
 use super::testbed::{Machines, until};
 use super::*;
@@ -16,7 +16,7 @@ struct Held {
     snapshots: Arc<SnapshotStore>,
 }
 
-/// Stops a follower, removes what it lacks from the logs of the others, and starts it again until it reaches `step`.
+/// Stops a follower, purges the entries that it lacks from the other logs, restarts it, and pauses it at `step`.
 async fn held_at(machines: &mut Machines, step: SnapshotStep) -> Held {
     let leader = machines.leader().await;
     let (node_id, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
@@ -31,7 +31,7 @@ async fn held_at(machines: &mut Machines, step: SnapshotStep) -> Held {
         let purged = || raft.metrics().borrow().purged.filter(|purged| purged.index >= covered);
         until("a short log", purged).await;
     }
-    // Without space it takes no snapshot.
+    // A full disk blocks the transfer until the pause is set up.
     machines.set_free(node_id, 0);
     machines.start(node_id).await;
     let snapshots = Arc::clone(&machines.node(node_id).shared.local_member().snapshots);
@@ -68,7 +68,7 @@ async fn a_node_that_is_stopped_while_it_takes_in_a_snapshot_starts_again() {
         let held = held_at(&mut machines, step).await;
         machines.stop(held.node_id).await;
         machines.start(held.node_id).await;
-        // What is left of the former process must leave the directory alone.
+        // The stopped node's leftover task must not modify the directory.
         held.snapshots.steps.release();
         assert_eq!(machines.agreed(5 * (round + 1)).await.len(), 5 * (round + 1), "{step:?}");
         machines.stop(held.node_id).await;
@@ -99,7 +99,7 @@ async fn a_snapshot_is_taken_in_although_the_members_change() {
     let mut machines = Machines::three_that_keep(0).await;
     for (round, step) in STEPS.into_iter().enumerate() {
         let held = held_at(&mut machines, step).await;
-        // The Raft library ends all calls then and restarts them.
+        // A membership change makes openraft restart all replication streams.
         let peer = RaftMember { address: "127.0.0.1:1".to_owned(), ..RaftMember::default() };
         machines.raft(held.leader).add_learner(10 + round as u64, peer, false).await.unwrap();
         held.snapshots.steps.release();

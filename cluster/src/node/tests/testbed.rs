@@ -1,4 +1,5 @@
-//! Three nodes in one process, over loopback and real TLS. Their identities are made here instead of being asked for.
+//! A three-node test cluster in one process, over loopback and real TLS. Identities are created directly, without
+//! joining.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -33,10 +34,10 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 
 pub(super) const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
-/// Longer than anything here may take, on a busy machine too.
+/// The timeout of every wait, generous enough for a busy machine.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Remembers every command in the order of the log: who proposed it, and its number.
+/// A replica that records each command's proposer and number in log order.
 #[derive(Default)]
 pub(super) struct Journal {
     entries: Mutex<Vec<(u64, u64)>>,
@@ -81,7 +82,7 @@ impl Replica for Journal {
     }
 
     fn view(&self, _format: u32) -> Box<dyn SnapshotView> {
-        // Filled up, so that it takes several messages.
+        // Padded, so that the transfer takes several chunks.
         Box::new(Frozen(self.entries(), 3 * 1024 * 1024))
     }
 
@@ -107,7 +108,7 @@ impl SnapshotView for Frozen {
     }
 }
 
-/// Answers questions with the question and who asked.
+/// Responds with the request followed by the caller's ID.
 struct Echo;
 
 impl PeerService for Echo {
@@ -130,7 +131,7 @@ impl PeerService for Echo {
     }
 }
 
-/// A listener. The node that had the port before may not have closed it yet.
+/// Binds a listener, retrying while the previous node still holds the port.
 pub(super) fn bind(address: &str) -> TcpListener {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -180,7 +181,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// A disk with as much space as the test says.
+/// A disk probe whose free space the test controls.
 #[derive(Clone)]
 struct Told(Arc<AtomicU64>);
 
@@ -197,7 +198,7 @@ pub(super) struct Machines {
     addresses: BTreeMap<u64, String>,
     running: BTreeMap<u64, (ClusterNode<Journal>, Arc<Journal>)>,
     pub(super) kept_entries: u64,
-    /// How long the nodes that start take to install a snapshot.
+    /// The time that nodes started from now on take to install a snapshot.
     pub(super) restore_time: Duration,
 }
 
@@ -207,7 +208,7 @@ impl Machines {
         Machines::three_that_keep(256).await
     }
 
-    /// [`Self::three`], which keep this many entries behind their snapshots.
+    /// Like [`Self::three`], with a custom [`NodeOptions::kept_entries`].
     pub(super) async fn three_that_keep(kept_entries: u64) -> Machines {
         let founder =
             PeerCredentials::found(&PeerIdentity { cluster_id: CLUSTER.to_owned(), node_id: 1 }).unwrap();
@@ -233,12 +234,12 @@ impl Machines {
             };
             raft.add_learner(node_id, peer, true).await.unwrap();
         }
-        // The node keeps its membership in order by itself and may come first with the second half of the change.
+        // Retry, because the membership controller may complete the joint configuration concurrently.
         while raft.change_membership([1, 2, 3], false).await.is_err() {}
         machines
     }
 
-    /// Starts a node that does not run; it keeps its address.
+    /// Starts a stopped node at its previous address.
     pub(super) async fn start(&mut self, node_id: u64) {
         let mut options = NodeOptions::new(self.dir.path().join(node_id.to_string()));
         options.reserve_bytes = Some(1024);
@@ -254,7 +255,7 @@ impl Machines {
         self.running.insert(node_id, (node, journal));
     }
 
-    /// Says how much space the disk of a node has.
+    /// Sets a node's simulated free disk space.
     pub(super) fn set_free(&self, node_id: u64, bytes: u64) {
         self.disks[&node_id].0.store(bytes, Ordering::SeqCst);
     }
@@ -292,12 +293,12 @@ impl Machines {
         node.shutdown().await;
     }
 
-    /// Copies the files of a node that runs, as they would be found if it was killed now.
+    /// Copies a running node's files, to capture the state that a crash would leave.
     pub(super) fn copy_files(&self, node_id: u64) {
         copy(&self.dir.path().join(node_id.to_string()), &self.dir.path().join("copy"));
     }
 
-    /// Gives a node that does not run the copied files instead of its own.
+    /// Replaces a stopped node's files with the result of [`Self::copy_files`].
     pub(super) fn use_copy(&self, node_id: u64) {
         let own = self.dir.path().join(node_id.to_string());
         std::fs::remove_dir_all(&own).unwrap();
@@ -341,7 +342,7 @@ impl Machines {
         until("a leader that all follow", agreed).await
     }
 
-    /// Waits until the running nodes have applied the same, at least `count` commands, and returns it.
+    /// Waits until all running nodes have applied the same commands, at least `count`, and returns them.
     pub(super) async fn agreed(&self, count: usize) -> Vec<(u64, u64)> {
         let agreed = || {
             let mut journals = self.running.values().map(|(_, journal)| journal.entries());
@@ -351,7 +352,7 @@ impl Machines {
         until("equal replicas", agreed).await
     }
 
-    /// Proposes on a node until it is acknowledged; returns how often that had to be tried.
+    /// Retries a command until it is acknowledged, and returns the number of attempts.
     pub(super) async fn write(&self, node_id: u64, number: u64) -> usize {
         for attempt in 1.. {
             if self.node(node_id).propose(command(node_id, number, 16)).await.is_ok() {
@@ -362,7 +363,7 @@ impl Machines {
     }
 }
 
-/// Files before directories: the mark of the log must not be newer than the log.
+/// Copies files before subdirectories, because `log.mark` must not be newer than the log.
 pub(super) fn copy_files(from: &Path, to: &Path) {
     let mut entries: Vec<_> = std::fs::read_dir(from).unwrap().map(Result::unwrap).collect();
     entries.sort_by_key(|entry| entry.path().is_dir());
@@ -390,7 +391,7 @@ pub(super) async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T
     }
 }
 
-/// Waits, but not forever.
+/// Awaits `future`, and panics after [`PATIENCE`].
 pub(super) async fn patiently<T>(future: impl Future<Output = T>) -> T {
     timeout(PATIENCE, future).await.expect("it comes in time")
 }

@@ -1,4 +1,4 @@
-//! Clusters of nodes of two releases.
+//! Tests rolling upgrades and data format switches.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ impl Peer {
         self.node.proposer().format()
     }
 
-    /// How long leases last, and how long others wait for them, in seconds.
+    /// The current lease length and the longest outstanding one, in seconds.
     fn lease(&self) -> (u64, u64) {
         let lease = self.node.shared.machine.nodes().lease(Duration::from_secs(7));
         (lease.current.as_secs(), lease.longest.as_secs())
@@ -26,7 +26,7 @@ impl Peer {
     }
 }
 
-/// Starts a member again as another release.
+/// Restarts a member as another release.
 async fn exchange(peer: Peer, name: &str, dir: &Path, formats: Formats) -> Peer {
     let node_id = peer.id();
     peer.end().await;
@@ -44,7 +44,7 @@ async fn the_cluster_writes_the_newer_format_when_the_last_member_can() {
     let (a, b, c) = (peers.next().unwrap(), peers.next().unwrap(), peers.next().unwrap());
     let c = exchange(c, "c", dirs[2].path(), NEW).await;
     let b = exchange(b, "b", dirs[1].path(), NEW).await;
-    // The way back is open as long as one of the old release is there.
+    // Rollback is possible while any member runs the old release.
     let c = exchange(c, "c", dirs[2].path(), OLD).await;
     let c = exchange(c, "c", dirs[2].path(), NEW).await;
     c.propose().await;
@@ -62,7 +62,7 @@ async fn the_cluster_writes_the_newer_format_when_the_last_member_can() {
     until("all know the new lease", || [&a, &b, &c].iter().all(|peer| peer.lease().0 == 2)).await;
     until("nobody waits for the old one", || [&a, &b, &c].iter().all(|peer| peer.lease() == (2, 2))).await;
 
-    // A node of the old release is not let in any more, and one that comes back says why it cannot.
+    // The old release can no longer join, and a downgraded member reports why it cannot run.
     let dir = tempfile::tempdir().unwrap();
     let through = [a.node.peer_address().unwrap().to_string()];
     let late = start_release("d", dir.path(), settings(listener().0, &through, None), OLD).await;
@@ -70,7 +70,7 @@ async fn the_cluster_writes_the_newer_format_when_the_last_member_can() {
     let refused = refusal(dirs[2].path()).await;
     assert!(refused.contains("the cluster writes format 2, this release writes 1"), "{refused}");
     assert!(late.node.status().borrow().role.is_none(), "it was not admitted");
-    // Nothing is lost by that: the new release goes on with the same directory.
+    // The failed downgrade loses no data: the new release still works with the same directory.
     let c = start_release("c", dirs[2].path(), settings(listener().0, &[], None), NEW).await;
     c.is_member().await;
     c.propose().await;
@@ -109,7 +109,7 @@ async fn a_new_cluster_begins_with_a_short_lease_unless_another_is_configured() 
     }
 }
 
-/// Why the old release does not work on this directory, whether it finds out at once or from the other nodes.
+/// The error of the old release on this directory, whether it occurs at startup or during replication.
 async fn refusal(dir: &Path) -> String {
     let mut options = NodeOptions::new(dir);
     options.reserve_bytes = Some(0);
